@@ -16,10 +16,12 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 import uuid
 import warnings
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from time import sleep
 from typing import Final, Protocol
@@ -29,7 +31,7 @@ from objstore.testing.program import command_line, inherited_environment
 from objstore.testing.rehearsal.mould import NUMBER, is_of_this_user
 from objstore.testing.server_link import CLOSED_IN_CHILDREN
 
-__all__ = ["ForkedProcess", "ServerProcess", "forked", "warm_up"]
+__all__ = ["ForkedProcess", "ServerProcess", "fork_from", "forked", "warm_up"]
 
 _RUN: Final = "PYTEST_XDIST_TESTRUNUID"
 """Has the same value in all workers of a run, and another one in every other run."""
@@ -65,24 +67,22 @@ class ServerProcess(Protocol):
 class ForkedProcess:
     """A server that another process has forked for this one."""
 
-    def __init__(self, connection: socket.socket, pid: int) -> None:
+    def __init__(self, name: str, connection: socket.socket, pid: int) -> None:
         self.pid = pid
         self.returncode: int | None = None
+        self._name = name
         self._connection = connection
 
     def poll(self) -> int | None:
-        """See `ServerProcess`."""
         return self._ended(0)
 
     def wait(self, timeout: float | None = None) -> int:
-        """See `ServerProcess`."""
         code = self._ended(timeout)
         if code is None:
             raise subprocess.TimeoutExpired("objstore-node", timeout or 0)
         return code
 
     def send_signal(self, sig: int) -> None:
-        """See `ServerProcess`."""
         if self.poll() is None:
             os.kill(self.pid, sig)
 
@@ -95,19 +95,27 @@ class ForkedProcess:
                 return None
             # Where nobody is left to tell it, the server ends as soon as its owner lets go of it.
             self.returncode = NUMBER.unpack(told)[0] if told else -signal.SIGKILL
-            _keep(self._connection)
+            _keep(self._name, self._connection)
         return self.returncode
 
 
-def _keep(connection: socket.socket | None) -> None:
-    """Stay connected with what the last server leaves, until this process ends: the next one shall be as quick."""
-    for earlier in _kept:
-        earlier.close()
-    _kept[:] = [connection] if connection else []
+def _keep(name: str, connection: socket.socket | None) -> None:
+    """Hold one connection to each fork server, so that it stays alive between two servers of this process."""
+    with _keeping:
+        if earlier := _kept.pop(name, None):
+            earlier.close()
+        if connection:
+            _kept[name] = connection
 
 
-_kept: list[socket.socket] = []
-atexit.register(_keep, None)
+@atexit.register
+def _disconnect() -> None:
+    for name in [*_kept]:
+        _keep(name, None)
+
+
+_kept: dict[str, socket.socket] = {}
+_keeping: Final = threading.Lock()
 
 
 def forked(
@@ -122,18 +130,29 @@ def forked(
     if _starts[name] == 1 and _RUN not in os.environ:
         return None  # most processes want only one
     try:
-        folder = str(Path.cwd())
-    except OSError:
+        return fork_from(launch, command, environment, files, launch_environment=environment)
+    except (OSError, RuntimeError):  # pytest-socket raises the latter.
         return None
-    connection = _connected(name, launch, environment)
-    if connection is None:
-        return None
-    order = {"command": command, "environment": dict(environment), "folder": folder}
+
+
+def fork_from(
+    launch: list[str],
+    command: Sequence[str],
+    environment: Mapping[str, str],
+    files: tuple[int, int],
+    *,
+    launch_environment: Mapping[str, str],
+) -> ForkedProcess:
+    """Fork a process from the fork server that `launch` starts. `files` are its input and output. Raises `OSError`."""
+    name = _name(launch)
+    order = {"command": command, "environment": dict(environment), "folder": str(Path.cwd())}
+    connection = _connected(name, launch, launch_environment)
     try:
-        return _ordered(connection, json.dumps(order).encode() + b"\n", files)
-    except OSError:
+        pid = _ordered(connection, json.dumps(order).encode() + b"\n", files)
+    except BaseException:
         connection.close()
-        return None
+        raise
+    return ForkedProcess(name, connection, pid)
 
 
 def warm_up() -> None:
@@ -141,7 +160,8 @@ def warm_up() -> None:
     launch = command_line()
     name = _name(launch)
     _starts[name] += 1
-    _keep(_connected(name, launch, inherited_environment()))
+    with suppress(OSError, RuntimeError):
+        _keep(name, _connected(name, launch, inherited_environment()))
 
 
 def _name(launch: list[str]) -> str:
@@ -154,20 +174,10 @@ def _name(launch: list[str]) -> str:
 _starts: Counter[str] = Counter()
 
 
-def _connected(
-    name: str, launch: list[str], environment: Mapping[str, str]
-) -> socket.socket | None:
-    """Connect to a process that forks, as `_try_to_connect` does; None where that cannot be."""
-    if sys.platform != "linux":
-        return None
-    try:
-        return _try_to_connect(name, launch, environment)
-    except (OSError, RuntimeError):  # the latter of pytest-socket, which knows no such names
-        return None
-
-
-def _try_to_connect(name: str, launch: list[str], environment: Mapping[str, str]) -> socket.socket:
+def _connected(name: str, launch: list[str], environment: Mapping[str, str]) -> socket.socket:
     """Connect to the process that forks for this run, and start it where there is none. Raises `OSError`."""
+    if sys.platform != "linux":
+        raise OSError(errno.ENOTSUP, "the fork server needs abstract sockets")
     for _ in range(_ATTEMPTS):
         connection = socket.socket(socket.AF_UNIX)
         CLOSED_IN_CHILDREN.add(connection)
@@ -212,8 +222,8 @@ def _start(launch: list[str], environment: Mapping[str, str], listener: int) -> 
     )
 
 
-def _ordered(connection: socket.socket, message: bytes, files: tuple[int, int]) -> ForkedProcess:
-    """Send an order and return the server. Raises `OSError` if the process ends instead."""
+def _ordered(connection: socket.socket, message: bytes, files: tuple[int, int]) -> int:
+    """Send an order and return the process ID. Raises `OSError` if the process ends instead."""
     if not is_of_this_user(connection):
         raise PermissionError
     connection.settimeout(_START_S)
@@ -223,4 +233,4 @@ def _ordered(connection: socket.socket, message: bytes, files: tuple[int, int]) 
     told = connection.recv(NUMBER.size, socket.MSG_WAITALL)
     if not told:
         raise ConnectionResetError
-    return ForkedProcess(connection, NUMBER.unpack(told)[0])
+    return int(NUMBER.unpack(told)[0])

@@ -27,16 +27,11 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
+from urllib.parse import urlsplit
 from xml.etree import ElementTree
 
 from objstore.testing import S3Server
-from tests.kit.machines.trial_cluster import (
-    ACCESS_KEY,
-    S3_PORT,
-    SECRET_KEY,
-    Loopback,
-    TrialCluster,
-)
+from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
 
 HERE = Path(__file__).parent
 ROOT = HERE.parent.parent
@@ -129,9 +124,10 @@ def one_of_three() -> Iterator[Served]:
         settings = Path(folder) / "objstore.toml"
         settings.write_text(user_tables())
         options = ("--config", str(settings), *OPTIONS)
-        with TrialCluster(Loopback(), Path(folder), options=options) as cluster:
-            host, client = cluster.places.address(2), partial(cluster.client, 2)
-            yield Served(host, S3_PORT, client, ACCESS_KEY, SECRET_KEY)
+        with MixedCluster(Path(folder)) as cluster:
+            cluster.start_all(options=options)
+            port = urlsplit(cluster.url(2)).port
+            yield Served("localhost", port, partial(cluster.client, 2), *ROOT_KEYS)
 
 
 def suite_config(host: str, port: int) -> configparser.ConfigParser:

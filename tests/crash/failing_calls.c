@@ -20,7 +20,8 @@
 static volatile long *control; /* count, the one that fails, error */
 static const char *below;
 
-__attribute__((constructor)) static void begin(void) {
+/* The fork server calls it again in each fork, which has its own environment. */
+__attribute__((constructor)) void read_environment(void) {
     const char *path = getenv("CALLS_CONTROL");
     below = getenv("CALLS_BELOW");
     if (path == NULL || below == NULL) return;

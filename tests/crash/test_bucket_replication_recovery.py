@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -73,9 +72,7 @@ def test_a_cluster_replicates_while_its_leaders_are_killed(tmp_path):
             try:
                 for node in store.nodes:
                     advance()
-                    process = store.processes.pop(node)
-                    os.killpg(process.pid, signal.SIGKILL)
-                    process.wait()
+                    store.kill(node)
                     advance()
                     if node != store.nodes[-1]:
                         store.start(node, options=OPTIONS)

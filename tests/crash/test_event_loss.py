@@ -6,7 +6,6 @@ import asyncio
 import hashlib
 import json
 import os
-import signal
 from collections import defaultdict
 from itertools import count
 from random import Random
@@ -71,9 +70,7 @@ async def run(store, broker):
                 await load.reach(load.done + step // 4)
             if kill % 3 != 1:
                 node = random.choice(store.nodes)
-                process = store.processes.pop(node)
-                os.killpg(process.pid, signal.SIGKILL)
-                process.wait()
+                store.kill(node)
                 store.start(node, options=("--workers", "1"))
                 await asyncio.to_thread(store.wait_ready, node)
             if kill % 3 != 0:

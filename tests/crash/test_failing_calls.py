@@ -16,7 +16,6 @@ import subprocess
 import time
 from pathlib import Path
 
-import boto3
 import pytest
 from botocore.config import Config
 from botocore.exceptions import (
@@ -26,7 +25,7 @@ from botocore.exceptions import (
     ReadTimeoutError,
 )
 
-from objstore.testing import S3Server
+from tests.kit.machines.warm_server import WarmServer
 from tests.needs import require
 
 BUCKET = "calls"
@@ -122,7 +121,7 @@ class Store:
 
     def connect(self):
         config = Config(retries={"max_attempts": 0}, connect_timeout=5, read_timeout=ANSWER_S)
-        self.client = boto3.client("s3", **self.server.client_arguments(), config=config)
+        self.client = self.server.client(config=config)
 
     def try_each_call(self, operation, error):
         """Do an operation until none of its calls is left to fail; return how many there may be.
@@ -208,11 +207,12 @@ def test_no_failing_call_makes_a_lie(tmp_path, library, count, error):
     directories = [tmp_path / "store" / name for name in "abcdef"[:count]]
     calls = Calls(tmp_path / "control")
     environment = {
-        "LD_PRELOAD": str(library),
         "CALLS_BELOW": str(tmp_path / "store"),
         "CALLS_CONTROL": str(tmp_path / "control"),
     }
-    with S3Server(directories, buckets=[BUCKET], environment=environment) as server:
+    with WarmServer(
+        directories, buckets=[BUCKET], environment=environment, preload=library
+    ) as server:
         store = Store(server, calls)
         found = {o.__name__: store.try_each_call(o, ERRORS[error]) for o in OPERATIONS}
     assert all(found.values()), f"calls that failed: {found}"

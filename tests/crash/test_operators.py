@@ -16,8 +16,10 @@ import apsw
 import pytest
 
 from objstore.model.errors import ObjstoreError
+from tests.kit.machines.fork_server import import_product
 from tests.kit.machines.operator_history import History, Wrong, make_steps
 from tests.kit.machines.places import filesystems, folders
+from tests.kit.machines.tuning import tune
 from tests.kit.machines.warm_server import SMALL
 from tests.kit.s3_twin.arena import quick_directory
 from tests.needs import require
@@ -43,8 +45,8 @@ def directories_of(seed):
 @pytest.fixture(autouse=True)
 def _small(monkeypatch):
     """Let this process know stores as servers here make them: it looks into them, too."""
-    for name, value in SMALL.items():
-        monkeypatch.setattr(name, value)
+    import_product()  # A module that was imported during the test would keep the overrides.
+    tune(SMALL, monkeypatch.setattr)
 
 
 def play(places, seed, steps, user=None):

@@ -15,7 +15,6 @@ import os
 import random
 import re
 import shutil
-import time
 
 import pytest
 
@@ -27,6 +26,7 @@ from tests.kit.machines.power_cut import Disk, lasting_points, read_events
 from tests.kit.machines.store_look import Question, StoreLook, digest_of
 from tests.kit.machines.warm_server import SMALL, WarmServer
 from tests.kit.s3_twin.arena import quick_directory
+from tests.kit.waiting import wait_until
 
 BUCKET = "power"
 IMAGES = int(os.environ.get("OBJSTORE_IMAGES", "0"))
@@ -51,7 +51,6 @@ RECORDED = SEEN | {
 }
 """Background jobs run almost without pause."""
 BUSY = ("--sweep-age-s", "1", "--sweep-every-s", "0.2", "--trash-retention-s", "0")
-UPKEEP_S = 600.0
 FAULTS = 10
 LITTLE, LARGE = 300, 300_000
 
@@ -134,14 +133,15 @@ class Session:
 
     def wait_for_upkeep(self, server, damaged):
         """Wait until a damaged shard was made anew, and what nobody refers to is gone."""
-        deadline = time.monotonic() + UPKEEP_S
-        while any(read_if_present(path) == bad for path, bad in damaged.items()):
-            for path in self.known:  # who reads it finds it
+
+        def is_repaired():
+            for path in self.known if damaged else ():  # A read finds the damage.
                 read(self.client, path)
-            assert time.monotonic() < deadline, f"never repaired: {list(damaged)}"
+            return all(read_if_present(path) != bad for path, bad in damaged.items())
+
+        wait_until(is_repaired, server.log_tail)
         before_s = sweep_ended_s(server)
-        while sweep_ended_s(server) == before_s:
-            assert time.monotonic() < deadline, "no sweep"
+        wait_until(lambda: sweep_ended_s(server) != before_s, server.log_tail)
 
     def allowed(self, path, moment):
         """Return what may be there after a failure at a moment."""

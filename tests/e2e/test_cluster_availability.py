@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 
 import pytest
 
@@ -22,15 +21,6 @@ def cluster(etcd_program, monkeypatch):
     monkeypatch.setenv("PATH", f"{etcd_program.parent}:{os.environ['PATH']}")
     with quick_directory() as folder, MixedCluster(folder, nodes=4) as nodes:
         yield nodes
-
-
-def kill(cluster, *nodes):
-    """Cut the power of nodes and their etcd members."""
-    processes = [cluster.processes.pop(node) for node in nodes]
-    for process in processes:
-        os.killpg(process.pid, signal.SIGKILL)
-    for process in processes:
-        process.wait()
 
 
 def start(cluster, *nodes):
@@ -76,7 +66,7 @@ def test_a_majority_serves_after_a_power_cut_a_removal_and_the_loss_of_each_node
     overwrite_all(cluster, None, b"whole")
     wait_until_any_node_can_be_lost(cluster)
 
-    kill(cluster, *cluster.nodes)
+    cluster.kill(*cluster.nodes)
     start(cluster, 0, 1, 2)
     overwrite_all(cluster, b"whole", b"-1")
 
@@ -84,12 +74,12 @@ def test_a_majority_serves_after_a_power_cut_a_removal_and_the_loss_of_each_node
     wait_until(lambda: cluster.cluster_command(0, "remove", missing).returncode == 0, "the removal")
     for lost in (0, 1, 2):
         wait_until_any_node_can_be_lost(cluster)
-        kill(cluster, lost)
+        cluster.kill(lost)
         overwrite_all(cluster, b"%d" % (lost - 1), b"%d" % lost)
         if lost != 2:
             start(cluster, lost)
 
-    kill(cluster, 1)
+    cluster.kill(1)
     wait_until(
         lambda: "not a majority" in readiness_problem(cluster, 0), "the last node to be unready"
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import shutil
+import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -72,7 +73,7 @@ def back_up_under_load(cluster, to):
             before = dict(load.acknowledged)
             command = threads.submit(cluster.run, CURRENT, *words)
             wait_until(lambda: command.done() or any(to.glob("*/1")), "the backup to begin")
-            cluster.processes[2].kill()
+            cluster.processes[2].send_signal(signal.SIGKILL)
             result = command.result()
         finally:
             load.is_over.set()

@@ -1,25 +1,31 @@
 """Nodes that are killed, paused, slow, cut off or without a drive lose no acknowledged write.
 
-CI plays the faults in CI_FAULTS once. With OBJSTORE_FAULT_SECONDS=1800 the cluster starts on the last release and is
-upgraded, and all faults alternate with the procedures of docs/cluster.md. OBJSTORE_SEED=17 sets their order, and
-OBJSTORE_FAULTS=slow,broken selects faults.
+Each fault lasts until the cluster has reacted to it and has served the clients of the other nodes. By default the faults in
+DEFAULT_FAULTS occur once. With OBJSTORE_FAULT_SECONDS=1800 the cluster starts on the last release and is upgraded, and all
+faults alternate with the procedures of docs/cluster.md. OBJSTORE_SEED=17 sets their order, and OBJSTORE_FAULTS=slow,broken
+selects faults.
 """
 
 from __future__ import annotations
 
 import os
 import random
+import re
 import signal
 import time
 from contextlib import contextmanager
 
 import pytest
 
+from objstore.cli.cluster.connection import call_node
+from objstore.cluster.peers.peers import VIEWS
+from objstore.metadata.partitioning import PARTITIONS_COUNT
 from tests.kit.machines.cluster_steps import STEPS, Workload, start_and_upgrade
 from tests.kit.machines.documented_cluster import DocumentedCluster
 from tests.kit.machines.hosts import Hosts
 from tests.kit.machines.loop_drives import LoopDrives
-from tests.kit.machines.mixed_cluster import extract_release
+from tests.kit.machines.mixed_cluster import extract_release, http_get
+from tests.kit.waiting import wait_until
 from tests.needs import require
 
 SECONDS = int(os.environ.get("OBJSTORE_FAULT_SECONDS", "0"))
@@ -175,11 +181,47 @@ def slow(cluster, victim, _):
 
 
 ALL_FAULTS = (killed, upgraded, full, broken, cut_off, stopped, mistaken, deaf, parted, slow)
-CI_FAULTS = "full,broken,cut_off,stopped,mistaken,parted"
-SELECTED = os.environ.get("OBJSTORE_FAULTS") or ("" if SECONDS else CI_FAULTS)
+DEFAULT_FAULTS = "full,broken,cut_off,stopped,mistaken,parted"
+SELECTED = os.environ.get("OBJSTORE_FAULTS") or ("" if SECONDS else DEFAULT_FAULTS)
 FAULTS = tuple(
     fault for fault in ALL_FAULTS if not SELECTED or fault.__name__ in SELECTED.split(",")
 )
+
+
+def metric(cluster, node, name):
+    page = http_get(f"{cluster.url(node)}/_/metrics").decode()
+    return float(re.search(rf"^{name} (\S+)$", page, re.MULTILINE)[1])
+
+
+def view_of(cluster, node, *, by):
+    views = call_node(cluster.peer_settings(by), {}, None, VIEWS, None)
+    return next(view for view in views if view.address == cluster.peer_address(node))
+
+
+def wait_for_leaders(cluster, nodes):
+    """Wait until these nodes together lead every partition of the catalog, each with a quorum."""
+    wait_until(
+        lambda: [metric(cluster, node, "objstore_metadata_partitions_writable") for node in nodes],
+        cluster.log_tails,
+        accept=lambda counts: sum(counts) == PARTITIONS_COUNT,
+        every_s=0.5,
+    )
+
+
+def wait_for_reaction(cluster, fault, victim, other):
+    """Wait until the cluster has detected the fault, and has moved the partition leaders that the fault disables."""
+    if fault is mistaken:
+        wait_until(
+            lambda: view_of(cluster, victim, by=other),
+            accept=lambda view: abs(view.clock_ahead_ms) > 3_000_000,
+        )
+    elif fault in (deaf, parted):
+        wait_until(
+            lambda: view_of(cluster, other, by=victim), accept=lambda view: view.state == "down"
+        )
+        wait_for_leaders(cluster, cluster.nodes)
+    elif fault is not slow:  # A slow link needs no reaction.
+        wait_for_leaders(cluster, [node for node in cluster.nodes if node != victim])
 
 
 def fault_step(fault, chance):
@@ -187,12 +229,18 @@ def fault_step(fault, chance):
 
     def step(cluster, load):
         victim, other = chance.sample(range(NODES), 2)
-        seconds = chance.uniform(1.0, 20.0 if SECONDS else 3.0)
+        extra_s = chance.uniform(0.0, 15.0) if SECONDS else 0.0
         troubled = {victim, other} if fault in (deaf, parted) else {victim}
         spared = {str(number) for number in cluster.nodes if number not in troubled}
-        load.begin(f"{fault.__name__} {victim} {other} {seconds:.1f} s", spared)
+        load.begin(f"{fault.__name__} {victim} {other}", spared)
+        # A node that leads nothing would need no failover.
+        wait_until(
+            lambda: metric(cluster, victim, "objstore_metadata_partitions_writable"), every_s=0.5
+        )
         with fault(cluster, victim, other):
-            time.sleep(seconds)
+            wait_for_reaction(cluster, fault, victim, other)
+            load.wait_for_all(QUIET_S, only_spared=True)
+            time.sleep(extra_s)
         load.wait_for_all(QUIET_S)
         settled = cluster.ask("wait", "--timeout", str(QUIET_S))
         assert settled.returncode == 0, settled.stdout
@@ -201,12 +249,14 @@ def fault_step(fault, chance):
     return step
 
 
-def test_no_fault_of_one_machine_takes_what_was_acknowledged(cluster, pattern, tmp_path):
+def test_fault_of_one_node_loses_no_acknowledged_write(cluster, pattern, tmp_path):
     """Every node agrees with what clients were told, and clients of the other nodes see no error."""
     chance, until = random.Random(SEED), time.monotonic() + SECONDS
     steps, loads = [fault_step(fault, chance) for fault in FAULTS], []
     if SECONDS:
-        loads.append(start_and_upgrade(cluster, extract_release(tmp_path / "release"), pattern))
+        loads.append(
+            start_and_upgrade(cluster, extract_release(tmp_path / "release", "d37f80e8"), pattern)
+        )
         steps += STEPS
     else:
         cluster.follow("Start a cluster")
@@ -218,7 +268,7 @@ def test_no_fault_of_one_machine_takes_what_was_acknowledged(cluster, pattern, t
     print("Longest call through an unaffected node, in seconds:", load.longest_pause_s)  # noqa: T201 - the figure of a long run
     for each in (*loads, load):
         each.verify()
-    await_whole(cluster)
+    wait_until(lambda: cluster.ask("check"), accept=lambda done: done.returncode == 0, every_s=3)
     missing, damaged = shards_of_new_objects(cluster, 1, count=2)
     missing.unlink()
     damaged.write_bytes(damaged.read_bytes()[:-1])
@@ -234,17 +284,7 @@ def shards_of_new_objects(cluster, number, *, count):
     before = set(kept("shards/*/*"))
     for each in range(count):
         cluster.client(0).put_object(Bucket=BUCKET, Key=f"last-{each}", Body=bytes(1_000_000))
-    until = time.monotonic() + QUIET_S
-    while (
-        len(new := set(kept("shards/*/*")) - before) < count
-    ):  # two of three copies are enough for an answer
-        assert time.monotonic() < until, new
-        time.sleep(0.1)
-    return new
-
-
-def await_whole(cluster):
-    """Wait until everything has all its copies again, and all replicas of the catalogue are the same."""
-    until = time.monotonic() + QUIET_S
-    while (told := cluster.ask("check")).returncode != 0:
-        assert time.monotonic() < until, told.stdout + told.stderr
+    # The response needs only two of three copies.
+    return wait_until(
+        lambda: set(kept("shards/*/*")) - before, accept=lambda new: len(new) >= count
+    )

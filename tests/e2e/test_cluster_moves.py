@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import random
-import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from itertools import count
 
@@ -17,14 +16,14 @@ from botocore.exceptions import BotoCoreError, ClientError
 from objstore.cli.cluster.changes import ask_for_change
 from tests.kit.clients.key_histories import KeyHistories
 from tests.kit.machines.cluster_steps import CONFIG
-from tests.kit.machines.trial_cluster import Loopback, TrialCluster
+from tests.kit.machines.mixed_cluster import MixedCluster
+from tests.kit.waiting import wait_until
 
 OBJECTS = int(os.environ.get("OBJSTORE_MOVE_OBJECTS", "60"))
 SIZE = 300_000
 """Large enough to be a file on each machine that has a copy."""
 LAST = 3
 BUCKET = "moves"
-DEADLINE_S = 300.0
 
 pytestmark = [
     pytest.mark.system(long=True),
@@ -36,7 +35,8 @@ pytestmark = [
 @pytest.fixture
 def cluster(etcd_program, tmp_path):
     """Give four machines; the last one waits until somebody wants its room."""
-    with TrialCluster(Loopback(), tmp_path, LAST + 1) as cluster:
+    with MixedCluster(tmp_path, nodes=LAST + 1) as cluster:
+        cluster.start_all()
         yield cluster
 
 
@@ -68,7 +68,7 @@ def test_a_machine_comes_and_goes_under_load(cluster, pattern):
         try:
             load.begin("a machine comes", {str(number) for number in spared})
             change(cluster, "add")
-            while not any(cluster.directory(LAST).glob("shards/*/*")):
+            while not any(cluster.directories(LAST)[0].glob("shards/*/*")):
                 read_right()
             cluster.kill(on_duty)
             cluster.start(on_duty)
@@ -87,48 +87,40 @@ def test_a_machine_comes_and_goes_under_load(cluster, pattern):
     print(f"{len(known)} shards, {told}")  # noqa: T201 - figures
     assert moved[:LAST] == [0] * LAST
     assert moved[LAST] > 0
-    until = time.monotonic() + DEADLINE_S
-    while (last := shards_of(cluster))[LAST] or sum(len(there & known) for there in last) > len(
-        known
-    ):
-        assert time.monotonic() < until, [
-            len(there) for there in last
-        ]  # what moved goes a little later
-        time.sleep(0.1)
+    last = wait_until(
+        lambda: shards_of(cluster),
+        "the deletion of moved shards",
+        accept=lambda now: not now[LAST] and sum(len(there & known) for there in now) <= len(known),
+    )
     assert known <= set().union(*last)
 
 
 def change(cluster, word):
     """Let the last machine hold data, or give it away."""
-    done = cluster.ask(word, cluster.places.address(LAST))
+    done = cluster.cluster_command(next(iter(cluster.processes)), word, cluster.peer_address(LAST))
     assert done.returncode == 0, done.stderr
 
 
 def await_moved(cluster, beside):
     """Call `beside` repeatedly until the rebalance has finished."""
-    until = time.monotonic() + DEADLINE_S
-    while not is_balanced(cluster):
-        assert time.monotonic() < until
-        beside()
-        time.sleep(0.3)
+    wait_until(lambda: is_balanced(cluster) or beside(), cluster.log_tails, every_s=0.3)
 
 
 def is_balanced(cluster):
     """Ask the node that has run longest, without the cost of starting the command."""
-    address = f"{cluster.places.address(next(iter(cluster.processes)))}:9002"
-    given = {"peer_address": address, "cluster_secret_file": str(cluster.secret)}
+    given = cluster.peer_settings(next(iter(cluster.processes)))
     return ask_for_change(given, {}, None, {"is_trial": True})[1].is_in_place
 
 
 def begun_s(log):
     """Return when a node last began to do the jobs of all; nothing where it never did."""
-    lines = [line for line in log.read_text().splitlines() if "jobs_begin" in line]
+    lines = [line for line in log.splitlines() if "jobs_begin" in line]
     return lines[-1].partition(" ")[0] if lines else ""
 
 
 def shards_of(cluster):
     """Return the names of the files with data that each machine has."""
     return [
-        {file.name for file in cluster.directory(number).glob("shards/*/*")}
+        {file.name for file in cluster.directories(number)[0].glob("shards/*/*")}
         for number in cluster.nodes
     ]

@@ -9,7 +9,12 @@ import pytest
 
 from objstore.model.limits import KIB
 from objstore.storage.layout import read_identity
-from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, extract_release
+from tests.kit.machines.mixed_cluster import (
+    CURRENT,
+    MixedCluster,
+    extract_release,
+    node_environment,
+)
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 from tests.needs import MOUNTING, require
@@ -24,17 +29,15 @@ OBJECTS_COUNT = 60
 class SizedCluster(MixedCluster):
     """The nodes of zone c have their drives on private tmpfs mounts."""
 
-    prefix: tuple[str, ...] = ()
-
     def start(self, node, code=CURRENT, options=()):
-        if node in TMPFS_MIB:
-            script = f'mount -t tmpfs -o size={TMPFS_MIB[node]}m none "$0" && exec "$@"'
-            self.prefix = (*MOUNTING, "sh", "-c", script, str(self.directories(node)[0]))
         super().start(node, code, (*options, "--zone", ZONES[node]))
-        self.prefix = ()
 
-    def _command(self, words):
-        return [*self.prefix, *super()._command(words)]
+    def _launch(self, node, code, words):
+        if node not in TMPFS_MIB:
+            return super()._launch(node, code, words)
+        script = f'mount -t tmpfs -o size={TMPFS_MIB[node]}m none "$0" && exec "$@"'
+        mount = (*MOUNTING, "sh", "-c", script, str(self.directories(node)[0]))
+        return self._spawn(node, [*mount, *self._command(words)], node_environment(code))
 
 
 def blocks_of(cluster, key):

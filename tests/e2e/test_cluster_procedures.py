@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-
 import pytest
 
 from tests.kit.machines.cluster_steps import STEPS, Workload, start_and_upgrade
 from tests.kit.machines.documented_cluster import DocumentedCluster, procedures
+from tests.kit.machines.hosts import Loopback
 from tests.kit.machines.mixed_cluster import extract_release
 from tests.kit.s3_twin.arena import quick_directory
 from tests.needs import require
@@ -16,23 +14,10 @@ from tests.needs import require
 pytestmark = [pytest.mark.system(long=True), pytest.mark.extended, pytest.mark.timeout(1800)]
 
 
-class PrivateLoopback:
-    """Loopback addresses that no other test uses, so that the ports of the manual are free."""
-
-    def __init__(self):
-        self._network = f"127.{64 + os.getpid() // 256 % 64}.{os.getpid() % 256}"
-
-    def address(self, number):
-        return f"{self._network}.{number + 1}"
-
-    def run(self, _number, command, **more):
-        return subprocess.Popen(command, **more)
-
-
 def test_every_procedure_keeps_all_acknowledged_writes(etcd_program, tmp_path, pattern):
     require("release")
-    with quick_directory() as folder, DocumentedCluster(PrivateLoopback(), folder) as cluster:
-        old = start_and_upgrade(cluster, extract_release(tmp_path / "release"), pattern)
+    with quick_directory() as folder, DocumentedCluster(Loopback(), folder) as cluster:
+        old = start_and_upgrade(cluster, extract_release(tmp_path / "release", "d37f80e8"), pattern)
         with Workload(cluster, pattern, "new") as load:
             for step in STEPS:
                 load.play(step)

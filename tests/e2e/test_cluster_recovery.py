@@ -5,9 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import signal
 import subprocess
-from contextlib import suppress
 
 import pytest
 
@@ -23,14 +21,6 @@ def cluster(etcd_program):
     with quick_directory() as folder, MixedCluster(folder) as nodes:
         nodes.start_all()
         yield nodes
-
-
-def kill(cluster, *nodes):
-    for node in nodes:
-        process = cluster.processes.pop(node)
-        with suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
-        process.wait()
 
 
 def status(cluster):
@@ -69,7 +59,7 @@ def test_the_survivor_serves_its_objects_and_fills_the_replacements(cluster):
     refused = cluster.cluster_command(0, "recover", *without)
     assert (refused.returncode, "responds" in refused.stderr) == (2, True), refused
 
-    kill(cluster, 0, 1, 2)
+    cluster.kill(0, 1, 2)
     cluster.start(0)  # It waits for etcd.
     runs: list[subprocess.CompletedProcess[str]] = []
 
@@ -87,7 +77,7 @@ def test_the_survivor_serves_its_objects_and_fills_the_replacements(cluster):
     client.put_object(Bucket="photos", Key="later", Body=bodies["later"])
 
     assert_expelled(cluster, 1, 2)
-    kill(cluster, 0)
+    cluster.kill(0)
     assert_expelled(cluster, 1)  # It remembers, although no recovered node runs.
 
     for node in (1, 2):
@@ -98,5 +88,5 @@ def test_the_survivor_serves_its_objects_and_fills_the_replacements(cluster):
     for node in (1, 2):
         cluster.start(node)
     wait_until_redundant(cluster)
-    kill(cluster, 0)
+    cluster.kill(0)
     assert_readable(1)

@@ -6,7 +6,6 @@ import os
 import shutil
 import signal
 import threading
-import time
 import uuid
 from contextlib import contextmanager
 
@@ -15,8 +14,9 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from objstore.testing import S3Server
 from tests.kit.clients.processes import scatter, workers_of
+from tests.kit.machines.warm_server import QUICK, WarmServer
+from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
@@ -39,14 +39,6 @@ def client_of(server, *, attempts=0):
 def places(top, count):
     """Return the directories of a server."""
     return [top / f"d{number}" for number in range(count)]
-
-
-def wait_for(condition, what, deadline_s=600.0):
-    """Return when a condition holds."""
-    end = time.monotonic() + deadline_s
-    while not condition():
-        assert time.monotonic() < end, what
-        time.sleep(0.02)
 
 
 def is_ready(server):
@@ -128,26 +120,25 @@ def registers_on(server, count=3):
 def go_on(threads, steps=8):
     """Return when every register has come further."""
     goals = [(thread, thread.acknowledged + steps) for thread in threads]
-    wait_for(lambda: all(thread.acknowledged >= goal for thread, goal in goals), "no progress")
+    wait_until(lambda: all(thread.acknowledged >= goal for thread, goal in goals), "no progress")
 
 
 def test_a_write_is_read_in_every_process_wherever_its_leader_moves(tmp_path):
     """Wipe one directory after the other: leaders move, files vanish and come back, and no process ever answers from the past."""
     directories = places(tmp_path, 3)
-    with S3Server(directories, buckets=[BUCKET], arguments=WORKERS) as server:
+    with WarmServer(directories, buckets=[BUCKET], arguments=WORKERS, tuned=QUICK) as server:
         with registers_on(server) as threads:
             go_on(threads)
             for directory in directories:
                 wipe(directory)
                 go_on(threads)
-                wait_for(lambda d=directory: (d / "catalog.sqlite").exists(), "not formatted")
-                wait_for(
+                wait_until(lambda d=directory: (d / "catalog.sqlite").exists(), "not formatted")
+                wait_until(
                     lambda: (
                         value_of(server, "objstore_metadata_partitions_to_align") == 0
                         and value_of(server, "objstore_metadata_replicas_offline") == 0
                     ),
-                    "not whole again",
-                    60,
+                    server.log_tail,
                 )
             go_on(threads)
         assert server.stop() == 0
@@ -156,24 +147,24 @@ def test_a_write_is_read_in_every_process_wherever_its_leader_moves(tmp_path):
 def test_a_worker_starts_while_the_first_directory_is_gone(tmp_path):
     """No directory is special: neither what a worker is told nor what it opens may hang on the first one."""
     directories = places(tmp_path, 3)
-    with S3Server(directories, buckets=[BUCKET], arguments=WORKERS) as server:
+    with WarmServer(directories, buckets=[BUCKET], arguments=WORKERS, tuned=QUICK) as server:
         client = client_of(server, attempts=8)
         body = os.urandom(300_000)
         client.put_object(Bucket=BUCKET, Key="k", Body=body)
         directories[0].rename(tmp_path / "away")
-        wait_for(lambda: "drive_lost" in server.log_tail(), "not seen")
+        wait_until(lambda: "drive_lost" in server.log_tail(), "not seen")
         for victim in workers_of(server):
             os.kill(victim, signal.SIGKILL)
-            wait_for(
+            wait_until(
                 lambda v=victim: v not in (now := workers_of(server)) and len(now) == 2,
                 "no new worker",
             )
-        wait_for(lambda: is_ready(server), "not ready")
+        wait_until(lambda: is_ready(server), "not ready")
         for number in range(20):
             client.put_object(Bucket=BUCKET, Key=f"n{number}", Body=body)
             assert client.get_object(Bucket=BUCKET, Key="k")["Body"].read() == body
         (tmp_path / "away").rename(directories[0])
-        wait_for(lambda: "drive_returned" in server.log_tail(), "not back")
+        wait_until(lambda: "drive_returned" in server.log_tail(), "not back")
         for number in range(20):
             assert client.get_object(Bucket=BUCKET, Key=f"n{number}")["Body"].read() == body
 
@@ -181,7 +172,7 @@ def test_a_worker_starts_while_the_first_directory_is_gone(tmp_path):
 def test_buckets_are_the_same_in_every_process_after_a_drive_is_lost(tmp_path):
     """The control store has lost a copy: workers must go on reading what counts, not what a file has."""
     directories = places(tmp_path, 3)
-    with S3Server(directories, arguments=WORKERS) as server:
+    with WarmServer(directories, arguments=WORKERS, tuned=QUICK) as server:
         client = client_of(server)
         for number in range(30):
             if number == 10:
@@ -200,7 +191,9 @@ def test_buckets_are_the_same_in_every_process_after_a_drive_is_lost(tmp_path):
 
 def test_nothing_acknowledged_is_lost_when_the_owner_is_killed(tmp_path):
     """Workers end with it; the next start finds what any process acknowledged."""
-    with S3Server(places(tmp_path, 3), buckets=[BUCKET], arguments=WORKERS) as server:
+    with WarmServer(
+        places(tmp_path, 3), buckets=[BUCKET], arguments=WORKERS, tuned=QUICK
+    ) as server:
         for _ in range(2):
             threads = [Register(server, f"killed-{number}/") for number in range(3)]
             for thread in threads:

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from objstore.cli import main as product
 from objstore.clock import SystemClock
 from objstore.config.settings import Settings
 from objstore.drives.file_limit import connections_that_fit
+from objstore.lazy_imports import preload_lazy_imports
 from objstore.observability.health import Readiness
 from objstore.server.serve import run as run_node
 from objstore.testing.rehearsal.door import Door
@@ -21,12 +23,20 @@ from objstore.testing.rehearsal.owner import Owner
 from objstore.testing.rehearsal.stage import Stage, open_stage
 from objstore.testing.rehearsal.stage_clock import StageClock
 
-__all__ = ["fitted", "run"]
+__all__ = ["fitted", "import_rest", "run"]
 
 
 def run(owner: Owner) -> None:
     """Run the command line and end the process."""
     product.run_command(product.serve_command(partial(_serve, owner)))
+
+
+def import_rest() -> None:
+    """Import what each server would otherwise import for itself, during and after its start."""
+    preload_lazy_imports()
+    for backend in ("single", "multidrive"):
+        import_module(f"objstore.server.backends.{backend}")
+    gc.freeze()
 
 
 def _serve(owner: Owner, dirs: tuple[Path, ...], config: Path | None, **options: Any) -> int:

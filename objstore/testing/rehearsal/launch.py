@@ -35,14 +35,14 @@ def main() -> None:
     from objstore.testing.rehearsal.owner import Owner  # noqa: PLC0415 - known only now
 
     owner = Owner.at_standard_input(Path(command[1])) if command else None
-    from objstore.testing.rehearsal.command import run  # noqa: PLC0415 - takes its time
+    from objstore.testing.rehearsal.command import import_rest, run  # noqa: PLC0415 - takes its time
 
     if owner is None:
         from objstore.testing.rehearsal.mould import Mould  # noqa: PLC0415 - if at all
 
         gc.freeze()  # forks share what is never touched
         os.chdir("/")  # a drive that a test has mounted must not stay busy
-        command = Mould(socket.socket(fileno=os.dup(0))).await_order()
+        command = Mould(socket.socket(fileno=os.dup(0)), import_rest).await_order()
         owner = Owner.at_standard_input(Path(command[1]))
     syncs, _, *words = command
     if syncs == UNSYNCED:

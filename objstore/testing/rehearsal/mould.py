@@ -23,6 +23,7 @@ NUMBER: Final = struct.Struct("!i")
 """How an owner is told a process id, and an exit code."""
 _READ_BYTES: Final = 65_536
 _FILES_COUNT: Final = 2
+_MANY_FORKS: Final = 10
 _RETRY_TIMEOUT_S: Final = 10.0
 """What an owner may take to send his order once he has begun; the others wait."""
 _PEER: Final = struct.Struct("3i")
@@ -34,7 +35,12 @@ Order = dict[str, Any]
 class Mould:
     """Forks a server for everybody who asks."""
 
-    def __init__(self, listener: socket.socket) -> None:
+    def __init__(
+        self, listener: socket.socket, import_rest: Callable[[], None] = lambda: None
+    ) -> None:
+        """`import_rest` loads the modules that a server imports during and after its start. Only long runs wait for it."""
+        self._import_rest = import_rest
+        self._forks_count = 0
         self._owners_count = 0
         self._open = selectors.PollSelector()  # one that forks do not share
         self._watch(listener, partial(self._accept, listener))
@@ -64,6 +70,9 @@ class Mould:
             self._leave(owner)
             return None
         self._open.modify(owner, selectors.EVENT_READ, partial(self._leave, owner))
+        self._forks_count += 1
+        if self._forks_count == _MANY_FORKS:
+            self._import_rest()
         life, held = socket.socketpair()
         pid = os.fork()
         if pid == 0:

@@ -168,12 +168,16 @@ class KeyHistories:
             self._what, self._spared = what, spared
             self.longest_s, self.troubled = 0.0, 0
 
-    def wait_for_all(self, seconds: float) -> None:
-        """Wait until every client is served again."""
+    def wait_for_all(self, seconds: float, *, only_spared: bool = False) -> None:
+        """Wait until every client, or every client of the spared nodes, has completed several more calls without an error."""
+
+        def are_served() -> bool:
+            names = [name for name in self._good if name[0] in self._spared or not only_spared]
+            return bool(names) and all(self._good[name] >= _SETTLED for name in names)
+
         with self._news:
             self._good = defaultdict(int, dict.fromkeys(self._good, 0))
-            is_well = lambda: all(good >= _SETTLED for good in self._good.values())  # noqa: E731 - said once
-            assert self._news.wait_for(is_well, seconds), (self._what, dict(self._good))
+            assert self._news.wait_for(are_served, seconds), (self._what, dict(self._good))
 
     def told(self) -> str:
         """Return a line for the present fault."""

@@ -10,10 +10,10 @@ import signal
 import socket
 import ssl
 import subprocess
-import time
 import uuid
 from abc import ABC, abstractmethod
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Self
 
@@ -26,9 +26,9 @@ import redis
 from objstore.testing.endpoint import TlsFiles
 from objstore.testing.ports import free_port
 from tests import needs
+from tests.kit.waiting import wait_until
 
 PASSWORD = "broker-secret"
-_START_S = 180
 
 
 class Broker(ABC):
@@ -71,14 +71,18 @@ class Broker(ABC):
             )
 
     def wait_ready(self) -> None:
-        deadline = time.monotonic() + _START_S
-        while self._process and self._process.poll() is None and time.monotonic() < deadline:
+        log = partial((self.folder / "log").read_text, errors="replace")
+
+        def is_listening() -> bool:
+            assert self._process is not None
+            assert self._process.poll() is None, log()
             with suppress(OSError):
                 for port in (self.port, self.tls_port) if self.tls else (self.port,):
                     socket.create_connection(("127.0.0.1", port), 1).close()
-                return
-            time.sleep(0.02)
-        raise AssertionError((self.folder / "log").read_text(errors="replace")[-3000:])
+                return True
+            return False
+
+        wait_until(is_listening, log)
 
     def kill(self) -> None:
         if self._process is not None:

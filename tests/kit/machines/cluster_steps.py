@@ -146,7 +146,7 @@ def roll_back_one_node(cluster: DocumentedCluster, load: Workload) -> None:
         cluster.kill(2)
     cluster.start(2)
     cluster.follow("A node or etcd was restored from a snapshot")
-    assert "node_rolled_back" in cluster.log(2).read_text()
+    assert "node_rolled_back" in cluster.log(2)
 
 
 def lose_etcd(cluster: DocumentedCluster, load: Workload) -> None:

@@ -13,14 +13,17 @@ import shutil
 import subprocess
 import sys
 import tomllib
+from collections import defaultdict
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final, Self
+from typing import Any, Final
 
 from objstore.testing.program import inherited_environment
 from tests.kit.clients.processes import ONE_PROCESS
 from tests.kit.machines.etcd_process import find_etcd
-from tests.kit.machines.trial_cluster import ACCESS_KEY, SECRET_KEY, Places, TrialCluster
+from tests.kit.machines.fork_server import run_program
+from tests.kit.machines.hosts import Hosts, Loopback
+from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
 
 __all__ = ["DocumentedCluster", "procedures"]
 
@@ -37,21 +40,29 @@ def procedures() -> dict[str, list[str]]:
     return {title: found for title, found in zip(parts[::2], blocks, strict=True) if found}
 
 
-class DocumentedCluster(TrialCluster):
-    """Four machines, none of them started. `node1` in the manual is number 0."""
+class DocumentedCluster(MixedCluster):
+    """Four hosts, none of them started. `node1` in the manual is number 0. Every node is a new process with default constants."""
 
-    def __init__(self, places: Places, folder: Path, directories: Sequence[Path] = ()) -> None:
-        super().__init__(places, folder, _FOUNDERS, directories=directories)
-        self.secret.unlink()
+    def __init__(
+        self, places: Hosts | Loopback, folder: Path, directories: Sequence[Path] = ()
+    ) -> None:
+        super().__init__(folder, nodes=_FOUNDERS)
+        self.places = places
         self.secret = self._etc(0) / "objstore.key"
+        self.environment: dict[int, dict[str, str]] = defaultdict(dict)
+        """Additional variables of each node, from its next start on."""
         self.release: dict[int, Path] = {}
         """The nodes that run an older release, and its code."""
         self.covered: set[str] = set()
+        self._directories = directories or [folder / f"node-{n}" for n in range(_FOUNDERS + 1)]
         for number in range(_FOUNDERS + 1):
             self.install(number)
 
-    def __enter__(self) -> Self:
-        return self
+    def directory(self, number: int) -> Path:
+        return self._directories[number]
+
+    def directories(self, node: int) -> list[Path]:
+        return [self.directory(node)]
 
     def install(self, number: int) -> None:
         """Write the settings file of the manual, with the address of this node."""
@@ -61,26 +72,31 @@ class DocumentedCluster(TrialCluster):
         self.directory(number).mkdir(exist_ok=True)
         (self._etc(number) / "objstore.toml").write_text(self._localize(settings, number))
 
-    def url(self, number: int) -> str:
-        settings = tomllib.loads((self._etc(number) / "objstore.toml").read_text())
-        return f"http://{settings['address']}"
+    def url(self, node: int) -> str:
+        return f"http://{self._settings(node)['address']}"
 
-    def start(self, number: int) -> None:
-        code = {"PYTHONPATH": str(self.release[number])} if number in self.release else {}
+    def console_url(self, node: int) -> str:
+        return f"http://{self._environment(node)['OBJSTORE_CONSOLE_ADDRESS']}"
+
+    def peer_address(self, node: int) -> str:
+        return str(self._settings(node)["peer_address"])
+
+    def _settings(self, number: int) -> dict[str, Any]:
+        return tomllib.loads((self._etc(number) / "objstore.toml").read_text())
+
+    def start(self, node: int) -> None:
+        """Start a node with its settings file, as its service does."""
+        code = {"PYTHONPATH": str(self.release[node])} if node in self.release else {}
         program = _RELEASE_PROGRAM if code else ("objstore-node",)
-        with self.log(number).open("ab") as log:
-            self.processes[number] = self.places.run(
-                number,
-                ["setpriv", "--pdeathsig", "KILL", *program, "serve"],
-                env=self._environment(number) | self.environment[number] | code,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-            )
+        environment = self._environment(node) | self.environment[node] | code
+        self.processes[node] = self._spawn(node, [*program, "serve"], environment)
+
+    def _prefix(self, node: int) -> Sequence[str]:
+        return self.places.prefix(node)
 
     def ask(self, *words: str) -> subprocess.CompletedProcess[str]:
-        return self.shell(next(iter(self.processes)), " ".join(("objstore-node cluster", *words)))
+        """Run an `objstore-node cluster` command on the longest-running node: a restarted one may not listen yet."""
+        return run_program(["cluster", *words], self._environment(next(iter(self.processes))))
 
     def are_connected(self) -> bool:
         """Return whether the first node reaches all members."""
@@ -139,17 +155,14 @@ class DocumentedCluster(TrialCluster):
 
     def _systemctl(self, number: int, verb: str, *, waits: bool) -> None:
         if verb in {"stop", "restart"}:
-            assert self.stop(number) == 0, self.log(number).read_text()[-4000:]
+            self.stop(number)
         if verb in {"start", "restart"}:
             self.start(number)
             if waits:
                 self.wait_ready(number)
 
     def _describe(self, done: subprocess.CompletedProcess[str]) -> str:
-        logs = (f"--- node{n + 1}\n{self.log(n).read_text()[-3000:]}" for n in self.processes)
-        return "\n".join(
-            (f"{done.args[-1]}: exit {done.returncode}", done.stdout, done.stderr, *logs)
-        )
+        return f"{done.args[-1]}: exit {done.returncode}\n{done.stdout}\n{done.stderr}\n{self.log_tails()}"
 
     def _etc(self, number: int) -> Path:
         return self.folder / f"etc-{number + 1}"
@@ -169,7 +182,7 @@ class DocumentedCluster(TrialCluster):
             "PATH": os.pathsep.join([*map(str, programs), os.environ.get("PATH", "")]),
             "OBJSTORE_CONFIG": str(self._etc(number) / "objstore.toml"),
             "OBJSTORE_CONSOLE_ADDRESS": f"{self.places.address(number)}:9001",
-            "OBJSTORE_ROOT_ACCESS_KEY": ACCESS_KEY,
-            "OBJSTORE_ROOT_SECRET_KEY": SECRET_KEY,
+            "OBJSTORE_ROOT_ACCESS_KEY": ROOT_KEYS[0],
+            "OBJSTORE_ROOT_SECRET_KEY": ROOT_KEYS[1],
         }
         return inherited_environment() | ONE_PROCESS | own

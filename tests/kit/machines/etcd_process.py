@@ -11,8 +11,8 @@ import shutil
 import signal
 import ssl
 import subprocess
-import time
 from collections.abc import Sequence
+from functools import cache
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
@@ -23,6 +23,7 @@ from objstore.cluster.etcd.versions import check_server_version
 from objstore.model.errors import ControlStoreUnfit, check
 from objstore.testing.ports import free_port
 from tests.kit.machines.signals import pause
+from tests.kit.waiting import wait_until
 
 __all__ = ["EtcdProcess", "find_etcd"]
 
@@ -44,6 +45,7 @@ def find_etcd() -> Path | None:
     return next((Path(each) for each in found if each and _is_fit(each)), None)
 
 
+@cache
 def _is_fit(program: str) -> bool:
     """Tell whether this is an etcd that the store does not refuse."""
     try:
@@ -117,13 +119,9 @@ class EtcdProcess:
 
     def await_ready(self) -> None:
         """Wait until the server serves; raise `InvariantError` with the end of its log if it does not."""
-        deadline_s = time.monotonic() + START_S
-        while time.monotonic() < deadline_s and self._process and self._process.poll() is None:
-            if self._is_healthy():
-                return
-            time.sleep(_POLL_S)
-        log = (self._directory / "etcd.log").read_text("utf-8", "replace")
-        check(False, f"etcd did not start: {log[-2000:]}")
+        process, log = self._running(), (self._directory / "etcd.log").read_text
+        wait_until(lambda: process.poll() is not None or self._is_healthy(), log, every_s=_POLL_S)
+        check(process.poll() is None, f"etcd did not start: {log()[-2000:]}")
 
     def _is_healthy(self) -> bool:
         if self.url.startswith("https:"):

@@ -1,7 +1,7 @@
 """Simulated hosts: one network namespace each, on a bridge, with links that can be cut, slowed and restored.
 
     with Hosts(3) as hosts:
-        process = hosts.run(0, ["objstore-node", "serve", ...])   # a `subprocess.Popen`, on 198.18.N.1
+        Popen([*hosts.prefix(0), "objstore-node", "serve"])        # on 198.18.N.1
         hosts.cut(0, 1)                                            # what 0 sends to 1 is lost; 1 still reaches 0
         hosts.mend()
 
@@ -21,9 +21,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import Final, Self
 
-__all__ = ["Hosts", "stable_network", "why_not"]
+__all__ = ["Hosts", "Loopback", "stable_network", "why_not"]
 
 _NOBODY: Final = "02:00:00:00:00:fe"
 """A hardware address that no machine has: what is sent to it is lost, and the sender is told nothing."""
@@ -64,6 +64,20 @@ def why_not() -> str:
             return ""
     except OSError as error:
         return str(error)
+
+
+class Loopback:
+    """Hosts that are only loopback addresses of this machine. Links cannot be cut."""
+
+    def __init__(self) -> None:
+        """The network is private to this process, so that fixed ports are free."""
+        self._network = f"127.{64 + os.getpid() // 256 % 64}.{os.getpid() % 256}"
+
+    def address(self, number: int) -> str:
+        return f"{self._network}.{number + 1}"
+
+    def prefix(self, number: int) -> Sequence[str]:
+        return ()
 
 
 class Hosts:
@@ -119,9 +133,9 @@ class Hosts:
             _ip("link", "delete", name, is_sure=False)  # which goes later than its other end
         _ip("link", "delete", self._bridge, is_sure=False)
 
-    def run(self, number: int, command: Sequence[str], **more: Any) -> subprocess.Popen[bytes]:
-        """Start a program on a machine; takes what `subprocess.Popen` takes."""
-        return subprocess.Popen(["ip", "netns", "exec", self._names[number], *command], **more)
+    def prefix(self, number: int) -> Sequence[str]:
+        """Return the words in front of a command that run it on a host."""
+        return ("ip", "netns", "exec", self._names[number])
 
     def cut(self, sender: int, receiver: int) -> None:
         """Lose what one machine sends to another; the other way stays open."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import http.client
 import os
 import subprocess
-import time
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Self
@@ -13,6 +12,7 @@ from typing import Any, Self
 import boto3
 
 from objstore.testing.ports import free_port
+from tests.kit.waiting import wait_until
 
 __all__ = ["MinioServer"]
 
@@ -42,9 +42,8 @@ class MinioServer:
         address = f"127.0.0.1:{self._port}"
         command = [str(self._programs / "minio"), "server", "data", "--address", address, "--quiet"]
         self._process = subprocess.Popen(command, env=self.environment, cwd=self._directory)
-        while not self._is_ready():
-            assert self._process.poll() is None, "MinIO did not start"
-            time.sleep(0.05)
+        wait_until(lambda: self._process.poll() is not None or self._is_ready(), "MinIO")
+        assert self._process.poll() is None, "MinIO did not start"
         return self
 
     def __exit__(self, *_: object) -> None:

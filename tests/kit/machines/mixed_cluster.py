@@ -1,4 +1,4 @@
-"""Loopback cluster in which each node runs either the current code or an earlier release.
+"""The cluster harness: real nodes, each of which runs either the current code or an earlier release.
 
     release = extract_release(tmp_path / "release")
     with MixedCluster(tmp_path) as cluster:
@@ -6,8 +6,8 @@
         cluster.restart(0, CURRENT)  # Node 0 is upgraded. Nodes 1 and 2 still run the release.
         cluster.client(0).list_buckets()
 
-Both versions use the interpreter and libraries of the current environment. The cluster is driven only through the command
-line and HTTP, so this module does not depend on the internals of either version.
+Both versions use the interpreter and libraries of the current environment, and the current code starts from the fork server. The
+cluster is driven only through the command line and HTTP, so this module does not depend on the internals of either version.
 """
 
 from __future__ import annotations
@@ -17,10 +17,13 @@ import os
 import signal
 import subprocess
 import sys
+import tempfile
+import threading
 import urllib.error
 import urllib.request
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
+from functools import cache
 from pathlib import Path
 from typing import Any, Final, Self
 
@@ -30,8 +33,10 @@ from botocore.awsrequest import AWSRequest
 from botocore.config import Config
 from botocore.credentials import Credentials
 
+from objstore.testing.forks import ServerProcess
 from tests.kit.clients.processes import ONE_PROCESS
 from tests.kit.machines.etcd_process import find_etcd
+from tests.kit.machines.fork_server import fork_program, run_program
 from tests.kit.machines.ports import reserved_ports
 from tests.kit.waiting import wait_until
 
@@ -42,7 +47,7 @@ __all__ = [
     "MixedCluster",
     "extract_release",
     "http_get",
-    "wait_until",
+    "node_environment",
 ]
 
 CURRENT: Final = Path(__file__).resolve().parents[3]
@@ -64,13 +69,26 @@ from objstore.server.entry import main
 main()
 """
 _DIRECT: Final = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+_CREATING_CLIENT: Final = threading.Lock()
+_session = cache(boto3.Session)
+"""One session for all clusters, because each one parses the service models again."""
 
 
 def extract_release(directory: Path, commit: str = RELEASE) -> Path:
-    """Extract the `objstore` package of a commit into a directory, and return the directory."""
+    """Put the `objstore` package of a commit into a directory, and return the directory.
+
+    The package is a link into `build/releases/`, so that tests share its bytecode. Do not change its files.
+    """
+    cached = CURRENT / "build" / "releases" / commit
+    if not cached.exists():
+        cached.parent.mkdir(parents=True, exist_ok=True)
+        archive = subprocess.check_output(["git", "archive", commit, "objstore"], cwd=CURRENT)
+        with tempfile.TemporaryDirectory(dir=cached.parent) as new:
+            subprocess.run(["tar", "-x", "-C", new], input=archive, check=True)
+            with suppress(OSError):  # Another process was faster.
+                Path(new, "objstore").rename(cached)
     directory.mkdir(parents=True, exist_ok=True)
-    archive = subprocess.check_output(["git", "archive", commit, "objstore"], cwd=CURRENT)
-    subprocess.run(["tar", "-x", "-C", str(directory)], input=archive, check=True)
+    (directory / "objstore").symlink_to(cached)
     return directory
 
 
@@ -89,6 +107,7 @@ class MixedCluster:
     """Nodes numbered from 0, each with its own etcd member. Leaving the block kills the nodes that still run.
 
     With `nodes=1` it is a standalone server. `clock_offset_s` shifts the wall clock of main processes, but not of workers.
+    `tuned` overrides constants of the current code (see `tests.kit.machines.tuning`).
     """
 
     def __init__(
@@ -99,16 +118,17 @@ class MixedCluster:
         drives: int = 1,
         first_port: int = 0,
         clock_offset_s: int = 0,
+        tuned: Mapping[str, Any] | None = None,
     ) -> None:
         self.folder = folder
         self.nodes = range(nodes)
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.processes: dict[int, ServerProcess] = {}
         self.code: dict[int, Path] = {}
         """The code that each node was last started with."""
+        self.secret = folder / "cluster.key"
         self._drives = drives
         self._clock_offset_s = clock_offset_s
-        self._secret = folder / "cluster.key"
-        self._session = boto3.Session()
+        self._tuned = tuned
         self._reservation = ExitStack()
         self._first_port = self._reservation.enter_context(
             reserved_ports(nodes * _PORTS_PER_NODE, first=first_port)
@@ -119,11 +139,7 @@ class MixedCluster:
         return self
 
     def __exit__(self, *_: object) -> None:
-        for process in self.processes.values():
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
-        self.processes.clear()
+        self.kill(*self.processes)
         self._reservation.close()
 
     def url(self, node: int) -> str:
@@ -138,32 +154,68 @@ class MixedCluster:
         """Return a node's data directories."""
         return [self.folder / f"node-{node}" / f"drive-{drive}" for drive in range(self._drives)]
 
+    def peer_address(self, node: int) -> str:
+        """Return the address at which the other nodes call a node."""
+        return self._address(node, 2)
+
+    def peer_settings(self, node: int) -> dict[str, str]:
+        """Return the settings with which the functions of `objstore.cli.cluster` call a node from this process."""
+        return {"peer_address": self.peer_address(node), "cluster_secret_file": str(self.secret)}
+
+    def log_path(self, node: int) -> Path:
+        return self.folder / f"node-{node}.log"
+
     def log(self, node: int) -> str:
         """Return the output of all runs of a node."""
-        return (self.folder / f"node-{node}.log").read_text(encoding="utf-8")
+        return self.log_path(node).read_text(encoding="utf-8")
+
+    def log_tails(self) -> str:
+        """Return the end of each running node's log, for a failure message."""
+        return "\n".join(f"--- node {node}\n{self.log(node)[-3000:]}" for node in self.processes)
 
     def start(self, node: int, code: Path = CURRENT, options: Sequence[str] = ()) -> None:
-        """Start a node with the `objstore` package in `code`, without waiting for it."""
+        """Start a node with the `objstore` package in `code`, without waiting for it. `options` may replace `--join`."""
         for directory in self.directories(node):
             directory.mkdir(parents=True, exist_ok=True)
         words = ["serve", *map(str, self.directories(node)), *options]
         words += ["--address", self._address(node, 0), "--console-address", self._address(node, 1)]
         if len(self.nodes) > 1:
-            if not self._secret.exists():
-                self._secret.touch(mode=0o600)
-                self._secret.write_text(self.run(code, "cluster", "secret").stdout)
-            members = ",".join(self._address(other, 2) for other in self.nodes)
-            words += ["--join", members, *self._peer_options(node)]
+            if not self.secret.exists():
+                self.secret.touch(mode=0o600)
+                self.secret.write_text(self.run(code, "cluster", "secret").stdout)
+            if "--join" not in options:
+                words += ["--join", ",".join(map(self.peer_address, self.nodes))]
+            words += self._peer_options(node)
         self.code[node] = code
-        with (self.folder / f"node-{node}.log").open("ab") as log:
-            self.processes[node] = subprocess.Popen(
-                ["setpriv", "--pdeathsig", "KILL", *self._command(words)],
-                env=_environment(code),
+        self.processes[node] = self._launch(node, code, words)
+
+    def _launch(self, node: int, code: Path, words: Sequence[str]) -> ServerProcess:
+        if self._can_fork(code):
+            return fork_program(
+                words, node_environment(code), self.log_path(node), tuned=self._tuned
+            )
+        return self._spawn(node, self._command(words), node_environment(code))
+
+    def _spawn(
+        self, node: int, command: Sequence[str], environment: Mapping[str, str]
+    ) -> ServerProcess:
+        """Start a node as a new process."""
+        with self.log_path(node).open("ab") as log:
+            return subprocess.Popen(
+                [*self._prefix(node), "setpriv", "--pdeathsig", "KILL", *command],
+                env=environment,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
             )
+
+    def _prefix(self, node: int) -> Sequence[str]:
+        """Return the words in front of a new process's command line, for example to enter a namespace."""
+        return ()
+
+    def _can_fork(self, code: Path) -> bool:
+        return (code / "objstore").samefile(CURRENT / "objstore") and not self._clock_offset_s
 
     def wait_ready(self, node: int) -> None:
         """Wait until a node reports that it is ready. Raises `RuntimeError` if it exits instead."""
@@ -175,7 +227,7 @@ class MixedCluster:
                 return bool(http_get(f"{self.url(node)}/_/health/ready"))
             return False
 
-        wait_until(is_ready, f"node {node} to be ready")
+        wait_until(is_ready, self.log_tails)
 
     def start_all(self, code: Path = CURRENT, options: Sequence[str] = ()) -> None:
         """Start all nodes with the same code, and wait until they are ready."""
@@ -187,7 +239,7 @@ class MixedCluster:
     def stop(self, *nodes: int) -> None:
         """Shut down nodes with SIGTERM. Raises `RuntimeError` unless they exit with code 0."""
         for node in nodes:
-            self.processes[node].terminate()
+            self.processes[node].send_signal(signal.SIGTERM)
         for node in nodes:
             exit_code = self.processes[node].wait(_TIMEOUT_S)
             del self.processes[node]
@@ -196,6 +248,15 @@ class MixedCluster:
                     f"node {node} exited with {exit_code}:\n{self.log(node)[-4000:]}"
                 )
 
+    def kill(self, *nodes: int) -> None:
+        """End nodes and their etcd members with SIGKILL, all at the same moment."""
+        processes = [self.processes.pop(node) for node in nodes]
+        for process in processes:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+        for process in processes:
+            process.wait()
+
     def restart(self, node: int, code: Path = CURRENT, options: Sequence[str] = ()) -> None:
         """Stop a node, start it with the given code, and wait until it is ready."""
         self.stop(node)
@@ -203,18 +264,21 @@ class MixedCluster:
         self.wait_ready(node)
 
     def client(
-        self, node: int, service: str = "s3", keys: Sequence[str] = ROOT_KEYS, attempts: int = 1
+        self,
+        node: int,
+        service: str = "s3",
+        keys: Sequence[str] = ROOT_KEYS,
+        attempts: int = 1,
+        **more: Any,
     ) -> Any:
         """Return a boto3 client. `keys` are the access key, the secret key and an optional session token."""
         names = ("aws_access_key_id", "aws_secret_access_key", "aws_session_token")
         config = Config(retries={"mode": "standard", "total_max_attempts": attempts}, proxies={})
-        return self._session.client(
-            service,
-            "us-east-1",
-            endpoint_url=self.url(node),
-            config=config,
-            **dict(zip(names, keys, strict=False)),
+        arguments = {"endpoint_url": self.url(node), "config": config} | dict(
+            zip(names, keys, strict=False)
         )
+        with _CREATING_CLIENT:
+            return _session().client(service, "us-east-1", **arguments | more)
 
     def admin(
         self,
@@ -234,9 +298,11 @@ class MixedCluster:
 
     def run(self, code: Path, *words: str) -> subprocess.CompletedProcess[str]:
         """Run an `objstore-node` command with the given code."""
+        if self._can_fork(code):
+            return run_program(words, node_environment(code), tuned=self._tuned)
         return subprocess.run(
             self._command(words),
-            env=_environment(code),
+            env=node_environment(code),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -256,16 +322,16 @@ class MixedCluster:
     def _peer_options(self, node: int) -> list[str]:
         return [
             "--peer-address",
-            self._address(node, 2),
+            self.peer_address(node),
             "--cluster-secret-file",
-            str(self._secret),
+            str(self.secret),
         ]
 
     def _command(self, words: Sequence[str]) -> list[str]:
         return [sys.executable, "-P", "-c", _LAUNCHER, str(self._clock_offset_s), *words]
 
 
-def _environment(code: Path) -> dict[str, str]:
+def node_environment(code: Path) -> dict[str, str]:
     """Return a node's environment. Worker processes inherit `PYTHONPATH`, so they run the same code."""
     if not (code / "objstore" / "__init__.py").is_file():
         raise FileNotFoundError(f"{code} has no objstore package")

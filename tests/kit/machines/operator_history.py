@@ -25,7 +25,7 @@ from tests.kit.clients.wire import Wire, rendered
 from tests.kit.machines.log_pipe import LogPipe, PipedServer
 from tests.kit.machines.places import Filesystems, Folders
 from tests.kit.machines.warm_server import SMALL
-from tests.pauses import Stopwatch
+from tests.kit.waiting import TIMEOUT_S
 
 __all__ = ["History", "Step", "Wrong", "make_steps"]
 
@@ -40,9 +40,6 @@ TUNED = SMALL | {
     "objstore.metadata.replicas.host.RETRY_TIMEOUT_S": RETRY_TIMEOUT_S,
     "objstore.metadata.replicas.catalog.RETRY_TIMEOUT_S": RETRY_TIMEOUT_S,
 }
-SERVICE_S = 20.0
-"""So soon a drive that is put in order is in service again."""
-WHOLE_S = 60.0
 END_S = 10.0
 SOMEBODY_ELSE = 4_321
 RESERVE_BYTES = 8 << 20
@@ -293,16 +290,12 @@ class History:
             return None
         path = f"/{BUCKET}/{key}".rstrip("/")
         call = self.client.signed(RawCall(method, path, query, body=body))
-        watch = self.watch()
+        deadline = time.monotonic() + TIMEOUT_S
         while (answer := self.send(call)) is not None and answer.status == 503:
-            if watch.took_s() > SERVICE_S or not self.must_work(for_writes=bool(body)):
+            if time.monotonic() > deadline or not self.must_work(for_writes=bool(body)):
                 break
             time.sleep(0.02)
         return answer
-
-    def watch(self) -> Stopwatch:
-        """Measure how long the server takes, whatever else the machine does."""
-        return Stopwatch("self" if self.server is None else self.server.pid)
 
     def send(self, call: RawCall) -> RawAnswer | None:
         """Send a request once. Whatever happens to drives, nobody waits for ever."""
@@ -602,7 +595,7 @@ class History:
             self.mend(0)
         self.stop(0)
         self.start(0)
-        watch = self.watch()
+        deadline = time.monotonic() + TIMEOUT_S
         while self.server is not None:
             check = check_store(self.places.paths[: self.directories])
             if check.is_whole:
@@ -610,6 +603,6 @@ class History:
                     drive.is_lost = False
                 self.is_settled = True
                 return
-            if watch.took_s() > WHOLE_S:
+            if time.monotonic() > deadline:
                 raise Wrong("the store does not become whole:\n" + "\n".join(check.lines()))
             time.sleep(0.02)

@@ -128,7 +128,7 @@ def main() -> None:
     import structlog
 
     from objstore.server.process.event_loop import new_event_loop
-    from tests.kit.machines.warm_server import tune
+    from tests.kit.machines.tuning import tune
 
     asked, told = sys.stdin.buffer, sys.stdout.buffer
     sys.stdout = sys.stderr

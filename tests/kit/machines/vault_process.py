@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import ssl
 import subprocess
-import time
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,6 +13,7 @@ from typing import Any
 
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.machines.ports import reserved_ports
+from tests.kit.waiting import wait_until
 from tests.needs import program
 
 __all__ = ["POLICY", "Vault", "vault_process"]
@@ -25,7 +25,6 @@ path "transit/encrypt/+"     { capabilities = ["update"] }
 path "transit/decrypt/+"     { capabilities = ["update"] }
 """
 """The policy that docs/encryption-keys.md recommends. It is installed as `objstore`."""
-_START_S = 90
 
 
 class Vault:
@@ -100,11 +99,8 @@ def _running(directory: Path, port: int) -> Iterator[Vault]:
         ) as process,
     ):
         try:
-            deadline = time.monotonic() + _START_S
-            while not _responds(vault):
-                if process.poll() is not None or time.monotonic() > deadline:
-                    raise RuntimeError(f"Vault did not start: {log.read_text()}")
-                time.sleep(0.05)
+            wait_until(lambda: process.poll() is not None or _responds(vault), log.read_text)
+            assert process.poll() is None, log.read_text()
             vault.initialize()
             yield vault
         finally:

@@ -37,10 +37,10 @@ def parent_of(pid):
 @pytest.fixture
 def run_of_workers(monkeypatch):
     """As in a worker of a run that nobody else belongs to."""
-    forks._keep(None)
+    forks._disconnect()
     monkeypatch.setenv(RUN, uuid.uuid4().hex)
     yield
-    forks._keep(None)
+    forks._disconnect()
 
 
 def test_workers_do_not_meet(run_of_workers, tmp_path, monkeypatch):
@@ -71,7 +71,7 @@ def test_a_forked_server_is_a_process_as_any_other(run_of_workers):
         with pytest.raises(ServerFailed, match=r"exited with code 2(.|\n)*--nonsense"):
             S3Server(syncs=False, arguments=["--nonsense"]).start()
     assert not select.select([mould], [], [], 0)[0]
-    forks._keep(None)
+    forks._disconnect()
     assert select.select([mould], [], [], DEADLINE_S)[0], "it outlives the run"
     os.close(mould)
 

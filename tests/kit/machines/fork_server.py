@@ -1,0 +1,140 @@
+"""`objstore-node` without its import time: each run is a fork of a process that has imported the whole product.
+
+    process = fork_program(["serve", directory], environment, log)
+    done = run_program(["check", directory], environment)
+
+This is the fork server of `objstore.testing` with another program in the forks. A fork has its own process, session, command
+line, environment and log, and runs the product from its entry point on. It cannot test interpreter startup, such as signals
+during imports or lazy imports. The fork server exits with the test run, which kills the forks that still run.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import gc
+import importlib
+import json
+import os
+import pkgutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Any, Final
+
+import objstore
+from objstore.testing.forks import ForkedProcess, fork_from
+from objstore.testing.program import inherited_environment
+from objstore.testing.rehearsal.mould import Mould
+from tests.kit.machines.tuning import TUNED, tune
+from tests.kit.waiting import TIMEOUT_S
+
+__all__ = ["fork_program", "import_product", "run_program"]
+
+_ROOT: Final = Path(__file__).resolve().parents[3]
+_PR_SET_PDEATHSIG, _PR_SET_DUMPABLE = 1, 4  # prctl(2)
+_LIBRARIES: Final = ("encodings.idna", "uvicorn.lifespan.off")
+
+
+def fork_program(
+    words: Sequence[object],
+    environment: Mapping[str, str],
+    log: Path,
+    *,
+    preload: Path | None = None,
+    **options: Any,
+) -> ForkedProcess:
+    """Start `objstore-node` with its output appended to `log`. `preload` is a library to load before the C library;
+    the fork calls its function `read_environment` if it has one.
+
+    The options are `tuned` (see `tests.kit.machines.tuning`), `user` (an ID; needs root) and `stderr` (a path). As in a new
+    interpreter, a `sitecustomize.py` in the first directory of PYTHONPATH runs before the program.
+    """
+    launch = [sys.executable, "-P", "-m", __name__, str(preload)]
+    own = {"PYTHONPATH": str(_ROOT)} | ({"LD_PRELOAD": str(preload)} if preload else {})
+    with Path(os.devnull).open("rb") as nothing, log.open("ab") as output:
+        return fork_from(
+            launch,
+            [json.dumps(options), *map(str, words)],
+            environment,
+            (nothing.fileno(), output.fileno()),
+            launch_environment=inherited_environment() | own,
+        )
+
+
+def run_program(
+    words: Sequence[object], environment: Mapping[str, str], **options: Any
+) -> subprocess.CompletedProcess[str]:
+    """Run an `objstore-node` command to its end, as `subprocess.run` with `capture_output` does."""
+    with tempfile.TemporaryDirectory() as folder:
+        stdout, stderr = Path(folder, "stdout"), Path(folder, "stderr")
+        stderr.touch()
+        process = fork_program(words, environment, stdout, stderr=str(stderr), **options)
+        try:
+            process.wait(TIMEOUT_S)
+        finally:
+            process.send_signal(signal.SIGKILL)
+            code = process.wait()
+        return subprocess.CompletedProcess(
+            list(map(str, words)), code, stdout.read_text(), stderr.read_text()
+        )
+
+
+@cache
+def import_product() -> None:
+    """Import every module of the product."""
+    for name in _LIBRARIES:
+        importlib.import_module(name)
+    for module in pkgutil.walk_packages(objstore.__path__, "objstore."):
+        if not module.name.startswith("objstore.testing") and "__main__" not in module.name:
+            with suppress(ImportError):  # It needs an optional library.
+                importlib.import_module(module.name)
+
+
+def _prepare_fork(
+    tuned: Mapping[str, Any] | None = None, user: int | None = None, stderr: str = ""
+) -> None:
+    libraries = ctypes.CDLL(None)
+    prctl = libraries.prctl
+    if hasattr(libraries, "read_environment"):
+        libraries.read_environment()
+    if stderr:
+        with Path(stderr).open("ab") as file:
+            os.dup2(file.fileno(), 2)
+    if user is not None:
+        os.setgroups([])
+        os.setresgid(user, user, user)
+        os.setresuid(user, user, user)
+        prctl(_PR_SET_DUMPABLE, 1)  # As after `exec`. Otherwise /proc/self would belong to root.
+    prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+    paths = [path for path in os.environ.get("PYTHONPATH", "").split(os.pathsep) if path]
+    if paths and (script := Path(paths[0], "sitecustomize.py")).exists():
+        sys.path.insert(0, paths[0])
+        sys.modules.pop(script.stem, None)
+        importlib.import_module(script.stem)
+    if tuned:
+        tune({**tuned, "objstore.server.workers.supervisor.PROGRAM": tune.__module__})
+        os.environ[TUNED] = json.dumps(tuned)
+        os.environ["PYTHONPATH"] = os.pathsep.join([*paths, str(_ROOT)])
+
+
+def _main() -> None:
+    gc.disable()
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    import_product()
+    importlib.import_module("objstore.testing.rehearsal.command").import_rest()
+    gc.enable()
+    os.chdir("/")  # A drive that a test has mounted must not stay busy.
+    options, *words = Mould(socket.socket(fileno=os.dup(0))).await_order()
+    _prepare_fork(**json.loads(options))
+    sys.argv = ["objstore-node", *words]
+    importlib.import_module("objstore.cli.entry").main()
+
+
+if __name__ == "__main__":
+    _main()
