@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import subprocess
-import time
 
 import apsw
 import pytest
 
+from tests.kit.waiting import wait_until
 from tests.needs import require
 
 pytestmark = pytest.mark.transports("https")
 
 ROWS = 2000
-DEADLINE_S = 600
 CONFIGURATION = """\
 dbs:
   - path: {folder}/data.db
@@ -51,10 +50,15 @@ def test_a_database_is_kept_and_restored(shell, s3, made_bucket):
                 with database:
                     rows = [(number, b"%d" % number * 500) for number in range(begin, begin + 100)]
                     database.executemany("INSERT INTO t VALUES (?, ?)", rows)
-            deadline = time.monotonic() + DEADLINE_S
-            while not s3.list_objects_v2(Bucket=made_bucket).get("KeyCount"):
-                assert time.monotonic() < deadline, (shell.folder / "log").read_text()
-                assert process.poll() is None, (shell.folder / "log").read_text()
+            output = (shell.folder / "log").read_text
+            wait_until(
+                lambda: (
+                    s3.list_objects_v2(Bucket=made_bucket).get("KeyCount")
+                    or process.poll() is not None
+                ),
+                output,
+            )
+            assert process.poll() is None, output()
         finally:
             process.terminate()  # it sends what is left before it ends
             process.wait(timeout=600)

@@ -104,18 +104,13 @@ def test_everybody_can_use_every_page(browser, console, cookies, places, scheme,
     assert [url for url in asked if not url.startswith(console.console_url)] == []
 
 
-def test_the_first_page_is_small_and_quick(browser, console, cookies):
-    """It opens on a bad line, too, and within a second: the page's own work is counted, which other programs do not slow."""
+def test_the_first_page_is_small(browser, console, cookies):
+    """It has to open over a slow link. benchmarks/console_bench.py measures its time."""
     asked = []
     with watched(browser, storage_state=cookies) as page:
-        line = page.context.new_cdp_session(page)
-        line.send("Performance.enable", {"timeDomain": "threadTicks"})
         page.on("requestfinished", lambda request: asked.append(request.sizes()))
         open_place(page, console.console_url)
         page.wait_for_load_state("networkidle")
-        metrics = line.send("Performance.getMetrics")["metrics"]
-    worked_s = {row["name"]: row["value"] for row in metrics}["TaskDuration"]
-    assert 0 < worked_s < 1
     assert 0 < sum(sizes["responseBodySize"] for sizes in asked) < FIRST_PAGE_BYTES_MAX
 
 

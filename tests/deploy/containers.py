@@ -17,12 +17,12 @@ import hashlib
 import os
 import subprocess
 import sys
-import time
 import uuid
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from tests.kit import waiting
 from tests.needs import require
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -218,12 +218,15 @@ class ContainerExited(AssertionError):
 
 def wait_until(container: str, condition: Callable[[], bool]) -> None:
     """Wait for a condition while a container runs."""
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
+
+    def holds() -> bool:
+        if condition():
+            return True
         if exit_code(container) is not None:
             raise ContainerExited(logs(container))
-        assert time.monotonic() < deadline, f"timed out:\n{logs(container)}"
-        time.sleep(0.5)
+        return False
+
+    waiting.wait_until(holds, lambda: logs(container), every_s=0.5)
 
 
 def wait_until_healthy(container: str, check: Sequence[str] = ("objstore-healthcheck",)) -> None:

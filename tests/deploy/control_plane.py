@@ -5,9 +5,8 @@ from __future__ import annotations
 import json
 import ssl
 import subprocess
-import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from http.client import HTTPSConnection
@@ -15,18 +14,12 @@ from pathlib import Path
 
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.machines.ports import reserved_ports
+from tests.kit.waiting import wait_until
 from tests.needs import ROOT, program, require
 
 CHART = ROOT / "deploy/helm/objstore"
 CONTROLLERS = "statefulset,deployment,replicaset,garbagecollector"
 TIMEOUT_S = 300
-
-
-def wait_for(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline, "timed out"
-        time.sleep(0.25)
 
 
 @dataclass(frozen=True)
@@ -152,7 +145,7 @@ def control_plane(directory: Path, etcd_url: str) -> Iterator[Kubernetes]:
             "--disable-admission-plugins=ServiceAccount,StorageObjectInUseProtection",
             *("--enable-priority-and-fairness=false", "--etcd-compaction-interval=0"),
         )
-        wait_for(is_ready)
+        wait_until(is_ready, every_s=0.25)
         start(
             "kube-controller-manager",
             *("--kubeconfig=kubeconfig", f"--controllers={CONTROLLERS}"),

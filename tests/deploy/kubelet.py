@@ -14,8 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.deploy.containers import Containers, built_image, exit_code, logs, podman
-from tests.deploy.control_plane import Kubernetes, wait_for
+from tests.deploy.control_plane import Kubernetes
 from tests.deploy.service_network import ServiceNetwork
+from tests.kit.waiting import wait_until
 
 LONG_AGO = "2020-01-01T00:00:00Z"
 """Reported as the time at which a pod became ready, so that `minReadySeconds` causes no wait."""
@@ -56,7 +57,7 @@ class Kubelet:
         self._domain = f"{api.namespace}.svc.cluster.local"
 
     def wait(self, condition: Callable[[], object]) -> None:
-        wait_for(lambda: self._synchronize() or condition())
+        wait_until(lambda: self._synchronize() or condition(), every_s=0.5)
 
     def wait_until_ready(self, count: int, *, replacing=()) -> None:
         """Wait until there are `count` pods, all are ready, and none is one of `replacing`."""

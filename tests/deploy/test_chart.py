@@ -15,10 +15,11 @@ import pytest
 from objstore import __version__
 from objstore.cluster.peers.secret import new_secret
 from tests.deploy.containers import Containers, built_image, logs
-from tests.deploy.control_plane import CHART, control_plane, wait_for
+from tests.deploy.control_plane import CHART, control_plane
 from tests.deploy.kubelet import Kubelet
 from tests.deploy.service_network import ACCESS_KEY, SECRET_KEY, ServiceNetwork
 from tests.kit.clients.certificates import make_certificates
+from tests.kit.waiting import wait_until
 from tests.needs import ROOT, program, require
 
 WITH_PROCEDURES = bool(os.environ.get("OBJSTORE_CHART_PROCEDURES"))
@@ -111,7 +112,7 @@ def create_monitoring_types(api):
         path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
         api.create(path, f"{kind.lower()}s.monitoring.coreos.com", spec=spec)
     group = "/apis/monitoring.coreos.com/v1"
-    wait_for(lambda: api.request("GET", group)[1].count(b'"singularName"') == 2)
+    wait_until(lambda: api.request("GET", group)[1].count(b'"singularName"') == 2)
 
 
 @pytest.mark.system
@@ -140,7 +141,7 @@ def test_values_that_would_orphan_a_volume_change_nothing(api) -> None:
     api.create_secret("other", {"cluster.key": new_secret(os.urandom(32)).text})
     installed = (*CLUSTER, "storage.nodes=4", "persistence.drives=2")
     api.deploy(*installed)
-    wait_for(lambda: len(api.names("persistentvolumeclaims")) == 8)
+    wait_until(lambda: len(api.names("persistentvolumeclaims")) == 8)
     for values, cause in (
         (["storage.nodes=3"], "drive-0-objstore-3: storage.nodes is 3"),
         (["storage.nodes=1"], "drive-0-objstore-1: storage.nodes is 1"),

@@ -13,7 +13,6 @@ import socket
 import ssl
 import subprocess
 import threading
-import time
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
 from http.client import HTTPSConnection
@@ -28,6 +27,7 @@ from botocore.exceptions import ClientError
 from objstore.testing import S3Server
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.machines.ports import reserved_ports
+from tests.kit.waiting import wait_until
 from tests.needs import ROOT, program, require
 
 pytestmark = pytest.mark.system
@@ -135,14 +135,16 @@ def command(name, folder):
 
 def wait_for_health_checks(proxy, process, log):
     """Wait until a series of requests to both host names reaches only the working node."""
-    deadline = time.monotonic() + 120
     probes = [(S3, "/_/health/ready")] * 12 + [(CONSOLE, "/")] * 12
-    while process.poll() is None and time.monotonic() < deadline:
+
+    def is_serving():
+        assert process.poll() is None, log.read_text()
         with suppress(OSError):
-            if all(proxy.request("GET", path, host=host)[0].status == 200 for host, path in probes):
-                return
-        time.sleep(0.1)
-    pytest.fail(f"{proxy.name} does not serve:\n{log.read_text()[-3000:]}")
+            return all(
+                proxy.request("GET", path, host=host)[0].status == 200 for host, path in probes
+            )
+
+    wait_until(is_serving, log.read_text)
 
 
 @pytest.fixture(scope="module")

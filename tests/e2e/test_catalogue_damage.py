@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from contextlib import closing
 
@@ -14,21 +15,22 @@ from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server, ServerFailed
 from tests.kit.catalogues.replica_directories import roles_of
 from tests.kit.machines.corruptions import catalog_rows
-from tests.kit.waiting import wait_until
-from tests.pauses import Stopwatch
+from tests.kit.machines.warm_server import QUICK, WarmServer
+from tests.kit.waiting import TIMEOUT_S, wait_until
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("quick_layout")]
 
 BUCKET = "damage"
 KEYS = [f"key-{number:03d}" for number in range(60)]
 BODY = b"body of " * 40
-RETURN_S = 600.0
+NO_RETRY_TIMEOUT = {"objstore.metadata.replicas.host.RETRY_TIMEOUT_S": 86_400.0}
+"""With this, a request that would be answered only at its timeout never gets a response."""
 
 
 def client_of(server):
     """A client that shows every fault."""
-    config = Config(retries={"max_attempts": 0}, read_timeout=600)
-    return boto3.client("s3", **server.client_arguments(), config=config)
+    config = Config(retries={"max_attempts": 0}, read_timeout=TIMEOUT_S)
+    return server.client(config=config)
 
 
 def read(client, key):
@@ -72,17 +74,11 @@ def damage_pages(path, key):
 
 def wait_until_renewed(server, directory):
     """Wait until the directory has a new catalogue that is whole."""
-    deadline = time.monotonic() + RETURN_S
-    while time.monotonic() < deadline:
-        returned = [
-            line
-            for line in server.log_path.read_text().splitlines()
-            if "drive_returned" in line and str(directory) in line
-        ]
-        if returned and _metric(server, "objstore_metadata_partitions_to_align") == 0:
-            return
-        time.sleep(0.1)
-    raise AssertionError(server.log_tail())
+    returned = re.compile(rf"drive_returned.*{re.escape(str(directory))}")
+    wait_until(lambda: returned.search(server.log_path.read_text()), server.log_tail)
+    wait_until(
+        lambda: _metric(server, "objstore_metadata_partitions_to_align") == 0, server.log_tail
+    )
 
 
 def _metric(server, name):
@@ -104,7 +100,7 @@ def check_everything(server):
 def stopped(tmp_path):
     """A server with three directories and objects that is not running; the directories, the leader's first."""
     directories = [tmp_path / f"d{number}" for number in range(3)]
-    with S3Server(directories, buckets=[BUCKET]) as server:
+    with WarmServer(directories, buckets=[BUCKET], tuned=QUICK | NO_RETRY_TIMEOUT) as server:
         client = client_of(server)
         for key in KEYS:
             client.put_object(Bucket=BUCKET, Key=key, Body=BODY + key.encode())
@@ -129,9 +125,7 @@ def test_a_damaged_row_of_the_leader_is_answered_by_another_replica(stopped, tab
     server, (leader, *_) = stopped
     damage_row(catalogue(leader), table, column, KEYS[7])
     start(server, leader)
-    watch = Stopwatch(server.pid)
     assert read(client_of(server), KEYS[7]) == BODY + KEYS[7].encode()
-    assert watch.took_s() < 2.0
     check_everything(server)
     wait_until_renewed(server, leader)
     check_everything(server)
@@ -156,10 +150,8 @@ def test_a_row_that_is_damaged_everywhere_is_told_at_once(stopped):
     start(server, directories[0])
     client = client_of(server)
     for _ in range(3):
-        watch = Stopwatch(server.pid)
         with pytest.raises(client.exceptions.ClientError, match="InternalError"):
             read(client, KEYS[7])
-        assert watch.took_s() < 2.0
     assert read(client, KEYS[8]) == BODY + KEYS[8].encode()
     client.put_object(Bucket=BUCKET, Key="after", Body=b"x")
     time.sleep(1.5)

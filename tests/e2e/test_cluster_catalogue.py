@@ -16,7 +16,7 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from itertools import count
 from threading import Condition
-from time import monotonic, sleep
+from time import monotonic
 
 import anyio
 import pytest
@@ -48,6 +48,7 @@ from tests.kit.log_simulation.linearizability import Operation, is_linearizable
 from tests.kit.machines.warm_server import PARTITIONS, QUICK, WarmServer
 from tests.kit.s3_twin.arena import Arena, play_examples
 from tests.kit.s3_twin.machine import S3Machine
+from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
@@ -149,13 +150,13 @@ def test_every_process_knows_what_any_other_was_told(nodes, pattern):
         return len(answering) == count
 
     with first.bucket() as bucket:
-        until(lambda: have_answered(2))
+        wait_until(lambda: have_answered(2))
         write_through(first.client(), scattered)
         (worker,) = workers_of(second)
         os.kill(worker, signal.SIGKILL)
         write_through(first.client(), scattered)
-        until(lambda: have_answered(3))
-        until(lambda: 'worker="1"' in second.get("/_/metrics")[1].decode())
+        wait_until(lambda: have_answered(3))
+        wait_until(lambda: 'worker="1"' in second.get("/_/metrics")[1].decode())
         third.kill()
         write_through(first.client(config=CONFIG), scattered)
         third.start()
@@ -286,11 +287,11 @@ def test_nodes_keep_the_quota_of_an_account_together(nodes, gateway):
             return error.response["Error"]["Code"]
         return ""
 
-    until(lambda: {write(number) for number in range(len(clients))} == {"NoSuchBucket"})
+    wait_until(lambda: {write(number) for number in range(len(clients))} == {"NoSuchBucket"})
     for number in range(2):
         clients[0].create_bucket(Bucket=f"tenant-{number}")
     as_root("PutAccountQuota", Bytes="200")
-    until(lambda: {write(number, 201) for number in enough} == {"QuotaExceeded"})
+    wait_until(lambda: {write(number, 201) for number in enough} == {"QuotaExceeded"})
     keys_written = {"Objects": [{"Key": str(number)} for number in enough]}
     for number in range(2):
         clients[0].delete_objects(Bucket=f"tenant-{number}", Delete=keys_written)
@@ -386,7 +387,7 @@ class ReducedUploads:
 
     def check(self, node):
         """Wait until everything is whole; read it, and remove it."""
-        until(lambda: check_cluster(node.given, {}, None).is_whole)
+        wait_until(lambda: check_cluster(node.given, {}, None).is_whole)
         client = node.client()
         for key, body in self._sent.items():
             assert client.get_object(Bucket="bucket", Key=key)["Body"].read() == body, key
@@ -449,7 +450,7 @@ def test_every_node_shows_what_all_do_and_its_own_past(cluster):
             def ask(path, client=client):
                 return json.loads(client.ask(RawCall("GET", f"/_/api/v1/{path}")).body)
 
-            until(lambda ask=ask: ask("activity")["silent"] == [])
+            wait_until(lambda ask=ask: ask("activity")["silent"] == [])
             names = {job["name"] for job in ask("activity")["jobs"]}
             assert names == {"repair", "rebuild", "move", "sweep", "garbage"}
             assert ask("metrics")["node"] == node.given["peer_address"]
@@ -459,14 +460,6 @@ def empty(directory):
     """Remove everything in a directory, as a person with a wrong command does."""
     for entry in directory.iterdir():
         shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
-
-
-def until(is_so):
-    """Wait for something that is seen in files."""
-    give_up_s = monotonic() + DEADLINE_S
-    while not is_so():
-        assert monotonic() < give_up_s
-        sleep(0.05)
 
 
 def shards_on(node):
@@ -497,8 +490,8 @@ def make_and_remove_a_bucket(node):
             return error.response["Error"]["Code"] in {"BucketAlreadyOwnedByYou", "NoSuchBucket"}
         return True
 
-    until(lambda: is_done(client.create_bucket))
-    until(lambda: is_done(client.delete_bucket))
+    wait_until(lambda: is_done(client.create_bucket))
+    wait_until(lambda: is_done(client.delete_bucket))
 
 
 def ask_for(node, **wish):
@@ -517,19 +510,19 @@ def test_a_removed_machine_counts_no_longer_and_can_be_taken_back(nodes):
             etcd.extend(ask_for(first, drain=address, is_gone=True).etcd)
         return etcd
 
-    until(is_removed)
+    wait_until(is_removed)
     assert len(etcd) == 2
     third.start()
-    until(lambda: "this node was removed from the cluster" in third.log_path.read_text())
+    wait_until(lambda: "this node was removed from the cluster" in third.log_path.read_text())
 
     def is_wanted():
         with suppress(StartupError):  # etcd may have no leader at this moment
             return ask_for(second, add=address)
 
-    until(is_wanted)
-    until(lambda: "etcd_serves" in third.log_path.read_text().partition("etcd_was_removed")[2])
+    wait_until(is_wanted)
+    wait_until(lambda: "etcd_serves" in third.log_path.read_text().partition("etcd_was_removed")[2])
     # The removal left some partitions with two replicas, and DeleteBucket needs every partition.
-    until(lambda: can_lose(first, nodes))
+    wait_until(lambda: can_lose(first, nodes))
     first.kill()  # from now on its etcd is needed
     make_and_remove_a_bucket(third)
     first.start()
@@ -551,15 +544,15 @@ def test_a_drive_that_is_back_is_used_again_without_a_restart(nodes, gateway, pa
             node.client().put_object(Bucket=bucket, Key=key, Body=body)
         empty(second.directories[0])
         assert all_are_right(second)
-        until(
+        wait_until(
             lambda: shards_on(second) >= len(bodies) and is_back(second) and can_lose(third, nodes)
         )
         directory = third.directories[0]
         directory.rename(directory.with_suffix(".away"))
-        until(lambda: "control_left" in third.log_path.read_text())
+        wait_until(lambda: "control_left" in third.log_path.read_text())
         assert all_are_right(third)
         directory.with_suffix(".away").rename(directory)
-        until(lambda: is_back(third) and can_lose(first, nodes))
+        wait_until(lambda: is_back(third) and can_lose(first, nodes))
         first.kill()  # from now on both drives are needed for a majority
         assert all(map(all_are_right, (second, third, gateway)))
         bodies["new"] = bodies["large-0"]
@@ -588,7 +581,7 @@ def test_a_cluster_whose_etcd_is_lost_begins_anew_with_what_its_nodes_know(nodes
 
         with ThreadPoolExecutor(len(nodes)) as pool:
             starting = [pool.submit(node.start) for node in nodes]
-            until(is_recovered)
+            wait_until(is_recovered)
             for each in starting:
                 each.result()
         assert recovered[0].is_complete

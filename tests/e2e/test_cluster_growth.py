@@ -7,7 +7,6 @@ import os
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from time import monotonic, sleep
 
 import pytest
 
@@ -16,12 +15,12 @@ from objstore.cluster.peers.secret import new_secret
 from objstore.testing.server import ServerFailed
 from tests.kit.fakes.peer_nodes import silent_address
 from tests.kit.machines.warm_server import QUICK, WarmServer
+from tests.kit.waiting import wait_until
 from tests.samples.write_stores import LARGE, contents_of, fill, go_on_with_upload
 
 pytestmark = pytest.mark.system
 
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
-DEADLINE_S = 300.0
 TUNED = QUICK | {
     "objstore.jobs.gc._IDLE_S": 0.1,
     "objstore.jobs.repair._IDLE_S": 0.1,
@@ -69,10 +68,11 @@ def make_user(server):
 
 def wait_until_safe(server):
     """Wait until any one machine can be lost, as `objstore-node cluster status` says it."""
-    deadline = monotonic() + DEADLINE_S
-    while not ((safety := ask_for_status(server.given, {}, None).safety) and safety.is_whole):
-        assert monotonic() < deadline, safety
-        sleep(0.1)
+    wait_until(
+        lambda: ask_for_status(server.given, {}, None).safety,
+        server.log_tail,
+        accept=lambda safety: safety and safety.is_whole,
+    )
 
 
 def test_a_store_does_without_the_machine_that_it_comes_from(nodes):

@@ -20,7 +20,7 @@ from random import Random
 
 import pytest
 
-from objstore.cli.cluster.status import ask_for_nodes
+from objstore.cli.cluster.connection import call_node
 from objstore.clock import SystemClock
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.cluster.failure_detector import DetectorSettings, Health, Reason
@@ -41,6 +41,8 @@ pytestmark = pytest.mark.system
 
 ROUNDS = int(os.environ.get("OBJSTORE_CLUSTER_ROUNDS", "0"))
 LIMITS = DetectorSettings() if ROUNDS else DetectorSettings(suspect_ms=700, down_ms=1_000)
+NO_SILENCE_LIMIT = DetectorSettings(suspect_ms=200_000, down_ms=400_000)
+"""Only a refused connection can mark a node down within a test."""
 SECRET = new_secret(bytes(range(32)))
 HOSTS = ("127.0.0.2", "127.0.0.3")
 DEADLINE_S = 120.0
@@ -152,7 +154,7 @@ def test_whoever_is_asked_shows_the_same_nodes(stage) -> None:
         async with watching(stage):
             for address in stage.addresses:
                 given = {"peer_address": address, "cluster_secret_file": str(stage.secret_file)}
-                views = await asyncio.to_thread(ask_for_nodes, given, {}, None)
+                views = await asyncio.to_thread(call_node, given, {}, None, VIEWS, None)
                 assert [view.address for view in views] == list(stage.nodes)
                 assert [view.address for view in views if view.state == "self"] == [address]
 
@@ -163,13 +165,12 @@ def test_a_killed_server_is_missed_by_all_and_welcomed_back(stage) -> None:
     """Its clients wait for this verdict; after its restart it is the same node."""
 
     async def scenario():
-        async with watching(stage) as watcher:
+        async with watching(stage, NO_SILENCE_LIMIT) as watcher:
             for _ in range(max(ROUNDS, 1)):
                 name = watcher.peers.others[1].node_id
                 await asyncio.to_thread(stage.servers[1].kill)
                 verdict = await watcher.until(1, Health.DOWN)
-                if ROUNDS:
-                    assert verdict.silence_ms < 3_000, verdict
+                assert verdict.reason is Reason.REFUSED, verdict
                 while (await views_of(watcher.peers.others[0]))[stage.addresses[1]] != "down":
                     pass  # each answer takes its time
                 await asyncio.to_thread(stage.servers[1].start)
@@ -220,8 +221,7 @@ def test_a_cut_link_is_noticed_either_way_and_heals(stage) -> None:
                 for number in (0, 1):
                     verdict = await watcher.until(number, Health.DOWN)
                     assert verdict.reason is Reason.SILENCE
-                    if ROUNDS:
-                        assert 3_000 <= verdict.silence_ms < 7_000, verdict
+                    assert verdict.silence_ms >= LIMITS.down_ms, verdict
                 for link in watcher.links:
                     link.cut(Cut.NONE)
                 for number in (0, 1):

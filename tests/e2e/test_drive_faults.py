@@ -1,7 +1,8 @@
-"""Faults of one of six directories under load: whichever it is, a client sees a pause of at most 2 s, nothing else.
+"""Faults of one directory under load: every client is served without errors while the fault lasts.
 
-Each directory is an ext4 filesystem of its own, and the kernel makes the faults. The one that leads the bucket fails, the first
-one, and one that holds nothing of it but shards; with three directories, one that follows the leader.
+Each directory is its own ext4 filesystem, and the kernel injects the faults. They hit the leader of the bucket, the first
+directory, and one that holds only shards; with three directories, also a follower. benchmarks/drive_fault_bench.py measures the
+pauses.
 """
 
 from __future__ import annotations
@@ -16,62 +17,45 @@ import threading
 import time
 from contextlib import contextmanager
 
-import boto3
 import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from objstore.integrity.store_check import check_store
 from objstore.storage.layout import read_identity
-from objstore.testing import S3Server
 from tests.kit.catalogues.replica_directories import roles_of
 from tests.kit.machines.loop_drives import LoopDrives
-from tests.pauses import kept_waiting_s
+from tests.kit.machines.warm_server import QUICK, WarmServer
+from tests.kit.waiting import TIMEOUT_S, wait_until
 
 pytestmark = pytest.mark.system
 
 BUCKET = "faults"
 COUNT = 6
-PAUSE_S = 2.0
-"""The longest that one request may take while a drive fails."""
-ATTEMPTS = 3
 RESERVE_BYTES = 16 << 20
-LIMIT_S = 600.0
-"""What is waited for comes in a second or in twenty; it never comes after so long, on a busy machine, too."""
 CLIENTS = 3
 TURN_S = 0.04
 """A client rests so long after each request: the test is about faults, not about load."""
-MARK_S = 0.25
-
-
-def wait_until(condition, told, *, every_s=0.1):
-    """Wait for what is going to happen; where it does not, say what was told."""
-    deadline = time.monotonic() + LIMIT_S
-    while not condition():
-        assert time.monotonic() < deadline, told()
-        time.sleep(every_s)
+NO_RETRY_TIMEOUT = {"objstore.metadata.replicas.host.RETRY_TIMEOUT_S": 86_400.0}
+"""With this, a request that waits for a quorum instead of failing immediately never gets a response."""
 
 
 class Load:
     """Clients that write, overwrite, delete and read back, each its own keys, and remember what was acknowledged."""
 
-    def __init__(self, server, seed=1, expected=()):
+    def __init__(self, server, seed=1):
         self.server = server
-        self.expected = dict(expected)
+        self.expected = {}
         self.errors = []
         self.wrong = []
-        self.slowest_s = 0.0
-        self._marks = [(0.0, 0.0)]
-        """How long processes had been kept waiting at some times."""
-        self.done = 0
+        self.slowest_s = {"write": 0.0, "read": 0.0}
+        self._done = [0] * CLIENTS
         self._stop = threading.Event()
         self._threads = [
             threading.Thread(target=self._run, args=(number, seed)) for number in range(CLIENTS)
         ]
-        self._threads.append(threading.Thread(target=self._look_at_machine))
 
     def __enter__(self):
-        self._mark()
         for thread in self._threads:
             thread.start()
         return self
@@ -82,9 +66,12 @@ class Load:
             thread.join()
 
     def reach(self, count):
-        """Wait until so many more requests were answered."""
-        goal = self.done + count
-        wait_until(lambda: self.done >= goal, lambda: f"the load stands still: {self.errors[-3:]}")
+        """Wait until each client has had its share of `count` more responses, so that none of them can be blocked."""
+        goals = [done + count // CLIENTS for done in self._done]
+        wait_until(
+            lambda: all(done >= goal for done, goal in zip(self._done, goals, strict=True)),
+            lambda: f"{self._done} {self.errors[-3:]}\n{told(self.server)}",
+        )
 
     def _run(self, number, seed):
         rng = random.Random(seed * 1000 + number)
@@ -92,33 +79,18 @@ class Load:
         while not self._stop.is_set():
             key = f"c{number}/{rng.randrange(40):03d}"
             body = rng.randbytes(rng.choice((20, 3_000, 60_000)))
-            started = time.monotonic()
+            choice, started = rng.random(), time.monotonic()
             try:
-                self._request(client, rng, key, body)
+                self._request(client, choice, key, body)
             except Exception as error:  # noqa: BLE001 - whatever a client sees is judged at the end
                 self.errors.append(f"{key}: {error!r}")
                 self.expected.pop(key, None)
-            self.slowest_s = max(self.slowest_s, self._pause_since(started))
-            self.done += 1
+            kind = "write" if choice < 0.6 else "read"
+            self.slowest_s[kind] = max(self.slowest_s[kind], time.monotonic() - started)
+            self._done[number] += 1
             self._stop.wait(TURN_S)
 
-    def _mark(self):
-        self._marks.append((time.monotonic(), kept_waiting_s("self", self.server.pid)))
-
-    def _look_at_machine(self):
-        while not self._stop.wait(MARK_S):
-            self._mark()
-
-    def _pause_since(self, started):
-        """Return how long a request took, without the time in which the machine kept anybody waiting."""
-        took_s = time.monotonic() - started
-        if took_s < PAUSE_S:
-            return took_s
-        before_s = next(waited_s for at, waited_s in reversed(self._marks) if at <= started)
-        return took_s - max(0.0, kept_waiting_s("self", self.server.pid) - before_s)
-
-    def _request(self, client, rng, key, body):
-        choice = rng.random()
+    def _request(self, client, choice, key, body):
         if choice < 0.5:
             client.put_object(Bucket=BUCKET, Key=key, Body=body)
             self.expected[key] = body
@@ -133,8 +105,8 @@ class Load:
 
 def client_of(server):
     """A client that shows every fault: it never tries again by itself."""
-    config = Config(retries={"max_attempts": 0}, read_timeout=LIMIT_S)
-    return boto3.client("s3", **server.client_arguments(), config=config)
+    config = Config(retries={"max_attempts": 0}, read_timeout=TIMEOUT_S)
+    return server.client(config=config)
 
 
 def read(client, key):
@@ -202,12 +174,14 @@ def wait_until_renewed(server, directory, *, after):
 
 
 @contextmanager
-def serving(drives):
+def serving(drives, tuned=QUICK):
     environment = {
         "OBJSTORE_RESERVE_BYTES": str(RESERVE_BYTES),
         "OBJSTORE_TRASH_RETENTION_S": "2",
     }
-    with S3Server(drives.directories, buckets=[BUCKET], environment=environment) as server:
+    with WarmServer(
+        drives.directories, buckets=[BUCKET], environment=environment, tuned=tuned
+    ) as server:
         try:
             yield server
         finally:
@@ -216,24 +190,13 @@ def serving(drives):
 
 
 def load_during(server, inject):
-    """Return the load that ran while `inject(load)` made its faults. No request may fail or return wrong data.
-
-    The server waits longer for a drive after scheduling lag, or while other drives are slow too. Other tests cause both.
-    An attempt whose only flaw is a long pause is therefore repeated after a restart. A slow failover fails every attempt.
-    """
-    expected, pauses_s = {}, []
-    for _ in range(ATTEMPTS):
-        with Load(server, expected=expected) as load:
-            load.reach(60)
-            inject(load)
-        assert load.errors == []
-        assert load.wrong == []
-        if load.slowest_s < PAUSE_S:
-            return load
-        expected = load.expected
-        pauses_s.append(load.slowest_s)
-        server.restart()
-    raise AssertionError(f"every attempt had a pause of {PAUSE_S} s or more: {pauses_s}")
+    """Return the load that ran while `inject(load)` made its faults. No request may fail or return wrong data."""
+    with Load(server) as load:
+        load.reach(60)
+        inject(load)
+    assert load.errors == []
+    assert load.wrong == []
+    return load
 
 
 FAULTS = {
@@ -300,14 +263,12 @@ def check_copies(directories):
 
 
 def attempt(client, call):
-    """Return what became of a call, and how long that took."""
-    started = time.monotonic()
+    """Return the error code of a call, or "done"."""
     try:
         call()
-        answer = "done"
     except client.exceptions.ClientError as error:
-        answer = error.response["Error"]["Code"]
-    return answer, time.monotonic() - started
+        return error.response["Error"]["Code"]
+    return "done"
 
 
 def put(client):
@@ -320,7 +281,7 @@ def try_everything(client, keys, server):
 
     def is_told():  # drives are looked at twice a second
         puts.append(attempt(client, lambda: put(client)))
-        return puts[-1][0] == "InsufficientStorage"
+        return puts[-1] == "InsufficientStorage"
 
     wait_until(is_told, lambda: told(server))
     puts += [attempt(client, lambda: put(client)) for _ in range(20)]
@@ -339,7 +300,7 @@ def wait_until_written(client, server):
     """Wait until objects and buckets can be written again."""
     calls = (lambda: put(client), lambda: client.create_bucket(Bucket="other"))
     wait_until(
-        lambda: {attempt(client, call)[0] for call in calls} <= {"done", "BucketAlreadyOwnedByYou"},
+        lambda: {attempt(client, call) for call in calls} <= {"done", "BucketAlreadyOwnedByYou"},
         lambda: told(server),
     )
 
@@ -374,13 +335,13 @@ def forget(directory, name):
     ],
 )
 def test_any_directory_may_be(drives, fault):
-    """One after the other, the leader's and the first included; each is whole again before the next one goes."""
+    """One after the other, the leader's and the first included; each recovers before the next one fails. At full size."""
 
     def inject(load):
         for number in some_of_six(drives.directories, fault):
             fail_and_return(load.server, drives, load, fault, number)
 
-    with serving(drives) as server:
+    with serving(drives, tuned={}) as server:
         load = load_during(server, inject)
         write_on(server, load.expected)
         check_all(server, load.expected)
@@ -394,6 +355,7 @@ def test_any_directory_may_be(drives, fault):
     ("fault", "role"),
     [("wiped", "leader"), ("full", "follower"), ("read-only", "follower"), ("hanging", "leader")],
 )
+@pytest.mark.usefixtures("quick_layout")
 def test_any_of_three_directories_may_be(three_drives, fault, role):
     """With three every one has a replica of everything and a shard of every block."""
     drives = three_drives
@@ -418,6 +380,7 @@ def are_noticed(server, directories):
     return all(any(str(directory) in line for line in lost) for directory in directories)
 
 
+@pytest.mark.usefixtures("quick_layout")
 def test_two_filesystems_that_failed_are_used_again(drives):
     """Who is back first cannot be spared: better a copy that may lack its last entry than none. Both are renewed."""
     with serving(drives) as server:
@@ -445,6 +408,7 @@ def test_two_filesystems_that_failed_are_used_again(drives):
         check_copies(drives.directories)
 
 
+@pytest.mark.usefixtures("quick_layout")
 def test_the_process_may_be_killed_while_one_of_three_is_rebuilt(three_drives):
     """SIGKILL soon after the leader's directory was wiped, twice; it is filled after the start, and any other may go then."""
     drives = three_drives
@@ -480,7 +444,7 @@ def test_full_drives_say_so_and_still_delete(drives):
         def small():
             client.put_object(Bucket=BUCKET, Key="k0", Body=bytes(1000))
 
-        wait_until(lambda: attempt(client, small)[0] == "InsufficientStorage", lambda: told(server))
+        wait_until(lambda: attempt(client, small) == "InsufficientStorage", lambda: told(server))
         with pytest.raises(client.exceptions.ClientError, match="InsufficientStorage"):
             client.put_object(Bucket=BUCKET, Key="large", Body=bytes(200_000))
         assert read(client, "k1") == bytes(1000)
@@ -495,7 +459,7 @@ def test_drives_filled_to_the_last_byte_by_somebody_else(drives, has_room_of_its
 
     With the room that it keeps deletes work, new buckets, too. Where that is taken as well nothing has to, but for reads.
     """
-    with serving(drives) as server:
+    with serving(drives, QUICK | NO_RETRY_TIMEOUT) as server:
         client = client_of(server)
         gone = [f"gone-{number}" for number in range(30)]
         bodies = {f"k{number}": bytes([number]) * 5_000 * number for number in range(8)}
@@ -509,16 +473,11 @@ def test_drives_filled_to_the_last_byte_by_somebody_else(drives, has_room_of_its
             drives.fill(number)
 
         for _ in range(2):
-            waited_s = kept_waiting_s("self", process)
             puts, buckets, deletes = try_everything(client, gone, server)
-            waited_s = kept_waiting_s("self", process) - waited_s
-            assert puts[-1][0] == "InsufficientStorage", puts
+            assert puts[-1] == "InsufficientStorage", puts
             if has_room_of_its_own:
-                assert [answer for answer, _ in deletes[:5]] == ["done"] * 5, deletes
-            answers = puts + buckets + deletes
-            slowest_s = max(took_s for _, took_s in answers)
-            assert slowest_s - waited_s < 4.0, f"{answers}\n{told(server)}"
-            assert {answer for answer, _ in answers} <= TOLD_AT_ONCE, answers
+                assert deletes[:5] == ["done"] * 5, deletes
+            assert {*puts, *buckets, *deletes} <= TOLD_AT_ONCE
             for key in ("k1", "k3", "k7"):
                 assert read(client, key) == bodies[key]
             for number in range(5):

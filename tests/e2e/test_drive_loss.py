@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import shutil
-import time
 from functools import partial
 
 import boto3
@@ -15,6 +14,7 @@ from botocore.config import Config
 from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server
 from tests.kit.machines.warm_server import WarmServer
+from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
@@ -26,7 +26,6 @@ SOON = {
     "objstore.jobs.repair._IDLE_S": 0.1,
     "objstore.jobs.rebuild._IDLE_S": 0.1,
 }
-DEADLINE_S = 600.0
 
 
 def client_of(server: S3Server):
@@ -70,14 +69,6 @@ def test_every_object_still_reads_right(tmp_path, pattern, count, while_running)
             client.put_object(Bucket="loss", Key="after", Body=bodies[f"k{9 * MIB + 7}"])
             got = client.get_object(Bucket="loss", Key="after")["Body"].read()
             assert got == bodies[f"k{9 * MIB + 7}"]
-
-
-def wait_until(condition, told) -> None:
-    """Wait for what is going to happen; where it does not, say what was told."""
-    deadline = time.monotonic() + DEADLINE_S
-    while not condition():
-        assert time.monotonic() < deadline, told()
-        time.sleep(0.05)
 
 
 def is_away(server, count) -> bool:

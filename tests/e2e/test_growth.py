@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import re
-import time
 
 import pytest
 
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.machines.warm_server import QUICK, WarmServer
+from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
@@ -17,7 +17,6 @@ SOON = QUICK | {
     "objstore.jobs.repair._IDLE_S": 0.1,
     "objstore.jobs.rebalance._IDLE_S": 0.1,
 }
-DEADLINE_S = 120.0
 SIZES = {"empty": 0, "inline": 1_000, "copied": 400_000, "coded": 9_000_000}
 
 
@@ -45,10 +44,9 @@ def store_all(client):
 
 
 def wait_until_in_place(server):
-    deadline = time.monotonic() + DEADLINE_S
-    while b"\nobjstore_data_in_place 1.0\n" not in server.get("/_/metrics")[1]:
-        assert time.monotonic() < deadline, "old data was never moved"
-        time.sleep(0.05)
+    wait_until(
+        lambda: b"\nobjstore_data_in_place 1.0\n" in server.get("/_/metrics")[1], server.log_tail
+    )
 
 
 @pytest.mark.parametrize("count", [3, 4])

@@ -19,6 +19,7 @@ import pytest
 from objstore.testing import S3Server
 from tests.kit.clients.importing import PROGRAM, bucket_state, import_environment, put_parts
 from tests.kit.machines.minio_server import MinioServer
+from tests.kit.waiting import wait_until
 from tests.needs import program, require
 
 pytestmark = pytest.mark.system
@@ -95,9 +96,8 @@ def change(old, rng, count):
 
 
 def wait_for(process, condition):
-    while not condition():
-        assert process.poll() is None
-        time.sleep(0.01)
+    wait_until(lambda: condition() or process.poll() is not None, every_s=0.01)
+    assert process.poll() is None
 
 
 def test_migration(minio, tmp_path):

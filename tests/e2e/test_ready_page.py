@@ -3,28 +3,24 @@
 from __future__ import annotations
 
 import json
-import time
 
 import pytest
 
 from tests.kit.machines.places import folders
 from tests.kit.machines.warm_server import QUICK, WarmServer
 from tests.kit.s3_twin.arena import quick_directory
-
-SOON_S = 60.0
+from tests.kit.waiting import wait_until
 
 
 def page_of(server, is_wanted):
     """Return the page once it is as wanted: directories are looked at again and again."""
-    until = time.monotonic() + SOON_S
-    while True:
+
+    def read():
         status, text = server.get("/_/health/ready")
         page = json.loads(text)
-        told = page.get("problems") or page.get("notices") or {}
-        told = told.get("directories", "")
-        if is_wanted(status, told) or time.monotonic() > until:
-            return status, told
-        time.sleep(0.05)
+        return status, (page.get("problems") or page.get("notices") or {}).get("directories", "")
+
+    return wait_until(read, server.log_tail, accept=lambda page: is_wanted(*page))
 
 
 def test_it_tells_what_fails_while_directories_are_away():

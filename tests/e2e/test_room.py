@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import time
-
 import boto3
 import pytest
 from botocore.config import Config
@@ -13,12 +11,12 @@ from objstore.model.limits import MIB
 from objstore.storage.headroom import usage_of
 from objstore.testing import S3Server
 from tests.kit.machines.loop_drives import LoopDrives
+from tests.kit.waiting import wait_until
 from tests.needs import require
 
 pytestmark = pytest.mark.system
 
 BUCKET = "room"
-AGAIN_S = 30.0
 SMALL = b"s" * 30_000
 """Lies in the catalogue, however many directories there are."""
 
@@ -63,10 +61,7 @@ def test_what_small_objects_took_comes_back_for_large_ones(drives):
         assert not put(client, "large", bytes(4 * MIB))
         for number in range(count):
             client.delete_object(Bucket=BUCKET, Key=f"small-{number}")
-        deadline = time.monotonic() + AGAIN_S
-        while not put(client, "large", bytes(4 * MIB)):
-            assert time.monotonic() < deadline, server.log_tail()
-            time.sleep(0.1)
+        wait_until(lambda: put(client, "large", bytes(4 * MIB)), server.log_tail)
 
 
 def test_a_disk_that_somebody_else_filled_can_be_emptied(drives):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import time
 from contextlib import closing
 
 import apsw
@@ -17,6 +16,7 @@ from objstore.metadata.replicas.comparison import read_replicas
 from objstore.metadata.sqlite.extent_owners import owners_of
 from objstore.model.startup import StartupError
 from objstore.testing import S3Server
+from tests.kit.waiting import wait_until
 
 BUCKET = "check"
 
@@ -31,13 +31,10 @@ def write(server):
 
 def settled(directories):
     """Return the outcome when the last followers have applied and the last shards have arrived."""
-    deadline = time.monotonic() + 600
-    while True:
-        result = check_store(directories)
-        is_settled = result.is_whole and not result.findings
-        if is_settled or time.monotonic() > deadline:
-            return result
-        time.sleep(0.1)
+    return wait_until(
+        lambda: check_store(directories),
+        accept=lambda result: result.is_whole and not result.findings,
+    )
 
 
 def test_what_is_whole_and_what_is_not(tmp_path):

@@ -13,6 +13,7 @@ from botocore.config import Config
 
 from objstore.testing import S3Server
 from objstore.testing.raw_client import RawCall, RawClient
+from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
@@ -38,14 +39,6 @@ def bytes_on(directories):
                 with contextlib.suppress(FileNotFoundError):
                     total += path.stat().st_size if path.is_file() else 0
     return total
-
-
-def wait_until(condition):
-    """Look again and again until something is so."""
-    deadline = time.monotonic() + DEADLINE_S
-    while not condition():
-        assert time.monotonic() < deadline
-        threading.Event().wait(0.05)
 
 
 def sweep_ended_s(server):

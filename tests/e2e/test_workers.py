@@ -11,7 +11,6 @@ import signal
 import socket
 import ssl
 import threading
-import time
 import uuid
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -42,6 +41,7 @@ from tests.kit.clients.processes import (
 )
 from tests.kit.machines.files import read_if_present
 from tests.kit.machines.warm_server import WarmServer
+from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
@@ -103,14 +103,6 @@ def absent(client, bucket, key):
     except ClientError as error:
         return error.response["ResponseMetadata"]["HTTPStatusCode"] == 404
     return False
-
-
-def wait_for(condition, what, deadline_s=600.0):
-    """Return when a condition holds."""
-    end = time.monotonic() + deadline_s
-    while not condition():
-        assert time.monotonic() < end, what
-        time.sleep(0.02)
 
 
 def is_ready(server):
@@ -383,16 +375,16 @@ def test_a_killed_worker_costs_its_connections_only(tmp_path, count):
     with S3Server(places(tmp_path, count), buckets=["load"], arguments=arguments) as server:
         with load_on(server) as threads:
             for _ in range(3):
-                wait_for(lambda: progress(threads) >= 20, "no writes")
+                wait_until(lambda: progress(threads) >= 20, "no writes")
                 victim = workers_of(server)[0]
                 os.kill(victim, signal.SIGKILL)
-                wait_for(
+                wait_until(
                     lambda victim=victim: (
                         victim not in (now := workers_of(server)) and len(now) == 2
                     ),
                     "no new worker",
                 )
-                wait_for(lambda: is_ready(server), "not ready again")
+                wait_until(lambda: is_ready(server), "not ready again")
         assert len(answering_processes(server)) == 3
         assert server.stop() == 0
 
@@ -407,8 +399,8 @@ def test_counters_do_not_go_back_when_a_worker_ends():
         assert before == 40
         (victim,) = workers_of(server)
         os.kill(victim, signal.SIGKILL)
-        wait_for(lambda: workers_of(server) not in ([], [victim]), "no new worker")
-        wait_for(lambda: is_ready(server), "not ready again")
+        wait_until(lambda: workers_of(server) not in ([], [victim]), "no new worker")
+        wait_until(lambda: is_ready(server), "not ready again")
         assert requests_total(server, "HeadBucket") == before
 
 
@@ -419,7 +411,7 @@ def test_the_default_starts_a_process_for_each_cpu(tmp_path):
     automatic = {"OBJSTORE_WORKERS": "0"}
     with WarmServer([tmp_path], environment=automatic) as server, ExitStack() as stack:
         early = [connect(server, stack) for _ in range(serving)]
-        wait_for(lambda: len(set(map(process_of, early))) == serving, "not spread")
+        wait_until(lambda: len(set(map(process_of, early))) == serving, "not spread")
         assert count.notices()[0].split(maxsplit=1)[1] in " ".join(
             server.log_path.read_text().split()
         )
@@ -430,12 +422,12 @@ def test_the_server_serves_while_a_worker_is_stopped_or_dead():
     with S3Server(arguments=["--workers", "2"]) as server:
         (worker,) = workers_of(server)
         os.kill(worker, signal.SIGSTOP)
-        wait_for(lambda: state_of(worker) == "T", "not stopped")
+        wait_until(lambda: state_of(worker) == "T", "not stopped")
         assert len(answering_processes(server)) == 1
         os.kill(worker, signal.SIGKILL)
-        wait_for(lambda: "worker_ended" in server.log_tail(), "not noticed")
+        wait_until(lambda: "worker_ended" in server.log_tail(), "not noticed")
         assert server.get("/_/health/ready")[0] == 200
-        wait_for(lambda: len(answering_processes(server)) == 2, "not replaced")
+        wait_until(lambda: len(answering_processes(server)) == 2, "not replaced")
 
 
 def test_a_worker_that_misses_a_revocation_is_replaced():
@@ -446,11 +438,11 @@ def test_a_worker_that_misses_a_revocation_is_replaced():
             key = iam.create_access_key(UserName="leaver")["AccessKey"]["AccessKeyId"]
         (worker,) = workers_of(server)
         os.kill(worker, signal.SIGSTOP)
-        wait_for(lambda: state_of(worker) == "T", "not stopped")
+        wait_until(lambda: state_of(worker) == "T", "not stopped")
         with closing(boto3.client("iam", **server.client_arguments())) as iam:
             iam.delete_access_key(UserName="leaver", AccessKeyId=key)
-        wait_for(lambda: not is_running(worker), "not killed")
-        wait_for(lambda: len(answering_processes(server)) == 2, "not replaced")
+        wait_until(lambda: not is_running(worker), "not killed")
+        wait_until(lambda: len(answering_processes(server)) == 2, "not replaced")
 
 
 def state_of(pid):
@@ -475,7 +467,7 @@ def test_workers_end_with_their_owner(tmp_path, count):
         workers = workers_of(server)
         owner = server.pid
         os.kill(owner, signal.SIGKILL)
-        wait_for(lambda: not any(map(is_running, workers)), "a worker outlived its owner")
+        wait_until(lambda: not any(map(is_running, workers)), "a worker outlived its owner")
         server.kill()
         server.start()
         got = client_of(server).get_object(Bucket="load", Key="k")["Body"].read()
@@ -490,11 +482,11 @@ def test_a_termination_lets_all_processes_finish():
         for feeder in feeders:
             feeder.begin()
         os.kill(server.pid, signal.SIGTERM)
-        wait_for(lambda: "drain_started" in server.log_tail(), "no drain")
+        wait_until(lambda: "drain_started" in server.log_tail(), "no drain")
         for feeder in feeders:
             feeder.finish()
         assert [feeder.status for feeder in feeders] == [200] * 12
-        wait_for(lambda: not any(map(is_running, [*workers, server.pid])), "still running")
+        wait_until(lambda: not any(map(is_running, [*workers, server.pid])), "still running")
         assert server.stop() == 0
         assert "owner_gone" not in server.log_tail(), "a worker had no time to flush its logs"
 
@@ -557,7 +549,7 @@ def test_damage_that_a_worker_reads_is_repaired(tmp_path, pattern, count):
             got = client.get_object(Bucket="load", Key="k")
             assert got["Body"].read() == body
             reader = got["ResponseMetadata"]["RequestId"][:8]
-            wait_for(lambda: read_if_present(first) == intact, "not repaired")
+            wait_until(lambda: read_if_present(first) == intact, "not repaired")
 
 
 def owner_of(processes):
@@ -592,7 +584,7 @@ def test_a_renewed_certificate_reaches_every_process(tmp_path):
         shutil.copyfile(new.cert, old.cert)
         shutil.copyfile(new.key, old.key)
         os.kill(server.pid, signal.SIGHUP)
-        wait_for(lambda: before not in shown_certificates(server, 30), "still shown")
+        wait_until(lambda: before not in shown_certificates(server, 30), "still shown")
         assert len(shown_certificates(server, 30)) == 1
 
 

@@ -32,7 +32,7 @@ def wait_until(
     accept: Callable[[Value], object] = bool,
     every_s: float = 0.1,
 ) -> Value:
-    """Call `probe` until its value is accepted. The pause between calls grows from 1 ms to `every_s`."""
+    """Call `probe` until its value is accepted. The pause between calls doubles until it is `every_s`."""
     deadline, pauses = time.monotonic() + timeout_s, _pauses(every_s)
     while not accept(value := probe()):
         if time.monotonic() > deadline:
@@ -67,7 +67,7 @@ async def until(
 
 
 def _pauses(longest_s: float) -> Iterator[float]:
-    pause_s = 0.001
+    pause_s = max(0.001, longest_s / 16)
     while True:
         yield min(pause_s, longest_s)
         pause_s = min(pause_s * 2, longest_s)

@@ -6,15 +6,10 @@ any time. Only new files are checked, and they get a bounded time to disappear.
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable
-
 from objstore.testing.server import S3Server
+from tests.kit.waiting import wait_until
 
 __all__ = ["NewFiles", "data_files"]
-
-_DEADLINE_S = 300.0
-_POLL_S = 0.02
 
 
 def data_files(server: S3Server) -> set[str]:
@@ -39,21 +34,8 @@ class NewFiles:
         """Return the new files that are there now."""
         return data_files(self._server) - self._before
 
-    def wait_for_some(self, deadline_s: float = _DEADLINE_S) -> None:
-        """Wait until there are new files; AssertionError after the deadline."""
-        if not _reached(lambda: bool(self.paths()), deadline_s):
-            raise AssertionError("no new file was written")
+    def wait_for_some(self) -> None:
+        wait_until(self.paths, "a new file")
 
-    def wait_until_gone(self, why: str, deadline_s: float = _DEADLINE_S) -> None:
-        """Wait until there is no new file; after the deadline, AssertionError with the reason and those that are left."""
-        if not _reached(lambda: not self.paths(), deadline_s):
-            raise AssertionError(f"{why}: {sorted(self.paths())}")
-
-
-def _reached(condition: Callable[[], bool], deadline_s: float) -> bool:
-    end_s = time.monotonic() + deadline_s
-    while not condition():
-        if time.monotonic() > end_s:
-            return False
-        time.sleep(_POLL_S)
-    return True
+    def wait_until_gone(self, why: str) -> None:
+        wait_until(self.paths, why, accept=lambda paths: not paths)

@@ -9,10 +9,9 @@ from pathlib import Path
 from typing import Any
 
 from tests.kit.machines.corruptions import catalog_rows
+from tests.kit.waiting import until
 
 __all__ = ["ScrubClient"]
-
-_TIMEOUT_S = 300.0
 
 
 class ScrubClient:
@@ -32,10 +31,7 @@ class ScrubClient:
 
     async def until(self, condition: Callable[[Any], object]) -> Any:
         """Return the first status that meets a condition."""
-        async with asyncio.timeout(_TIMEOUT_S):
-            while not condition(status := await self.call("GET", "scrub")):  # noqa: ASYNC110 - there is no event
-                await asyncio.sleep(0.05)
-        return status
+        return await until(lambda: self.call("GET", "scrub"), accept=condition, every_s=0.05)
 
     async def run(self, **more: str) -> Any:
         """Run a pass and return its result."""
