@@ -17,6 +17,7 @@ from typing import Any, get_type_hints
 import msgspec
 
 import objstore
+from objstore.rpc.method import BulkMethod, Method, SizedMethod
 
 
 @cache
@@ -58,6 +59,8 @@ def error_families() -> dict[str, list[str]]:
         kind.__name__: [base.__name__ for base in kind.__mro__[1:] if issubclass(base, root)]
         for kind in sorted(classes(), key=lambda kind: kind.__name__)
         if issubclass(kind, root) and kind is not root and not kind.__name__.startswith("_")
+        if kind.__init__
+        is root.__init__  # Others cannot be rebuilt, so they never leave their process.
     }
 
 
@@ -65,6 +68,14 @@ def record_codecs() -> list[Any]:
     """Return every `RecordCodec` instance."""
     kind = class_named("RecordCodec")
     return [value for value in gc.get_objects() if type(value) is kind]
+
+
+@cache
+def rpc_methods() -> list[Any]:
+    """Return every RPC method that a module or class declares."""
+    kinds = (Method, BulkMethod, SizedMethod)
+    values = (value for scope in (*modules(), *classes()) for value in vars(scope).values())
+    return list(dict.fromkeys(value for value in values if isinstance(value, kinds)))
 
 
 def layout_of(kind: Any) -> dict[str, Any] | None:

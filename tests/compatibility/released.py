@@ -1,18 +1,35 @@
-"""Access to the samples that the release fadf873 generated."""
+"""Access to the samples that earlier releases generated."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import Any
 
+RELEASES = ("fadf873", "d37f80e8")
+"""The commits that have a directory in `tests/samples/`, oldest first."""
 SAMPLES = Path(__file__).parents[1] / "samples" / "fadf873"
 
 
-def load_sample(name: str) -> Any:
+def sample_path(name: str, commit: str) -> Path:
+    return SAMPLES.with_name(commit) / name
+
+
+@cache
+def load_sample(name: str, commit: str = RELEASES[0]) -> Any:
     """Return the contents of a JSON sample."""
-    return json.loads((SAMPLES / name).read_text(encoding="utf-8"))
+    return json.loads(sample_path(name, commit).read_text(encoding="utf-8"))
+
+
+def section_of_all(name: str, section: str) -> dict[str, Any]:
+    """Return the entries of one section of a sample from all releases. Their keys are `COMMIT:KEY`."""
+    return {
+        f"{commit}:{key}": value
+        for commit in RELEASES
+        for key, value in load_sample(name, commit)[section].items()
+    }
 
 
 def dump_sample(path: Path, sections: dict[str, dict[str, Any]]) -> None:

@@ -1,4 +1,4 @@
-"""Every format that the last release lacks must have a row in `objstore.model.features`."""
+"""Every format that an earlier release lacks must have a row in `objstore.model.features`."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from functools import cache
 from typing import get_args
 
 import msgspec
+import pytest
 
 from objstore.iam.directory import Record as IamRecord
 from objstore.metadata.state_machine.commands import AnyCommand, Command, LifecycleApplied
@@ -16,10 +17,11 @@ from objstore.model.features import FEATURES, feature_of, gated_fields
 from objstore.model.objects import BucketRecord, Conditions, ObjectVersion, Part, Upload
 from objstore.s3.configurations import ADMIN_KINDS, KINDS
 from tests.compatibility import discovery
-from tests.compatibility.test_formats import FORMATS, RECORDS, short, successors
+from tests.compatibility.released import RELEASES, load_sample
+from tests.compatibility.test_formats import RECORDS, short, successors
 
-RELEASED_LEVEL = 1
-"""The highest level that the release of the samples supports."""
+RELEASED_LEVELS = {"fadf873": 1, "d37f80e8": 2}
+"""The highest level that each release supports."""
 
 SAFE_TO_DROP = {
     # Revocation does not depend on the count, except for console sessions (docs/cluster.md).
@@ -30,6 +32,10 @@ SAFE_TO_DROP = {
     "Share.parent",
     "Share.parent_fingerprint",
     "Share.bucket_account",
+    # The restore then starts again with its check pass (docs/formats/restore.md).
+    "RestoreRun.plan",
+    "RestoreRun.allows_data_loss",
+    "RestoreRun.deletes_after_failures",
 }
 """Stored fields that are written at any level, although an older node drops them."""
 
@@ -62,22 +68,23 @@ def stored_structs():
 
 
 @cache
-def released_fields():
-    """Return, for each class that the release has, the names of the fields that it knows."""
+def released_fields(commit):
+    """Return, for each class that a release has, the names of the fields that it knows."""
     return {
         kind: set(kind.__struct_fields__[: len(record["fields"])])
         for name, record in RECORDS.items()
+        if name.startswith(commit)
         for kind in successors(name)
         if issubclass(kind, msgspec.Struct)
     }
 
 
-def new_formats():
+def new_formats(commit):
     """Return the commands, and the fields of commands and stored records, that the release does not know."""
-    released, stored = released_fields(), stored_structs()
+    released, stored = released_fields(commit), stored_structs()
     commands = {kind for kind in discovery.classes() if issubclass(kind, Command)} - {Command}
     assert commands == set(get_args(AnyCommand))
-    released_names = {short(name) for name in RECORDS}
+    released_names = {short(name) for name in RECORDS if name.startswith(commit)}
     return {kind.__name__ for kind in commands if kind.__name__ not in released_names} | {
         f"{kind.__name__}.{field}"
         for kind in stored & released.keys()
@@ -87,10 +94,12 @@ def new_formats():
 
 def test_new_commands_and_stored_fields_belong_to_a_feature():
     """Without a row in `FEATURES`, an older node would drop the field, or treat the command as corruption."""
-    new = new_formats()
-    assert new >= SAFE_TO_DROP
+    new = {commit: new_formats(commit) for commit in RELEASES}
+    assert set().union(*new.values()) >= SAFE_TO_DROP
     levels = {name: feature.level for feature in FEATURES for name in feature.formats}
-    assert {name for name in new - SAFE_TO_DROP if levels.get(name, 0) <= RELEASED_LEVEL} == set()
+    for commit, names in new.items():
+        level = RELEASED_LEVELS[commit]
+        assert {name for name in names - SAFE_TO_DROP if levels.get(name, 0) <= level} == set()
 
 
 def test_gate_sees_every_format_in_the_table():
@@ -111,9 +120,10 @@ def test_gated_fields_are_last_and_in_order_of_level():
         assert in_order == sorted(in_order), kind
 
 
-def test_released_fields_take_no_new_types_or_enum_values():
+@pytest.mark.parametrize("commit", RELEASES)
+def test_released_fields_take_no_new_types_or_enum_values(commit):
     """The gate cannot see these, and an older node cannot decode them. Put the new value into a new field."""
-    released = released_fields()
+    released = released_fields(commit)
     # Only gated commands return LifecycleApplied.
     known = {*released, *get_args(AnyCommand), LifecycleApplied}
     pending = [
@@ -122,7 +132,8 @@ def test_released_fields_take_no_new_types_or_enum_values():
         for field in msgspec.structs.fields(kind)
         if field.name in released[kind]
     ] + list(get_args(Outcome))
-    values = [set(members.values()) for members in FORMATS["enums"].values()]
+    enums = load_sample("formats.json", commit)["enums"]
+    values = [set(members.values()) for members in enums.values()]
     while pending:
         kind = pending.pop()
         pending += get_args(kind)

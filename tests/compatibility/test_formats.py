@@ -1,4 +1,4 @@
-"""Wire and stored formats of the release fadf873, checked against its golden samples.
+"""Wire and stored formats of earlier releases, checked against their golden samples.
 
 Classes are found by their layout, so a class without a tag can be moved or renamed freely. A struct can gain fields at the
 end if they have defaults. `tests/samples/write_formats.py` generates the samples.
@@ -16,20 +16,31 @@ import pytest
 
 from objstore.model.errors import ObjstoreError, error_from_parts
 from tests.compatibility import discovery
-from tests.compatibility.released import differences, load_sample
+from tests.compatibility.released import differences, section_of_all
 
-FORMATS = load_sample("formats.json")
+FORMATS = {
+    section: section_of_all("formats.json", section)
+    for section in (
+        *("records", "enums", "envelopes", "errors"),
+        *("catalog_calls", "rpc_methods", "control_keys"),
+    )
+}
 RECORDS = FORMATS["records"]
 
 RENAMED_FIELDS: dict[str, dict[str, str]] = {}
-"""New field names by released class and released field name.
+"""New field names by released class name, without its module, and released field name.
 
 Only for structs with `array_like` and for named tuples, which encode positions instead of names.
 """
 
 
 def short(name):
-    return name.rpartition(".")[2]
+    return unprefixed(name).rpartition(".")[2]
+
+
+def unprefixed(key):
+    """Return a key of `FORMATS` without its release."""
+    return key.partition(":")[2]
 
 
 def has_layout(kind, name):
@@ -37,20 +48,23 @@ def has_layout(kind, name):
     layout, released = discovery.layout_of(kind), RECORDS[name]
     if layout is None or any(layout[key] != released[key] for key in ("encoding", "tag")):
         return False
-    renamed = {} if released["encoding"] == "map" else RENAMED_FIELDS.get(name, {})
+    renamed = {} if released["encoding"] == "map" else RENAMED_FIELDS.get(short(name), {})
     fields = [renamed.get(field, field) for field in released["fields"]]
     if released["encoding"] == "tuple":  # Decoders reject a named tuple with extra items.
         return layout["fields"] == fields
+    if released["encoding"] == "map" and kind.__name__ == short(name):  # Order does not matter.
+        return set(fields) <= set(layout["fields"])
     return layout["fields"][: len(fields)] == fields
 
 
 def successors(name):
     """Return the current classes that can be the released record: those with its name, or else renamed ones."""
     matching = [kind for kind in discovery.classes() if has_layout(kind, name)]
+    peers = [other for other in RECORDS if other.partition(":")[0] == name.partition(":")[0]]
     return [kind for kind in matching if kind.__name__ == short(name)] or [
         kind
         for kind in matching
-        if not any(short(other) == kind.__name__ and has_layout(kind, other) for other in RECORDS)
+        if not any(short(other) == kind.__name__ and has_layout(kind, other) for other in peers)
     ]
 
 
@@ -111,16 +125,17 @@ def test_released_envelopes_are_decoded():
 def test_released_error_names_are_rebuilt():
     """Errors travel by class name in RPC responses and stored results. Callers catch them by their base classes."""
     discovery.modules()
-    for name, bases in FORMATS["errors"].items():
+    for key, bases in FORMATS["errors"].items():
+        name = unprefixed(key)
         error = error_from_parts(name, "message", {"count": 1})
         assert error.to_parts() == (name, "message", {"count": 1})
         assert set(bases) <= {base.__name__ for base in type(error).__mro__}, name
 
 
-@pytest.mark.parametrize("name", FORMATS["catalog_calls"])
-def test_released_catalog_call_round_trips(name):
+@pytest.mark.parametrize("key", FORMATS["catalog_calls"])
+def test_released_catalog_call_round_trips(key):
     """The method name and parameter names of a `Catalog` read are its RPC request."""
-    released = FORMATS["catalog_calls"][name]
+    name, released = unprefixed(key), FORMATS["catalog_calls"][key]
     parameters = inspect.signature(getattr(discovery.class_named("Catalog"), name)).parameters
     assert set(released["parameters"]) <= set(parameters)
     request, response = discovery.catalog_call(name)
@@ -132,4 +147,4 @@ def test_released_catalog_call_round_trips(name):
 def test_released_names_are_still_declared(section):
     """Older nodes call RPC methods by name, and existing stores hold records under these control-store keys."""
     declared = discovery.declared_strings()
-    assert {name: origin for name, origin in FORMATS[section].items() if name not in declared} == {}
+    assert [key for key in FORMATS[section] if unprefixed(key) not in declared] == []

@@ -1,17 +1,22 @@
-"""The admin API's OpenAPI document must contain everything that the release fadf873 published."""
+"""The admin API's OpenAPI document must contain everything that earlier releases published."""
 
 from __future__ import annotations
 
+import re
 from urllib.error import HTTPError
 
 import pytest
 
-from tests.compatibility.released import differences, load_sample
+from tests.compatibility.released import RELEASES, differences, load_sample
 
 pytestmark = pytest.mark.system
 
-RELEASED = load_sample("openapi.json")
 PROSE = ("description", "summary")
+
+
+@pytest.fixture(params=RELEASES)
+def released(request):
+    return load_sample("openapi.json", request.param)
 
 
 @pytest.fixture(scope="module")
@@ -37,18 +42,18 @@ def contract(value):
     return kept
 
 
-def test_released_operations_are_published(document):
+def test_released_operations_are_published(document, released):
     """Generated clients depend on paths, operation IDs, parameters and response types."""
-    assert list(differences(contract(RELEASED["paths"]), contract(document["paths"]))) == []
+    assert list(differences(contract(released["paths"]), contract(document["paths"]))) == []
 
 
-def test_released_schemas_are_published(document):
+def test_released_schemas_are_published(document, released):
     """Schema names are class names, and generated clients use them as type names."""
     schemas = document["components"]["schemas"]
-    assert list(differences(contract(RELEASED["schemas"]), contract(schemas))) == []
+    assert list(differences(contract(released["schemas"]), contract(schemas))) == []
 
 
-def test_released_requests_need_no_new_input(document):
+def test_released_requests_need_no_new_input(document, released):
     """A new required parameter or request property would reject the requests of existing clients."""
 
     def required(operation, schemas):
@@ -59,20 +64,20 @@ def test_released_requests_need_no_new_input(document):
             names |= set(schema.get("required", ()))
         return names
 
-    for path, methods in RELEASED["paths"].items():
+    for path, methods in released["paths"].items():
         for method, operation in methods.items():
             now = required(document["paths"][path][method], document["components"]["schemas"])
-            assert now <= required(operation, RELEASED["schemas"]), (method, path)
+            assert now <= required(operation, released["schemas"]), (method, path)
 
 
-def test_released_operations_are_routed(current_cluster):
+def test_released_operations_are_routed(current_cluster, released):
     """Each operation reaches its handler, which may reject the empty request."""
     unrouted = []
-    for path, methods in RELEASED["paths"].items():
+    for path, methods in released["paths"].items():
         for method in methods:
             body = {} if method == "post" else None
             try:
-                current_cluster.admin(0, path[1:].format(id="none"), method.upper(), body)
+                current_cluster.admin(0, re.sub(r"{\w+}", "none", path[1:]), method.upper(), body)
             except HTTPError as error:
                 (text,) = error.__notes__
                 if error.code == 405 or '"code"' not in text or "NoSuchPath" in text:

@@ -1,6 +1,7 @@
-"""The transport and the body encodings of every RPC method, checked against the bytes of the release fadf873.
+"""The transport and the body encodings of every RPC method, checked against the bytes of earlier releases.
 
-`tests/samples/write_rpc_methods.py` generates the released rows. Add the row of a new method to `ADDED`.
+`write_rpc_methods.py` and `write_formats.py` in `tests/samples/` generate the released rows.
+Add the row of a new method to `ADDED`.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import pytest
 from objstore.rpc.method import BulkMethod, Method, SizedMethod
 from objstore.rpc.router import Router
 from tests.compatibility import discovery
-from tests.compatibility.released import differences, load_sample
+from tests.compatibility.released import RELEASES, differences, load_sample
 from tests.kit.fakes.router_client import RouterClient
 
 KINDS = {"framed": Method, "bulk": BulkMethod, "either": SizedMethod}
@@ -154,8 +155,9 @@ ADDED = {
 }
 """Methods that fadf873 lacks: kind, requests, responses."""
 ROWS = ADDED | {
-    name: (KINDS[transport], *([*map(base64.b64decode, side)] for side in sides))
-    for transport, rows in load_sample("rpc_methods.json").items()
+    f"{name} {commit}": (KINDS[transport], *([*map(base64.b64decode, side)] for side in sides))
+    for commit in RELEASES
+    for transport, rows in load_sample("rpc_methods.json", commit).items()
     for name, sides in rows.items()
 }
 RAW_VALUES = {
@@ -175,13 +177,6 @@ SAME_BUILD = {"worker.assignment"}
 """Contains the settings tree, and only goes from a main process to its workers."""
 
 
-def declared():
-    """Return every method that a module or class declares."""
-    scopes = (*discovery.modules(), *discovery.classes())
-    values = (value for scope in scopes for value in vars(scope).values())
-    return {value for value in values if isinstance(value, tuple(KINDS.values()))}
-
-
 def problems(method, row):
     """Yield what a node that sends and expects the bytes of a row would notice."""
     kind, requests, responses = ROWS[row]
@@ -195,8 +190,8 @@ def problems(method, row):
             yield f"the {side} is not decoded: {error}"
             continue
         again = [codec.encode(value) for value in values]
-        if (row, side) in RAW_VALUES or bodies == [b""]:
-            if (values, again) != (RAW_VALUES.get((row, side), [None]), bodies):
+        if (method.name, side) in RAW_VALUES or bodies == [b""]:
+            if (values, again) != (RAW_VALUES.get((method.name, side), [None]), bodies):
                 yield f"the {side} {bodies} is decoded as {values} and encoded as {again}"
         elif any(isinstance(value, bytes) for value in values) or b"" in again:
             yield f"the {side} is not MessagePack"
@@ -208,14 +203,18 @@ def problems(method, row):
 
 @pytest.mark.parametrize("row", ROWS)
 def test_each_row_matches_a_declared_method(row):
-    found = [[*problems(method, row)] for method in declared() if method.name == row.split()[0]]
+    found = [
+        [*problems(method, row)]
+        for method in discovery.rpc_methods()
+        if method.name == row.split()[0]
+    ]
     assert min(found, key=len, default="not declared") == []
 
 
 def test_each_declared_method_matches_a_row():
     unpinned = [
         method.name
-        for method in declared()
+        for method in discovery.rpc_methods()
         if method.name not in SAME_BUILD
         and all([*problems(method, row)] for row in ROWS if row.split()[0] == method.name)
     ]

@@ -1,4 +1,4 @@
-"""The current code must offer the whole public surface of the release fadf873.
+"""The current code must offer the whole public surface of every earlier release.
 
 `tests/samples/write_surface.py` generates the sample. Additions are allowed unless they are required inputs.
 """
@@ -12,16 +12,26 @@ from contextlib import suppress
 
 import pytest
 
-from tests.compatibility.released import differences, load_sample
+from tests.compatibility.released import RELEASES, differences, load_sample, section_of_all
 from tests.kit.machines.mixed_cluster import CURRENT
 from tests.kit.waiting import wait_until
 from tests.needs import require
 from tests.samples import write_surface as surface
 from tests.tiers import system_rows
 
-RELEASED = load_sample("surface.json")
 RETIRED_LOG_EVENTS = {"job_handed_out"}
 """Events that may disappear. No job reads the assignment that `job_handed_out` reports."""
+CHANGED_DEFAULTS = {"fadf873": ["/workers/default was 1 and is now 0"], "d37f80e8": []}
+
+
+@pytest.fixture(params=RELEASES)
+def commit(request):
+    return request.param
+
+
+@pytest.fixture
+def released(commit):
+    return load_sample("surface.json", commit)
 
 
 def new_required_inputs(released, current, path=""):
@@ -35,38 +45,38 @@ def new_required_inputs(released, current, path=""):
             yield f"{path}/{name}"
 
 
-def test_released_commands_are_accepted():
+def test_released_commands_are_accepted(released):
     """Scripts depend on command names, options, argument positions and defaults."""
     current = surface.commands()
-    changes = differences(RELEASED["commands"], current)
+    changes = differences(released["commands"], current)
     became_optional = "/required was True and is now False"
     assert [change for change in changes if not change.endswith(became_optional)] == []
-    assert list(new_required_inputs(RELEASED["commands"], current)) == []
+    assert list(new_required_inputs(released["commands"], current)) == []
 
 
-def test_released_settings_are_accepted():
+def test_released_settings_are_accepted(commit, released):
     """Deployments depend on each setting's TOML key, environment variable, flag and default."""
     current = surface.settings()
-    changes = list(differences(RELEASED["settings"], current))
-    assert changes == ["/workers/default was 1 and is now 0"], "only this default became automatic"
+    changes = list(differences(released["settings"], current))
+    assert changes == CHANGED_DEFAULTS[commit]
     variables = {*surface.environment_variables(), *(row.get("env") for row in current.values())}
-    assert set(RELEASED["environment_variables"]) - variables == set()
+    assert set(released["environment_variables"]) - variables == set()
 
 
-def test_released_log_events_are_emitted():
+def test_released_log_events_are_emitted(released):
     """Alerts and log queries match event names. Each one must still be the first argument of a call."""
     current = set(surface.log_events(methods=None))
-    assert set(RELEASED["log_events"]) - RETIRED_LOG_EVENTS - current == set()
+    assert set(released["log_events"]) - RETIRED_LOG_EVENTS - current == set()
 
 
-def test_released_testing_api_is_importable():
+def test_released_testing_api_is_importable(released):
     """The test suites of other projects import these names and use these fixtures."""
     current = {}
-    for name in RELEASED["testing_api"]:
+    for name in released["testing_api"]:
         module, _, attribute = name.partition(":")
         current[name] = surface.describe(getattr(importlib.import_module(module), attribute))
-    assert list(differences(RELEASED["testing_api"], current)) == []
-    assert list(new_required_inputs(RELEASED["testing_api"], current)) == []
+    assert list(differences(released["testing_api"], current)) == []
+    assert list(new_required_inputs(released["testing_api"], current)) == []
 
 
 def test_released_fixtures_are_registered(tmp_path):
@@ -75,7 +85,8 @@ def test_released_fixtures_are_registered(tmp_path):
     command = [sys.executable, "-m", "pytest", "--fixtures", "--strict-config"]
     listed = subprocess.check_output(command, cwd=tmp_path, text=True)
     names = {line.partition(" ")[0] for line in listed.splitlines()}
-    assert {row["fixture"] for row in RELEASED["testing_api"].values() if "fixture" in row} <= names
+    rows = section_of_all("surface.json", "testing_api").values()
+    assert {row["fixture"] for row in rows if "fixture" in row} <= names
 
 
 @pytest.mark.parametrize(
@@ -98,18 +109,18 @@ def deployment(request, tmp_path_factory):
         yield request.param, cluster
 
 
-def test_released_routes_respond(deployment):
+def test_released_routes_respond(deployment, released):
     """Probes, scripts and the console depend on each route's status, media type and JSON keys."""
     name, cluster = deployment
-    assert list(differences(RELEASED[f"routes of {name}"], surface.routes(cluster))) == []
+    assert list(differences(released[f"routes of {name}"], surface.routes(cluster))) == []
 
 
-def test_released_metrics_are_exported(deployment):
+def test_released_metrics_are_exported(deployment, released):
     """Dashboards and alerts depend on each metric's name, type and labels."""
     name, cluster = deployment
 
     def missing():
-        return list(differences(RELEASED[f"metrics of {name}"], surface.metrics(cluster)))
+        return list(differences(released[f"metrics of {name}"], surface.metrics(cluster)))
 
     with suppress(TimeoutError):  # Some gauges get their first sample from a background job.
         wait_until(lambda: not missing(), "the released metrics", timeout_s=30)

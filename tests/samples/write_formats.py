@@ -1,12 +1,12 @@
-"""Generator of the golden samples of a release's wire and stored formats: `formats.json` and `openapi.json`.
+"""Generator of the golden samples of a release's wire and stored formats: `formats.json`, `rpc_methods.json` and `openapi.json`.
 
 Run it from the repository root, with the release's package first on the import path:
 
-    release=$(mktemp -d) && git archive fadf873 objstore | tar -x -C "$release"
-    PYTHONPATH=$release .venv/bin/python tests/samples/write_formats.py tests/samples/fadf873
+    release=$(mktemp -d) && git archive d37f80e8 objstore | tar -x -C "$release"
+    PYTHONPATH=$release .venv/bin/python tests/samples/write_formats.py tests/samples/d37f80e8
 
 Never regenerate the samples of a release to make a test pass. Give a new release its own directory. The module names in
-this file are those of fadf873.
+this file are those of d37f80e8.
 """
 
 import ast
@@ -18,11 +18,13 @@ import re
 import sys
 import tempfile
 from pathlib import Path
+from typing import get_args
 
 import msgspec
 from msgspec import inspect as types
 
 import objstore
+from objstore.rpc.method import BulkMethod, Method, SizedMethod
 from tests.compatibility import discovery
 from tests.compatibility.released import dump_sample
 from tests.kit.machines.mixed_cluster import MixedCluster
@@ -30,19 +32,23 @@ from tests.kit.machines.mixed_cluster import MixedCluster
 NOT_OUR_FORMATS = (
     "objstore.cluster.etcd.",
     "objstore.console.openid",
-    "objstore.iam.issuer_keys",
-    "objstore.iam.web_identity",
+    "objstore.api.minio.",
+    "objstore.encryption.vault_client",
+    "objstore.service.iam.issuer_keys",
+    "objstore.service.iam.web_identity",
 )
-"""Modules that decode the formats of etcd and of OIDC providers."""
+"""Modules that decode the formats of etcd, MinIO, Vault and OIDC providers."""
 WORKER_ASSIGNMENT = "Assignment"
 """Contains the settings tree. The main process only sends it to workers of the same build."""
 CATALOG_CALLS = (
     *("find", "find_parts", "find_upload", "list_current", "list_parts"),
-    *("list_uploads", "list_versions", "usage", "versioning"),
+    *("list_uploads", "list_versions", "usage", "versioning", "changes"),
 )
-RPC_METHOD = re.compile(r"beat|nodes|(?!objstore)[a-z]+\.(?!sqlite|html|json)[-a-z_]+")
-CONTROL_KEY = re.compile(r"level|runs|steward|(?!application|binary|etcd|objstore|openid)[a-z]+/.*")
+CONTROL_KEY = re.compile(
+    r"level|runs|steward|(?!application|binary|etcd|objstore|openid|text)[-a-z]+/.*"
+)
 RECORD_TYPES = (types.StructType, types.NamedTupleType)
+TRANSPORTS = {"framed": Method, "bulk": BulkMethod, "either": SizedMethod}
 
 
 def decoded_types():
@@ -55,8 +61,11 @@ def decoded_types():
             if isinstance(node, ast.Call) and ast.unparse(node.func).endswith("decode"):
                 texts = [ast.unparse(word.value) for word in node.keywords if word.arg == "type"]
                 for text in texts:
-                    if text not in {"kind", "question_of(asked.name)", WORKER_ASSIGNMENT}:
+                    if text not in {"kind", WORKER_ASSIGNMENT}:
                         yield eval(text, vars(module))
+    for method in discovery.rpc_methods():
+        if method.name != "worker.assignment":
+            yield from get_args(method.__orig_class__)
 
 
 def nested_types(info):
@@ -82,6 +91,7 @@ def serialized_classes():
         for root in roots
         for info in nested_types(types.type_info(root))
         if isinstance(info, (*RECORD_TYPES, types.EnumType))
+        if info.cls.__name__ != "_Table"  # Describes a file of the package itself.
     }
 
 
@@ -106,7 +116,7 @@ def example(info, variant, numbers):
         if isinstance(info, types.UnionType):
             return example(chosen, variant // len(options), numbers)
         return chosen
-    if isinstance(info, RECORD_TYPES):
+    if isinstance(info, (*RECORD_TYPES, types.DataclassType)):
         return info.cls(**{field.name: of(field.type) for field in info.fields})
     if isinstance(info, types.TupleType):
         return [of(item) for item in info.item_types]
@@ -172,7 +182,7 @@ def formats():
             }
             for name, (request, response) in calls.items()
         },
-        "rpc_methods": constants(RPC_METHOD),
+        "rpc_methods": {method.name: type(method).__name__ for method in discovery.rpc_methods()},
         "control_keys": constants(CONTROL_KEY),
     }
 
@@ -180,12 +190,30 @@ def formats():
 def envelope_name(kind):
     """Return a short name for the payload type of a `RecordCodec`."""
     info = types.type_info(kind)
-    first = next(part.cls for part in nested_types(info) if isinstance(part, RECORD_TYPES))
+    first = next((part.cls for part in nested_types(info) if isinstance(part, RECORD_TYPES)), None)
+    if first is None:
+        return str(kind)
     return f"{first.__module__}.{first.__name__}" + ("" if first is kind else "[]")
 
 
+def rpc_bodies():
+    """Return the sections of `rpc_methods.json`. Methods with their own codecs are older, and have samples from fadf873."""
+    sections = {transport: {} for transport in TRANSPORTS}
+    transport_of = {kind: transport for transport, kind in TRANSPORTS.items()}
+    for method in discovery.rpc_methods():
+        kinds = get_args(method.__orig_class__)
+        if {"request", "response"} & vars(method).keys() or bytes in kinds:
+            continue
+        sides = [[""] if kind is type(None) else examples(kind, limit=2) for kind in kinds]
+        rows = sections[transport_of[type(method)]]
+        label = f"{method.name} (reverse)" if method.name in rows else method.name
+        rows[label] = sides
+    return sections
+
+
 def write(directory):
-    """Write both samples."""
+    """Write the three samples."""
+    dump_sample(directory / "rpc_methods.json", rpc_bodies())
     dump_sample(directory / "formats.json", formats())
     with tempfile.TemporaryDirectory() as folder, MixedCluster(Path(folder)) as cluster:
         cluster.start_all(Path(objstore.__file__).parents[1])

@@ -56,6 +56,8 @@ CHECKSUMS = {
     "XXHASH3": lambda data: xxhash.xxh3_64_digest(data),
     "XXHASH128": lambda data: xxhash.xxh3_128_digest(data),
 }
+CUSTOMER_KEY = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
+"""The SSE-C key of all objects below `sse-c/`."""
 HEADERS = {
     "ContentType": "text/plain; charset=utf-8",
     "ContentLanguage": "de",
@@ -171,7 +173,8 @@ def versions_in(client, bucket):
         yield {field: marker[field] for field in ("Key", "VersionId", "IsLatest", "LastModified")}
     for version in page.get("Versions", []):
         place = {"Bucket": bucket, "Key": version["Key"], "VersionId": version["VersionId"]}
-        answer = client.get_object(**place, ChecksumMode="ENABLED")
+        customer_key = CUSTOMER_KEY if version["Key"].startswith("sse-c/") else {}
+        answer = client.get_object(**place, **customer_key, ChecksumMode="ENABLED")
         body = answer.pop("Body").read()
         del answer["ResponseMetadata"]
         tags = client.get_object_tagging(**place)["TagSet"]

@@ -2,8 +2,8 @@
 
 Run it from the repository root, with the release's package first on the import path:
 
-    release=$(mktemp -d) && git archive fadf873 objstore | tar -x -C "$release"
-    PYTHONPATH=$release .venv/bin/python tests/samples/write_surface.py tests/samples/fadf873
+    release=$(mktemp -d) && git archive d37f80e8 objstore | tar -x -C "$release"
+    PYTHONPATH=$release .venv/bin/python tests/samples/write_surface.py tests/samples/d37f80e8
 
 `tests/compatibility/test_surface.py` calls the same functions for the current code and compares the results.
 """
@@ -41,6 +41,7 @@ LOG_METHODS = frozenset({"debug", "info", "warning", "error", "exception", "crit
 ADMIN_READS = (
     *("activity", "buckets", "cluster", "metrics", "shares"),
     *("explain?bucket=box&key=large", "search?bucket=box"),
+    *("master-keys", "targets", "scrub", "restores?bucket=box", "restore-window?bucket=box"),
 )
 
 
