@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import hashlib
+import runpy
 import shutil
 import subprocess
 import sys
@@ -21,6 +22,7 @@ ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tools"))
 import package_sources  # noqa: E402 - a script has no package, so the line above locates it
 
+VERSION = runpy.run_path(str(ROOT / "objstore" / "__init__.py"))["__version__"]
 PIP_SETTINGS = ("index-url", "extra-index-url", "trusted-host", "proxy", "timeout", "retries")
 """The settings that work inside a container, because they name no local file."""
 
@@ -59,7 +61,9 @@ def main() -> int:
     parser.add_argument("target", choices=["image", "deb"])
     parser.add_argument("--base", help="a Debian image, or a .tar of a Debian root filesystem")
     parser.add_argument("--engine", help="default: podman if it is installed, else docker")
-    parser.add_argument("--tag", default="objstore", help="the image's name (default: objstore)")
+    parser.add_argument(
+        "--tag", help=f"the image's name (default: objstore and objstore:{VERSION})"
+    )
     parser.add_argument("--output", default=ROOT / "dist", help="the package's directory")
     chosen, extra = parser.parse_known_args()
     engine = chosen.engine or ("podman" if shutil.which("podman") else "docker")
@@ -67,7 +71,8 @@ def main() -> int:
         sys.exit(f"build: {engine} was not found: install Podman or Docker")
     options = ["--file", str(Path(__file__).with_name("Containerfile")), "--target", chosen.target]
     if chosen.target == "image":
-        options += ["--tag", chosen.tag]
+        tags = [chosen.tag] if chosen.tag else ["objstore", f"objstore:{VERSION}"]
+        options += ["--build-arg", f"VERSION={VERSION}", *(f"--tag={tag}" for tag in tags)]
     else:
         Path(chosen.output).mkdir(parents=True, exist_ok=True)
         options += ["--output", f"type=local,dest={chosen.output}"]

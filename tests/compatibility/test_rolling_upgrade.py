@@ -1,4 +1,4 @@
-"""A cluster of the release fadf873 is upgraded to the current code, node by node and under load."""
+"""A cluster of an earlier release is upgraded to the current code, node by node and under load."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ from functools import partial
 import pytest
 from botocore.exceptions import ClientError
 
+from objstore import __version__
+from tests.compatibility.released import RELEASES
 from tests.kit.clients.processes import scatter
-from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, http_get
+from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, extract_release, http_get
 from tests.kit.waiting import wait_until
 from tests.needs import require
 
@@ -180,6 +182,16 @@ def check_views(cluster):
         wait_until(lambda node=node: has_all_drives(node), f"node {node} to see all drives online")
 
 
+def check_versions(cluster, node, code):
+    """`cluster status` shows the version of each node, and warns while they differ."""
+    status = json.loads(cluster.cluster_command(node, "status", "--json", code=code).stdout)
+    shown = [one["version"] for one in sorted(status["nodes"], key=lambda one: one["address"])]
+    running = [__version__ if cluster.code[n] == CURRENT else "0.1.0" for n in cluster.nodes]
+    assert shown == running
+    text = cluster.cluster_command(node, "status", code=code).stdout
+    assert ("nodes run different versions" in text) == (len(set(running)) > 1)
+
+
 def check_commands(cluster, node, code):
     """Run `cluster status` and `cluster check` of one version against a node, while the workload runs."""
     wait_until(lambda: commands_pass(cluster, node, code), "a check without a stalled drive")
@@ -266,6 +278,16 @@ def check_data_services_work(first, second, third):
     )
 
 
+def check_nothing_lost(cluster, clients, written):
+    for s3 in clients:
+        assert listed(s3) == written
+    for key, s3 in zip(written, itertools.cycle(clients)):
+        verify(s3, key)
+    wait_until(lambda: cluster.cluster_command(0, "check").returncode == 0, "a clean check")
+    for node in cluster.nodes:
+        assert "Traceback" not in cluster.log(node)
+
+
 def check_release_refuses_to_start(cluster, release):
     """The release first joins etcd, so the other nodes have to run."""
     cluster.stop(0)
@@ -276,12 +298,16 @@ def check_release_refuses_to_start(cluster, release):
 
 
 @pytest.mark.system(long=True)
-def test_rolling_upgrade_serves_requests_and_keeps_all_data(release, tmp_path):
+@pytest.mark.parametrize("commit", RELEASES)
+def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, tmp_path):
     """Every mix of versions serves S3, IAM, admin views and cluster commands, and no acknowledged write is lost.
 
-    Object lock, lifecycle rules and encryption become available with the last node.
+    From fadf873, object lock, lifecycle rules and encryption become available with the last node, and their use prevents a
+    rollback. From d37f80e8, they work in the mixed cluster, and a node can return to the release.
     """
     require("etcd")
+    require("release")
+    release, is_level_1 = extract_release(tmp_path / "release", commit), commit == "fadf873"
     with MixedCluster(tmp_path) as cluster:
         for node in cluster.nodes:
             cluster.start(node, release, OPTIONS[node])
@@ -306,17 +332,18 @@ def test_rolling_upgrade_serves_requests_and_keeps_all_data(release, tmp_path):
                 check_iam(cluster, node, f"user-{node}", "0/extent")
                 check_commands(cluster, node, release)
                 check_commands(cluster, (node + 1) % len(cluster.nodes), CURRENT)
-                if node != cluster.nodes[-1]:
+                check_versions(cluster, node, CURRENT)
+                if is_level_1 and node != cluster.nodes[-1]:
                     check_data_services_refused(cluster, workload.clients[node])
-            check_data_services_work(*workload.clients.values())
+                elif is_level_1 or node == 1:
+                    check_data_services_work(*(workload.clients[n] for n in (0, 2, 1)))
+            if not is_level_1:
+                with workload.without(0):
+                    cluster.restart(0, release)
+                check_views(cluster)
+                check_versions(cluster, 0, release)
             workload.wait_for_progress()
 
-        written = workload.acknowledged | large
-        for s3 in workload.clients.values():
-            assert listed(s3) == written
-        for key, s3 in zip(written, itertools.cycle(workload.clients.values())):
-            verify(s3, key)
-        wait_until(lambda: cluster.cluster_command(0, "check").returncode == 0, "a clean check")
-        for node in cluster.nodes:
-            assert "Traceback" not in cluster.log(node)
-        check_release_refuses_to_start(cluster, release)
+        check_nothing_lost(cluster, workload.clients.values(), workload.acknowledged | large)
+        if is_level_1:
+            check_release_refuses_to_start(cluster, release)
