@@ -1,9 +1,9 @@
-"""Tables and plots of the lines of growth_bench.py, for docs/growth.md.
+"""Tables and plots of the results of growth_bench.py.
 
-    python benchmarks/growth_plots.py LINES.jsonl... [--docs DIR]
+    python benchmarks/growth_plots.py LINES.jsonl... [--output DIR]
 
-Writes docs/images/growth-*.svg, and in docs/growth.md what stands between the markers of each chart; what the curves
-mean is said around the markers, by hand. Of several lines of a point that of least cost counts, of peaks of memory the largest.
+Writes README.md and one SVG file for each chart to results/growth/. If a point was measured several times, the lowest cost
+and the highest peak memory count.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 from xml.sax.saxutils import escape
 
-DOCS = Path(__file__).resolve().parents[1] / "docs"
+OUTPUT = Path(__file__).resolve().parents[1] / "results" / "growth"
 COLOURS = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000")
 LEFT, TOP, WIDTH, HEIGHT = 78, 40, 430, 260
 LEGEND, BELOW = 270, 60
@@ -219,27 +219,19 @@ def is_better(line: dict, known: dict) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("lines", type=Path, nargs="+")
-    parser.add_argument("--docs", type=Path, default=DOCS)
+    parser.add_argument("--output", type=Path, default=OUTPUT)
     arguments = parser.parse_args()
     cases = load(arguments.lines)
-    page = arguments.docs / "growth.md"
-    content = page.read_text(encoding="utf-8")
-    (arguments.docs / "images").mkdir(exist_ok=True)
+    arguments.output.mkdir(parents=True, exist_ok=True)
+    page = [
+        "# Scalability\n",
+        "Cells show CPU time per request in µs (median latency in ms), or memory in MiB.",
+    ]
     for chart in CHARTS:
-        rows = cases.get(chart.case)
-        if not rows:
-            continue
-        image = arguments.docs / "images" / chart.file_name
-        image.write_text(svg(chart, rows), encoding="utf-8")
-        begin, end = f"<!-- growth {chart.case} -->", f"<!-- end growth {chart.case} -->"
-        before, _, rest = content.partition(begin)
-        _, found, after = rest.partition(end)
-        if not found:
-            raise SystemExit(f"{page} lacks the markers {begin} and {end}")
-        image_line = f"![{chart.title}](images/{chart.file_name})"
-        shown = ["", *table(chart, rows), "", image_line, ""]
-        content = "\n".join([before + begin, *shown, end]) + after
-    page.write_text(content, encoding="utf-8")
+        if rows := cases.get(chart.case):
+            (arguments.output / chart.file_name).write_text(svg(chart, rows), encoding="utf-8")
+            page += [f"\n## {chart.title}\n", *table(chart, rows), f"\n![]({chart.file_name})"]
+    (arguments.output / "README.md").write_text("\n".join(page) + "\n", encoding="utf-8")
 
 
 if __name__ == "__main__":
