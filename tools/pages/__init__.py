@@ -1,1 +1,1 @@
-"""Pages of the documentation that are made from tables."""
+"""Generators of documentation pages, and the build of the site."""
