@@ -194,7 +194,9 @@ def check_versions(cluster, node, code):
 
 def check_commands(cluster, node, code):
     """Run `cluster status` and `cluster check` of one version against a node, while the workload runs."""
-    wait_until(lambda: commands_pass(cluster, node, code), "a check without a stalled drive")
+    wait_until(
+        lambda: commands_pass(cluster, node, code), "a check without a stalled drive", every_s=2
+    )
 
 
 def commands_pass(cluster, node, code):
@@ -283,7 +285,9 @@ def check_nothing_lost(cluster, clients, written):
         assert listed(s3) == written
     for key, s3 in zip(written, itertools.cycle(clients)):
         verify(s3, key)
-    wait_until(lambda: cluster.cluster_command(0, "check").returncode == 0, "a clean check")
+    wait_until(
+        lambda: cluster.cluster_command(0, "check").returncode == 0, "a clean check", every_s=2
+    )
     for node in cluster.nodes:
         assert "Traceback" not in cluster.log(node)
 
@@ -298,7 +302,9 @@ def check_release_refuses_to_start(cluster, release):
 
 
 @pytest.mark.system(long=True)
-@pytest.mark.parametrize("commit", RELEASES)
+@pytest.mark.parametrize(
+    "commit", [*(pytest.param(c, marks=pytest.mark.extended) for c in RELEASES[:-1]), RELEASES[-1]]
+)
 def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, tmp_path):
     """Every mix of versions serves S3, IAM, admin views and cluster commands, and no acknowledged write is lost.
 

@@ -87,7 +87,11 @@ def test_released_store_keeps_its_data_services(name, tmp_path):
         wait_until(lambda: events, "the event that the release could not deliver")
         assert set(events) == {(f"Bearer {sample.WEBHOOK_TOKEN}", "undelivered")}
         if name == "cluster":
-            wait_until(lambda: store.cluster_command(0, "check").returncode == 0, "a clean check")
+            wait_until(
+                lambda: store.cluster_command(0, "check").returncode == 0,
+                "a clean check",
+                every_s=2,
+            )
         else:
             store.stop(0)
             run(store, "check", *store.directories(0))
