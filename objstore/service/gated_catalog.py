@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, TypeVar, cast
+from typing import Any
 
 from objstore import tracing
 from objstore.cluster.feature_level import FeatureGate
@@ -11,28 +11,40 @@ from objstore.metadata.state_machine.commands import Command, CommandResult
 from objstore.model.features import SUPPORTED_LEVEL, required_feature
 from objstore.model.names import ObjectKey, PartitionId
 from objstore.model.objects import BucketRecord
-from objstore.service.catalog_wrapper import CatalogWrapper
 
-__all__ = ["gated_catalog"]
-
-
-_Catalog = TypeVar("_Catalog", bound=Catalog)
+__all__ = ["GatedCatalog"]
 
 
-def gated_catalog(catalog: _Catalog, gate: FeatureGate) -> _Catalog:
-    """Return the catalog with its writes gated. They raise `UpgradeIncomplete` while a node lacks what a command uses."""
-    return cast("_Catalog", _GatedCatalog(catalog, gate))
+class GatedCatalog:
+    """Writes raise `UpgradeIncomplete` while a node lacks a feature that the command uses.
 
+    Reads are the bound methods of the underlying catalog, so they cost no extra call.
+    """
 
-class _GatedCatalog(CatalogWrapper):
     def __init__(self, catalog: Catalog, gate: FeatureGate) -> None:
         self._catalog = catalog
         self._gate = gate
-
-    def __getattr__(self, name: str) -> Any:
-        if name.startswith("submit"):
-            raise AttributeError(f"{name} would bypass the feature gate")
-        return super().__getattr__(name)
+        self.find = catalog.find
+        self.find_upload = catalog.find_upload
+        self.find_parts = catalog.find_parts
+        self.list_parts = catalog.list_parts
+        self.list_current = catalog.list_current
+        self.list_versions = catalog.list_versions
+        self.list_uploads = catalog.list_uploads
+        self.usage = catalog.usage
+        self.partition_states = catalog.partition_states
+        self.versioning = catalog.versioning
+        self.changes = catalog.changes
+        self.extents = catalog.extents
+        self.readable = catalog.readable
+        self.references = catalog.references
+        self.local_changes = catalog.local_changes
+        self.local_versions = catalog.local_versions
+        self.local_version_names = catalog.local_version_names
+        self.garbage = catalog.garbage
+        self.repairs = catalog.repairs
+        self.change_logs = catalog.change_logs
+        self.due = catalog.due
 
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
         if self._gate.known_level < SUPPORTED_LEVEL and (feature := required_feature(command)):

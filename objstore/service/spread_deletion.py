@@ -9,7 +9,7 @@ Each attempt has a random ID. The bucket's first partition decides its outcome:
 Any process can cancel an attempt by removing its fence from the first partition. It may remove that fence from other partitions
 only afterwards, and an attempt never fences the first partition twice. So at the commit point all are fenced and empty.
 
-A write that meets a fence cancels the attempt (`objstore.service.spread_writes`). A fence that a crash leaves behind therefore
+A write that meets a fence cancels the attempt (`objstore.service.command_pipeline`). A fence that a crash leaves behind therefore
 blocks nothing. Fences do not affect reads or open uploads, so a refused deletion changes nothing that a client can see.
 """
 

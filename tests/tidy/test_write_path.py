@@ -14,7 +14,7 @@ WRITE_PATH = "objstore/service/writes/path.py"
 CATALOG = (
     "objstore/metadata/",
     "objstore/service/gated_catalog.py",
-    "objstore/service/spread_writes.py",
+    "objstore/service/command_pipeline.py",
 )
 """The catalog and the layers that forward any command to it."""
 SUBMITS = {"submit", "submit_to", "submit_all"}

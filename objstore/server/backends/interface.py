@@ -21,7 +21,7 @@ from objstore.observability.catalog_stats import CatalogStats
 from objstore.replication import durability
 from objstore.rpc.router import Router
 from objstore.server.request_path import RequestPath, Stores
-from objstore.service.gated_catalog import gated_catalog
+from objstore.service.gated_catalog import GatedCatalog
 
 if TYPE_CHECKING:
     from objstore.admin.operation import Operation
@@ -64,7 +64,7 @@ class Backend(Stores, ABC):
     @cached_property
     def job_catalog(self) -> NodeCatalog:
         """The catalog behind the feature gate, for code that submits commands outside the gateway."""
-        return gated_catalog(self.catalog, FeatureGate(self.control))
+        return GatedCatalog(self.catalog, FeatureGate(self.control))
 
     def is_coordinator(self) -> bool:
         return True

@@ -50,12 +50,12 @@ from objstore.server.gateway.services import Services
 from objstore.server.http.memory_limit import limit_uploads
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.change_feed import ChangeFeed
-from objstore.service.gated_catalog import gated_catalog
+from objstore.service.command_pipeline import CommandPipeline
+from objstore.service.gated_catalog import GatedCatalog
 from objstore.service.identities import ROOT, Identities, UserEntry
 from objstore.service.ports import DataStore, Ids
 from objstore.service.registry import BucketRegistry
 from objstore.service.share_counters import ShareCounters
-from objstore.service.spread_writes import with_spread_writes
 from objstore.service.targets import TargetRegistry
 
 __all__ = ["Gateway", "GatewayParts", "open_gateway"]
@@ -149,14 +149,14 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     """Build a gateway; its threads end with the block."""
     settings = parts.settings
     hash_pool = ThreadPool(_HASH_THREADS, thread_name_prefix="hash")
-    catalog = gated_catalog(parts.catalog, FeatureGate(parts.control))
-    registry = BucketRegistry(parts.control, catalog, parts.ids)
+    gate = FeatureGate(parts.control)
+    registry = BucketRegistry(parts.control, GatedCatalog(parts.catalog, gate), parts.ids)
     sealer = Sealer(bytes.fromhex(parts.root_keys.store_key.reveal()), os.urandom)
     directory = Directory(parts.control, sealer, jitter=random.Random())  # noqa: S311 - spreads retries
     identities = _identities(settings, parts.root_keys, directory)
     directory.now = parts.clock.now
     quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.clock)
-    catalog = with_spread_writes(catalog, parts.ids, lambda: quotas.under_way)
+    catalog = CommandPipeline(parts.catalog, gate, parts.ids, lambda: quotas.under_way)
     keys = KeyService(parts.control, settings.kms, clock=parts.clock, region=settings.s3.region)
     services = Services(
         settings,

@@ -8,11 +8,12 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from objstore.cluster.feature_level import FeatureGate
 from objstore.model.names import DataId
 from objstore.model.objects import Quota
 from objstore.replication.background import Background
 from objstore.service.account_quota import AccountQuotas
-from objstore.service.spread_writes import with_spread_writes
+from objstore.service.command_pipeline import CommandPipeline
 from objstore.service.writes_in_flight import WritesInFlight
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 
@@ -94,8 +95,10 @@ def test_spread_write_cancelled_during_release_still_releases(run, cancels):
     async def story(world):
         gate, writes = Gate(), WritesInFlight()
         writes.end = gate.before(writes.end)
-        failing = SimpleNamespace(partition_states=fail)
-        catalog = with_spread_writes(failing, world.ids, lambda: writes)
+        catalog = CommandPipeline(
+            world.plain_catalog, FeatureGate(world.control), world.ids, lambda: writes
+        )
+        catalog.partition_states = fail
         bucket = replace(bucket_record(1), spread=4)
         command = replace(CommandKit(bucket.bucket_id).put(b"k"), quota=Quota(100))
         await gate.cancel_at(catalog.submit(bucket, b"k", command), cancels)

@@ -10,7 +10,7 @@ from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import NODES, record_node
 from objstore.metadata.state_machine.commands import UpdateAttributes
 from objstore.model.errors import UpgradeIncomplete
-from objstore.service.gated_catalog import gated_catalog
+from objstore.service.gated_catalog import GatedCatalog
 
 TAGS = (("a", "1"),)
 
@@ -22,7 +22,7 @@ def test_command_is_rejected_until_the_old_node_is_gone(run):
         before = (await world.catalog.find(bucket, b"k")).version
         await world.control.put(CLUSTER_KEY, b"cluster")
         await record_node(world.control, "old", lambda record: replace(record, level=1))
-        catalog = gated_catalog(world.plain_catalog, gate)
+        catalog = GatedCatalog(world.plain_catalog, gate)
         fields = {"op_id": world.ids.op(), "at": world.clock.now(), "key": b"k"}
         fields |= {"version_id": None, "acl": "public-read"}
         command = UpdateAttributes(bucket_id=bucket.bucket_id, **fields)

@@ -10,13 +10,14 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
+from objstore.cluster.feature_level import FeatureGate
 from objstore.jobs import bucket_recovery
 from objstore.metadata import SqlCatalog
 from objstore.metadata.partitioning import partition_of
 from objstore.model.errors import BucketNotEmpty, NoSuchBucket, OperationAborted, QuotaExceeded
 from objstore.model.objects import Quota, Versioning
+from objstore.service.command_pipeline import CommandPipeline
 from objstore.service.registry import BucketRegistry
-from objstore.service.spread_writes import with_spread_writes
 from objstore.service.writes_in_flight import WritesInFlight
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 
@@ -36,7 +37,8 @@ class Process:
         self.reader, self.writer = self._store.reader, self
         catalog, in_flight = SqlCatalog([self]), in_flight or WritesInFlight()
         self.registry = BucketRegistry(world.plain_control, catalog, world.ids)
-        self.catalog = with_spread_writes(catalog, world.ids, lambda: in_flight)
+        gate = FeatureGate(world.plain_control)
+        self.catalog = CommandPipeline(catalog, gate, world.ids, lambda: in_flight)
         self._ids = world.ids
 
     async def submit(self, partition, command):

@@ -1,4 +1,6 @@
-"""Writes to spread buckets: the two rules that one partition cannot enforce alone.
+"""The steps between a gateway's write and the catalog: bucket quota -> deletion fence -> feature gate -> commit.
+
+The first two apply only to spread buckets, where one partition cannot enforce the rule alone. `GatedCatalog` has the last two.
 
 Deletion. A write that meets the fence of a DeleteBucket cancels that deletion and is proposed again.
 
@@ -11,12 +13,13 @@ all nodes respond. Otherwise it can be exceeded by the writes that unresponsive 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Coroutine
 from time import monotonic
-from typing import Final, TypeVar, cast
+from typing import Any, Final
 
 from msgspec.structs import replace
 
+from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.lookups import sum_usages
 from objstore.metadata.partitioning import partition_of
@@ -30,39 +33,38 @@ from objstore.metadata.state_machine.commands import (
 from objstore.model.errors import OperationAborted, QuotaExceeded, SlowDown
 from objstore.model.names import CanonicalId, ObjectKey
 from objstore.model.objects import BucketRecord, Quota, Usage
-from objstore.service.catalog_wrapper import CatalogWrapper
+from objstore.service.gated_catalog import GatedCatalog
 from objstore.service.ports import Ids
 from objstore.service.spread_deletion import SpreadDeletion, fence_holder
 from objstore.service.writes_in_flight import InFlight
 from objstore.tasks import shielded
 
-__all__ = ["with_spread_writes"]
+__all__ = ["CommandPipeline"]
 
 FENCES_MAX: Final = 8
 """The number of deletions that one write cancels before it gives up."""
 QUOTA_WAIT_S: Final = 10.0
 QUOTA_POLL_S: Final = 0.005
 
-_Catalog = TypeVar("_Catalog", bound=Catalog)
 _Growing = PutVersion | PutPart | CompleteUpload
 
 
-def with_spread_writes(catalog: _Catalog, ids: Ids, in_flight: Callable[[], InFlight]) -> _Catalog:
-    """Return the catalog with a `submit` that is correct for spread buckets."""
-    return cast("_Catalog", _SpreadWrites(catalog, ids, in_flight))
+class CommandPipeline(GatedCatalog):
+    """The `Catalog` of a gateway's services."""
 
-
-class _SpreadWrites(CatalogWrapper):
-    def __init__(self, catalog: Catalog, ids: Ids, in_flight: Callable[[], InFlight]) -> None:
-        self._catalog = catalog
+    def __init__(
+        self, catalog: Catalog, gate: FeatureGate, ids: Ids, in_flight: Callable[[], InFlight]
+    ) -> None:
+        super().__init__(catalog, gate)
+        self._gate_and_commit = super().submit
         self._ids = ids
         self._in_flight = in_flight
 
     def submit(
         self, bucket: BucketRecord, key: ObjectKey, command: Command
-    ) -> Awaitable[CommandResult]:
+    ) -> Coroutine[Any, Any, CommandResult]:
         if bucket.spread == 1:
-            return self._catalog.submit(bucket, key, command)
+            return self._gate_and_commit(bucket, key, command)
         if isinstance(command, _Growing) and command.quota is not None:
             return self._within_quota(bucket, key, command, command.quota)
         return self._past_fences(bucket, key, command)
@@ -72,12 +74,12 @@ class _SpreadWrites(CatalogWrapper):
     ) -> CommandResult:
         for _ in range(FENCES_MAX):
             try:
-                return await self._catalog.submit(bucket, key, command)
+                return await self._gate_and_commit(bucket, key, command)
             except OperationAborted as error:
                 holder = fence_holder(error)
                 if holder is None:
                     raise
-            deletion = SpreadDeletion(self._catalog, self._ids, bucket, command.at)
+            deletion = SpreadDeletion(self, self._ids, bucket, command.at)
             await deletion.cancel(holder, partition_of(bucket.bucket_id, bucket.spread, key))
             # The rejection is the stored result of the old operation ID.
             command = replace(command, op_id=self._ids.op())
@@ -94,7 +96,7 @@ class _SpreadWrites(CatalogWrapper):
             # Before usage is read, so that a commit that ends in between is counted twice and never missed.
             earlier = await writes.begin(scope, write, _size_of(command))
             while True:
-                states = await self._catalog.partition_states(bucket)
+                states = await self.partition_states(bucket)
                 elsewhere = sum_usages(s.usage for s in states if s.partition != partition)
                 narrowed = replace(
                     command, op_id=self._ids.op(), quota=_left_of(quota, elsewhere, earlier)
