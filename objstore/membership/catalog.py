@@ -17,7 +17,7 @@ from objstore.cluster.rings import METADATA_RINGS, publish_ring
 from objstore.drives.directories import DataDirectories
 from objstore.membership.drive_rollback import rebuild_if_rolled_back, register_acknowledged
 from objstore.membership.local_replicas import LocalReplicas
-from objstore.metadata.nodes.bootstrap import FOUNDED, missing_founders
+from objstore.metadata.nodes.bootstrap import FOUNDED, nodes_without_replicas
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.observability.health import Readiness
 from objstore.placement import Ring
@@ -65,7 +65,7 @@ async def open_catalog(
 
     await wait_until(node.map.has_ring.is_set)
     await node.found(patient)
-    await wait_until(lambda: node.map.are_led)
+    await wait_until(lambda: node.map.has_all_leaders)
     readiness.add_check("catalogue", node.availability.problem)
     readiness.add_notice("catalogue", node.availability.notice)
     return replicas
@@ -82,7 +82,7 @@ async def startup_step(
     elif await control.list(FOUNDED):
         missing = []
     else:
-        founders = await missing_founders(control, ring)
+        founders = await nodes_without_replicas(control, ring)
         missing = [records[node].address if node in records else node for node in founders]
     if not missing:
         return "waiting for the coordinator to assign the catalog leaders, which needs etcd and a majority of the nodes"

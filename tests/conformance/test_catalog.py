@@ -23,7 +23,7 @@ from objstore.metadata.state_machine.commands import (
     SetTags,
     SetVersioning,
 )
-from objstore.metadata.workers.replicas import FollowedReplicas
+from objstore.metadata.workers.replicas import WorkerReplicas
 from objstore.metadata.workers.serving_board import ServingBoard
 from objstore.metadata.workers.writer import RemoteStore, register_replica_writer, register_writer
 from objstore.model.errors import (
@@ -86,7 +86,7 @@ async def open_followed(directory):
         router = router_with(board.register)
         register_replica_writer(router, group.keeper)
         async with beside(directory, router) as owner:
-            followed = FollowedReplicas(reader, owner)
+            followed = WorkerReplicas(reader, owner)
             catalog = ReplicatedCatalog(followed)
             catalog.retry_timeout_s = group.catalog.retry_timeout_s
             yield catalog

@@ -317,7 +317,7 @@ class Cluster:
         self.tick()
         for node in self.nodes:
             node.found()
-        while FOUNDED not in self.etcd.items or not self.nodes[0].map.are_led:
+        while FOUNDED not in self.etcd.items or not self.nodes[0].map.has_all_leaders:
             self.tick()
 
     def clock(self) -> float:

@@ -23,12 +23,12 @@ def test_no_read_is_older_than_what_was_acknowledged():
 
 
 BROKEN = {
-    "asks nobody": (proof, "is_proven", lambda _voters, _obeying: True, 1131),
+    "asks nobody": (proof, "is_quorum_confirmed", lambda _voters, _obeying: True, 1131),
     "one less than a majority is enough": (
-        proof, "is_proven", lambda voters, obeying: len(obeying) >= len(voters) // 2 > 0, 1131,
+        proof, "is_quorum_confirmed", lambda voters, obeying: len(obeying) >= len(voters) // 2 > 0, 1131,
     ),
     "takes any promise for one to itself": (
-        proof, "obeys", lambda promises, claim: claim.partition in promises, 1131,
+        proof, "confirms", lambda promises, claim: claim.partition in promises, 1131,
     ),
     "serves before it has what others acknowledged": (
         ProvingReplica, "is_serving", property(lambda replica: replica.is_leading), 57,

@@ -15,7 +15,13 @@ from objstore.metadata.replicas.store import ReplicaStore
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
 
-__all__ = ["FOUNDED", "bootstrap_replicas", "complete_bootstrap", "members_of", "missing_founders"]
+__all__ = [
+    "FOUNDED",
+    "bootstrap_replicas",
+    "complete_bootstrap",
+    "members_of",
+    "nodes_without_replicas",
+]
 
 FOUNDED: Final = "metadata/founded"
 FOUNDERS: Final = "metadata/founders/"
@@ -46,12 +52,12 @@ async def complete_bootstrap(control: ControlStore, ring: Ring) -> bool:
     """Return whether the partitions exist. The coordinator records that after the last node has created its replicas."""
     if await control.get(FOUNDED) is not None:
         return True
-    if await missing_founders(control, ring):
+    if await nodes_without_replicas(control, ring):
         return False
     return await control.put(FOUNDED, b"1", expected_revision=0) is not None
 
 
-async def missing_founders(control: ControlStore, ring: Ring) -> set[NodeId]:
+async def nodes_without_replicas(control: ControlStore, ring: Ring) -> set[NodeId]:
     """Return the nodes of the first ring that have not created their replicas."""
     ready = {item.key.removeprefix(FOUNDERS) for item in await control.list(FOUNDERS)}
     return {member.node for member in ring.members if member.node not in ready}

@@ -14,7 +14,7 @@ from typing import Any, Generic, TypeVar
 
 from objstore.consensus import ReplicaId
 from objstore.metadata.nodes.local_partitions import Votes
-from objstore.metadata.nodes.quorum_read import Claim, is_proven
+from objstore.metadata.nodes.quorum_read import Claim, is_quorum_confirmed
 from objstore.model.names import PartitionId
 
 __all__ = ["BucketRead", "NodeRead"]
@@ -44,7 +44,7 @@ class BucketRead(Generic[T]):
             node: arguments[node]
             for node, (_, votes) in results.items()
             if not all(
-                is_proven(voters, self._confirmed[partition])
+                is_quorum_confirmed(voters, self._confirmed[partition])
                 for partition, voters in votes.unproven.items()
             )
         }

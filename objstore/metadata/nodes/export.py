@@ -69,7 +69,7 @@ class PartitionExport:
     async def _page(self, request: ExportRequest) -> ExportPage:
         partition = request.partition
         if not request.token:
-            await self._host.prove([partition])
+            await self._host.check_leadership([partition])
         store = self._host.at(partition)
         pages = self._take(request.token) if request.token else _pages(store.path, partition)
         try:

@@ -86,20 +86,22 @@ class NodeHost(ReplicaHost):
             }
         )
 
-    async def prove(self, partitions: Sequence[PartitionId]) -> None:
+    async def check_leadership(self, partitions: Sequence[PartitionId]) -> None:
         """Run the quorum read check for partitions that this node leads. Raises `NotLeader` if it fails for any of them."""
         if len(partitions) == 1:
-            await self._prove(partitions[0])
+            await self._check_partition(partitions[0])
             return
-        await asyncio.gather(*map(self._prove, partitions))
+        await asyncio.gather(*map(self._check_partition, partitions))
 
-    async def _prove(self, partition: PartitionId) -> None:
+    async def _check_partition(self, partition: PartitionId) -> None:
         store, assignment = self._serving.get(partition), self._map.names[partition]
         if store is None or store.replica != assignment.leader:
             raise NotLeader("this node is not the partition's leader", partition=partition)
         claim = Claim(partition, assignment.epoch, assignment.leader)
         voters = self._voters[partition].voters
-        if not await self.quorum_reads.prove(claim, voters, lambda: partition in self._serving):
+        if not await self.quorum_reads.check_leadership(
+            claim, voters, lambda: partition in self._serving
+        ):
             raise NotLeader("a quorum of replicas did not confirm this leader", partition=partition)
 
     # --- other nodes

@@ -13,7 +13,7 @@ import msgspec
 
 from objstore.consensus import ReplicaId
 from objstore.metadata.nodes.host import NodeHost
-from objstore.metadata.nodes.quorum_read import Claim, obeys
+from objstore.metadata.nodes.quorum_read import Claim, confirms
 from objstore.metadata.nodes.requests import Walk, arguments_decoder, position_bytes, position_of
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.state_machine.commands import AnyCommand, Command, CommandResult
@@ -103,7 +103,7 @@ class LocalPartitions:
         self, name: str, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
     ) -> Any:
         """Run the quorum read check, then call the `Catalog` method `name` on these partitions."""
-        await self._host.prove(partitions)
+        await self._host.check_leadership(partitions)
         if name == "find":
             return await self.catalog.find(**arguments)
         return await self._read_partitions(name, partitions, arguments)
@@ -119,7 +119,7 @@ class LocalPartitions:
         host, votes = self._host, Votes({}, {})
         for store in host.stores:
             promises = store.promises
-            confirmed = [claim for claim in claims if obeys(promises, claim)]
+            confirmed = [claim for claim in claims if confirms(promises, claim)]
             votes.confirmed[store.replica] = [claim.partition for claim in confirmed]
             for claim in confirmed:
                 partition = claim.partition
@@ -127,7 +127,7 @@ class LocalPartitions:
                 if is_leader and partition in partitions and host.at(partition) is store:
                     votes.unproven[partition] = host.voters_of(partition)
         if others := [partition for partition in partitions if partition not in votes.unproven]:
-            await host.prove(others)
+            await host.check_leadership(others)
         return await self._read_partitions(name, partitions, arguments), votes
 
     async def _read_partitions(

@@ -124,7 +124,7 @@ class PartitionMap:
         return None
 
     @property
-    def are_led(self) -> bool:
+    def has_all_leaders(self) -> bool:
         """Whether every partition has an assigned leader."""
         ring = self.ring
         return ring is not None and all(

@@ -31,7 +31,7 @@ from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 
-__all__ = ["CONFIRM", "Claim", "Promises", "QuorumReadCheck", "is_proven", "obeys"]
+__all__ = ["CONFIRM", "Claim", "Promises", "QuorumReadCheck", "confirms", "is_quorum_confirmed"]
 
 HEDGE_S: Final = 0.3
 """If a node has not responded after this time, the check also queries other voters."""
@@ -57,12 +57,12 @@ CONFIRM: Final = Method[list[_Request], bytes]("replicas.confirm", 5.0)
 """Returns one byte per claim: 1 if the named replica confirms it."""
 
 
-def obeys(promises: Promises, claim: Claim) -> bool:
+def confirms(promises: Promises, claim: Claim) -> bool:
     """Return whether a replica's latest promise for the partition is to the claimed leader and epoch."""
     return promises.get(claim.partition) == (claim.epoch, claim.leader)
 
 
-def is_proven(voters: Collection[ReplicaId], confirming: Collection[ReplicaId]) -> bool:
+def is_quorum_confirmed(voters: Collection[ReplicaId], confirming: Collection[ReplicaId]) -> bool:
     """Return whether the replicas that confirmed a leader, after the read began, are a majority of the voters."""
     return has_majority(voters, confirming)
 
@@ -85,7 +85,7 @@ class QuorumReadCheck:
         for batcher in list(self._batchers.values()):
             await batcher.in_flight.close()
 
-    async def prove(
+    async def check_leadership(
         self,
         claim: Claim,
         voters: Collection[ReplicaId],
@@ -103,13 +103,13 @@ class QuorumReadCheck:
                 batcher = self._batcher(voter)
                 if batcher is not None:
                     others.append((batcher, voter))
-            elif obeys(promises, claim):
+            elif confirms(promises, claim):
                 confirming.append(voter)
         others.sort(key=_is_late)
         late: dict[asyncio.Future[bool], ReplicaId] = {}
-        while not is_proven(voters, confirming):
+        while not is_quorum_confirmed(voters, confirming):
             if not others:
-                return await _is_proven_late(voters, confirming, late, is_assigned)
+                return await _wait_for_late_responses(voters, confirming, late, is_assigned)
             missing = len(voters) // 2 + 1 - len(confirming)
             queried, others = others[:missing], others[missing:]
             responses = [batcher.enqueue(claim, voter) for batcher, voter in queried]
@@ -131,7 +131,7 @@ class QuorumReadCheck:
 
     async def _confirm(self, requests: list[_Request]) -> bytes:
         return bytes(
-            (promises := self._promises_of(voter)) is not None and obeys(promises, claim)
+            (promises := self._promises_of(voter)) is not None and confirms(promises, claim)
             for voter, claim in requests
         )
 
@@ -216,7 +216,7 @@ class _Batcher:
                 response.resolve(is_confirmed=bool(is_confirmed))
 
 
-async def _is_proven_late(
+async def _wait_for_late_responses(
     voters: Collection[ReplicaId],
     confirming: list[ReplicaId],
     late: Mapping[asyncio.Future[bool], ReplicaId],
@@ -229,7 +229,7 @@ async def _is_proven_late(
             waiting, timeout=HEDGE_S, return_when=asyncio.FIRST_COMPLETED
         )
         confirming += [late[response] for response in done if response.result()]
-        if is_proven(voters, confirming):
+        if is_quorum_confirmed(voters, confirming):
             return True
     return False
 

@@ -34,7 +34,7 @@ from objstore.model.names import PartitionId
 from objstore.rpc.framed_transport import FramedConnection
 from objstore.rpc.shared_page import Words
 
-__all__ = ["FollowedReplicas", "WorkerStore"]
+__all__ = ["WorkerReplicas", "WorkerStore"]
 
 POLL_S: Final = 0.02
 """The poll interval while a request waits for a partition's leader."""
@@ -49,7 +49,7 @@ class WorkerStore:
     writer: RemoteWriter
 
 
-class FollowedReplicas:
+class WorkerReplicas:
     """A worker's view of which file serves each partition. Use it from one event loop."""
 
     def __init__(self, page: Words, main: FramedConnection) -> None:

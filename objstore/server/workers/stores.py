@@ -20,7 +20,7 @@ from objstore.metadata.catalog import Catalog
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.metadata.workers.replicas import FollowedReplicas
+from objstore.metadata.workers.replicas import WorkerReplicas
 from objstore.metadata.workers.writer import RemoteStore
 from objstore.replication.data_rings import read_rings
 from objstore.rpc.framed_transport import FramedConnection
@@ -103,7 +103,7 @@ async def _open_single(
 async def _open_replicated(
     stack: AsyncExitStack, context: WorkerContext
 ) -> tuple[ControlStore, Catalog]:
-    replicas = FollowedReplicas(context.page, context.main)
+    replicas = WorkerReplicas(context.page, context.main)
     stack.callback(replicas.close)
     await replicas.open()
     catalog = ReplicatedCatalog(replicas)

@@ -139,7 +139,7 @@ class _Node:
         peers.router.register(DIRECTORIES, self._directories)
         peers.router.register(EXPORT, self._export)
 
-    async def prove(self, partitions: Sequence[int]) -> None:
+    async def check_leadership(self, partitions: Sequence[int]) -> None:
         (partition,) = partitions
         if partition % min(2, len(self._front.directories) - 1) != self._number:
             raise NotLeader("another node leads")

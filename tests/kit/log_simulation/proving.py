@@ -94,7 +94,7 @@ class ProvingReplica(SimReplica):
         self._network.send(
             [Question(self.name, voter, self._number, claim) for voter in self._others()]  # type: ignore[misc]
         )
-        self._hear(self._number, self.name, is_so=proof.obeys(self.promises, claim))
+        self._hear(self._number, self.name, is_so=proof.confirms(self.promises, claim))
         return True
 
     def _others(self) -> list[ReplicaId]:
@@ -111,7 +111,7 @@ class ProvingReplica(SimReplica):
         elif isinstance(message, Said):
             self._hear(message.number, message.source, is_so=message.is_so)
         else:
-            is_so = proof.obeys(self.promises, message.claim)
+            is_so = proof.confirms(self.promises, message.claim)
             said = Said(self.name, message.source, message.number, is_so)
             self._network.send([said])  # type: ignore[list-item]  # it carries whatever has a target
 
@@ -121,7 +121,7 @@ class ProvingReplica(SimReplica):
             return
         attempt, _, obeying = asked
         obeying.append(voter)
-        if proof.is_proven(self.log.membership.voters, obeying):
+        if proof.is_quorum_confirmed(self.log.membership.voters, obeying):
             del self._asked[number]
             self.checkers.read(attempt.asked_after, self.applied)
             attempt.client.answered(attempt, self.machine.get(attempt.command.key))

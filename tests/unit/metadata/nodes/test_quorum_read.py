@@ -47,7 +47,9 @@ def test_concurrent_checks_share_one_call_to_one_node():
     async def scenario():
         nodes = {"b": Node("b", (5, "a")), "c": Node("c", (5, "a"))}
         proof = proof_with(nodes)
-        assert all(await asyncio.gather(*(proof.prove(CLAIM, VOTERS) for _ in range(50))))
+        assert all(
+            await asyncio.gather(*(proof.check_leadership(CLAIM, VOTERS) for _ in range(50)))
+        )
         assert [node.asked for node in nodes.values()] == [1, 0]
 
     asyncio.run(scenario())
@@ -60,8 +62,8 @@ def test_slow_node_is_queried_last():
         nodes = {"b": Node("b", (5, "a")), "c": Node("c", (5, "a"))}
         nodes["b"].is_late = True
         proof = proof_with(nodes)
-        assert await proof.prove(CLAIM, VOTERS)
-        assert await proof.prove(CLAIM, VOTERS)
+        assert await proof.check_leadership(CLAIM, VOTERS)
+        assert await proof.check_leadership(CLAIM, VOTERS)
         assert [node.asked for node in nodes.values()] == [1, 2]
 
     asyncio.run(scenario())
@@ -73,10 +75,10 @@ def test_promise_to_another_leader_does_not_confirm():
     async def scenario():
         for promise in ((6, "b"), (5, "b"), (4, "a")):
             nodes = {"b": Node("b", promise), "c": Node("c", promise)}
-            assert not await proof_with(nodes).prove(CLAIM, VOTERS)
+            assert not await proof_with(nodes).check_leadership(CLAIM, VOTERS)
         obedient = {"b": Node("b", (5, "a")), "c": Node("c", (6, "c"))}
-        assert await proof_with(obedient).prove(CLAIM, VOTERS)
-        assert not await proof_with(obedient, own=(6, "c")).prove(CLAIM, VOTERS)
+        assert await proof_with(obedient).check_leadership(CLAIM, VOTERS)
+        assert not await proof_with(obedient, own=(6, "c")).check_leadership(CLAIM, VOTERS)
 
     asyncio.run(scenario())
 
@@ -90,9 +92,9 @@ def test_late_response_counts_if_no_other_voter_confirms():
             node.waits_for = asyncio.Event()
         proof = proof_with(nodes)
         async with asyncio.TaskGroup() as group:
-            reads = [group.create_task(proof.prove(CLAIM, VOTERS)) for _ in range(5)]
+            reads = [group.create_task(proof.check_leadership(CLAIM, VOTERS)) for _ in range(5)]
             await asyncio.gather(*(node.is_asked.wait() for node in nodes.values()))
-            reads += [group.create_task(proof.prove(CLAIM, VOTERS)) for _ in range(5)]
+            reads += [group.create_task(proof.check_leadership(CLAIM, VOTERS)) for _ in range(5)]
             await asyncio.sleep(0)
             nodes["c"].waits_for.set()
         assert all(read.result() for read in reads)
@@ -107,7 +109,7 @@ def test_check_stops_waiting_when_another_leader_is_assigned():
         nodes = {"b": Node("b", (5, "a")), "c": Node("c", (5, "a"))}
         for node in nodes.values():
             node.waits_for = asyncio.Event()
-        assert not await proof_with(nodes).prove(CLAIM, VOTERS, lambda: False)
+        assert not await proof_with(nodes).check_leadership(CLAIM, VOTERS, lambda: False)
 
     asyncio.run(scenario())
 
@@ -126,7 +128,7 @@ def test_response_that_arrives_at_the_hedge_timeout_counts(monkeypatch):
             return await call(*question, **options)
 
         node.call = late
-        assert await proof_with({"b": node}).prove(CLAIM, VOTERS), turns
+        assert await proof_with({"b": node}).check_leadership(CLAIM, VOTERS), turns
 
     for turns in range(5):
         asyncio.run(scenario(turns))
@@ -140,6 +142,6 @@ def test_response_of_wrong_length_confirms_nothing():
             return b"\x01\x01"
 
     async def scenario():
-        assert not await proof_with({"b": Garbled("b", (5, "a"))}).prove(CLAIM, VOTERS)
+        assert not await proof_with({"b": Garbled("b", (5, "a"))}).check_leadership(CLAIM, VOTERS)
 
     asyncio.run(scenario())

@@ -17,7 +17,7 @@ from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.sqlite.file import identity_of
 from objstore.metadata.state_machine.commands import OpenShard
-from objstore.metadata.workers.replicas import FollowedReplicas
+from objstore.metadata.workers.replicas import WorkerReplicas
 from objstore.metadata.workers.serving_board import SERVING_WORD, ServingBoard
 from objstore.metadata.workers.writer import register_replica_writer
 from objstore.model.errors import CorruptRecord, DriveUnavailable, StorageFull
@@ -43,7 +43,7 @@ async def opened(directory):
         router = router_with(board.register)
         register_replica_writer(router, group.keeper)
         async with beside(directory, router) as owner:
-            followed = FollowedReplicas(reader, owner)
+            followed = WorkerReplicas(reader, owner)
             catalog = ReplicatedCatalog(followed)
             catalog.retry_timeout_s = group.catalog.retry_timeout_s
             kit = CommandKit(BUCKET.bucket_id)
