@@ -12,8 +12,8 @@ ARGS ?=
 SEED ?= 1
 SCHEDULES ?= 100000
 SECONDS ?= 60
-# Three workers for two cores, because tests often wait for I/O and timers.
-TEST_ARGS ?= -n 3 --dist worksteal
+# More workers than the two cores of CI, because tests often wait for I/O and timers, the system tests most of all.
+TEST_ARGS ?= -n $(if $(filter test-fast,$@),3,4) --dist worksteal
 COVERAGE ?=
 
 .DEFAULT_GOAL := help
@@ -23,7 +23,7 @@ COVERAGE ?=
 unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHONWARNINGS CDPATH
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: always help run cluster test test-fast test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs pictures vendor clients client-programs clients-all etcd fresh-machines clean
+.PHONY: always help run cluster test test-fast test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs docs-site pictures vendor clients client-programs clients-all etcd fresh-machines clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
@@ -51,7 +51,7 @@ test-system: announce-test-system setup clients etcd ## Run the long tests: clus
 test-extended: setup clients etcd ## Run the slower variants of the cluster, drive and protocol tests, which CI runs on a schedule
 	$(PYTEST) -m extended
 
-check: ## Run the CI pipeline: wheel smoke test, `make run` on fresh machines, both test tiers
+check: ## Run the CI pipeline: the manual, the wheel, `make run` on fresh machines, both test tiers
 	.ci/run
 
 # Runs every time. A stamp file in each environment records whether it is up to date.
@@ -166,6 +166,10 @@ docs: setup ## Regenerate the generated documentation pages
 	$(BIN)/python -m tools.pages.operations
 	$(BIN)/python -m tools.pages.cli
 	$(BIN)/python -m tools.pages.preloads
+	$(BIN)/python -m tools.pages.chart
+
+docs-site: .venv-docs/.objstore-stamp ## Build the manual into build/site/; fails on a broken link or a page missing from the navigation
+	.venv-docs/bin/python -m tools.pages.site
 
 pictures: .venv-clients-browser/.objstore-stamp etcd ## Retake the web console screenshots in docs/images/
 	PYTHONPATH=. $(BIN)/python tools/pictures.py

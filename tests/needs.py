@@ -115,9 +115,11 @@ def _why_no_etcd() -> str:
 def _why_no_release() -> str:
     if missing := programs("git", "tar")():
         return missing
-    command = ["git", "cat-file", "-e", "fadf873:objstore"]
-    found = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
-    return "the Git history lacks commit fadf873" if found.returncode else ""
+    for commit in ("fadf873", "d37f80e8"):
+        command = ["git", "cat-file", "-e", f"{commit}:objstore"]
+        if subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode:
+            return f"the Git history lacks commit {commit}"
+    return ""
 
 
 def tmpfs(free_mib: int) -> Callable[[], str]:
@@ -191,7 +193,7 @@ NEEDS = {
         fetched_with="apt-get",
     ),
     "release": Need(
-        "upgrades from the previous release",
+        "upgrades from earlier releases",
         _why_no_release,
         "use a full clone, or run `git fetch --unshallow`",
     ),

@@ -13,7 +13,8 @@ MAKE = """#!/bin/sh
 echo "$@" >> "$0.calls"
 case " $* " in *" $FAILING "*) echo "$FAILING is broken"; exit 2;; esac
 """
-BEFORE_TESTS = ("setup", "client-programs", "clients", "etcd", "needs-check", "gates", "smoke")
+INSTALLATION = ("setup", "client-programs", "clients", "etcd", "needs-check")
+BEFORE_TESTS = (*INSTALLATION, "gates", "docs-site", "smoke")
 STEPS = (*BEFORE_TESTS, "fresh-machines", "test-fast", "test-system")
 
 
