@@ -46,7 +46,7 @@ def _may_create_some(principal: AdminPrincipal) -> bool:
         for policy in principal.caller.policies
         for statement in policy.on(_CREATE.lower())
         if statement.is_allow
-        for beginning in statement.resources.beginnings(lookup)
+        for beginning in statement.resources.allowed_prefixes(lookup)
     ]
     return any(
         principal.may(_CREATE, f"{beginning.removeprefix(_BUCKETS)}x")

@@ -41,7 +41,7 @@ from objstore.consensus.ready import (
     Ready,
     SoftState,
 )
-from objstore.consensus.takeover import TakingOver
+from objstore.consensus.takeover import Candidate
 from objstore.model.errors import InvariantError
 from objstore.model.instant import Instant
 
@@ -49,7 +49,7 @@ __all__ = ["PartitionLog"]
 
 _NO_EPOCH = Epoch(0)
 
-_ANSWERS = frozenset((PromiseReply, FetchReply, AppendReply, EpochRefused, StateHash))
+_RESPONSES = frozenset((PromiseReply, FetchReply, AppendReply, EpochRefused, StateHash))
 """Responses are never rejected for a stale epoch. Their handlers ignore those that arrive late."""
 
 _HANDLERS: dict[type[object], str] = {
@@ -67,7 +67,7 @@ Append requests and replies, which are nearly all messages, are dispatched witho
 """
 
 
-class PartitionLog(TakingOver):
+class PartitionLog(Candidate):
     """One replica of a partition's replicated log, comparable to `RawNode` in etcd's Raft library."""
 
     __slots__ = ("_compacted_to", "_held_max", "_out", "_out_leads")
@@ -93,8 +93,8 @@ class PartitionLog(TakingOver):
             self._on_append_reply(message, now)
             return
         kind = type(message)
-        if kind not in _ANSWERS and self._refuses_epoch(message.epoch):
-            self._refuse(message)
+        if kind not in _RESPONSES and self._refuses_epoch(message.epoch):
+            self._reject_epoch(message)
         elif type(message) is AppendRequest:
             self._on_append_request(message, now)
         else:
@@ -138,7 +138,7 @@ class PartitionLog(TakingOver):
         if (
             self._messages
             or self._commit > self._applying
-            or self._log.has_unhanded
+            or self._log.has_unemitted
             or self._reads
             or (self._reads_waiting and not self._rounds)
         ):
@@ -153,7 +153,7 @@ class PartitionLog(TakingOver):
             or self._reads_dropped
             or self._snapshots_wanted
             or self._entries_wanted
-            or self._handover_ready
+            or self._transfer_ready
             or self._snapshot is not None
         ):
             return True
@@ -165,7 +165,7 @@ class PartitionLog(TakingOver):
             return None
         if self._may_send and self._role is LEADER:
             self._prepare_to_lead()
-        return self._hand_out() if self._has_effects() else None
+        return self._build_ready() if self._has_effects() else None
 
     def take_ready(self) -> Ready:
         """Return all pending output as a Ready. The driver must call `advance` before it takes the next one."""
@@ -173,14 +173,14 @@ class PartitionLog(TakingOver):
             raise InvariantError("a Ready is out: advance over it first")
         if self._role is LEADER:
             self._prepare_to_lead()
-        return self._hand_out()
+        return self._build_ready()
 
-    def _hand_out(self) -> Ready:
+    def _build_ready(self) -> Ready:
         log = self._log
         truncate_from = 0
         entries: Sequence[Entry] = ()
-        if log.has_unhanded:
-            truncate_from, entries = log.hand_out()
+        if log.has_unemitted:
+            truncate_from, entries = log.emit()
             self._out_leads = self._epoch if self._role is LEADER else _NO_EPOCH
         messages, self._messages = self._messages, []
         committed = self._take_committed(entries) if self._commit != self._applying else ()
@@ -200,12 +200,12 @@ class PartitionLog(TakingOver):
                 self._reads_dropped,
                 self._snapshots_wanted,
                 compact_to,
-                self._handover_ready,
+                self._transfer_ready,
                 self._take_soft_state() if self._soft_state_touched else None,
                 self._traces,
                 self._entries_wanted,
             )
-            self._forget_news()
+            self._clear_rare_output()
         else:
             ready = Ready(
                 None, None, truncate_from, entries, messages, committed, reads, (), (), compact_to
@@ -213,12 +213,12 @@ class PartitionLog(TakingOver):
         self._out = ready
         return ready
 
-    def _forget_news(self) -> None:
+    def _clear_rare_output(self) -> None:
         self._reads_dropped = []
         self._snapshots_wanted = []
         self._entries_wanted = []
         self._traces = []
-        self._snapshot, self._handover_ready = None, NO_REPLICA
+        self._snapshot, self._transfer_ready = None, NO_REPLICA
         self._may_have_news = False
 
     def advance(self, ready: Ready) -> None:
@@ -249,8 +249,8 @@ class PartitionLog(TakingOver):
         if entries and entries[-1].index > self._durable and self._out_leads == self._epoch:
             self._durable = entries[-1].index
             self._try_commit()
-            if self._handover_target:
-                self._announce_handover()
+            if self._transfer_target:
+                self._announce_transfer()
             self._arm_timer()
 
     # --- building a Ready
@@ -261,8 +261,8 @@ class PartitionLog(TakingOver):
             if self._reads_waiting and not self._rounds:
                 self._open_round()
             self._fill_appends()
-        if self._is_alone:
-            # Commit only after building the appends. The driver may send those before its fsync, and they must not tell a
+        if self._is_only_voter:
+            # Commit only after building the appends. The driver may send those before its fsync, and they must not allow a
             # learner to apply entries that the only voter has yet to persist.
             self._durable = self._log.last_index
             self._try_commit()

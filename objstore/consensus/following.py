@@ -28,13 +28,13 @@ from objstore.consensus.replica import ReplicaState
 from objstore.model.errors import check
 from objstore.model.instant import Instant
 
-__all__ = ["Following"]
+__all__ = ["Follower"]
 
-STATE_HASHES_KEPT = 8
+STATE_HASHES_MAX = 8
 """Number of local state digests to retain for comparison with the leader's, which may be ahead or behind."""
 
 
-class Following(ReplicaState):
+class Follower(ReplicaState):
     """The follower side of a replica: handles promise, append, fetch and snapshot requests."""
 
     __slots__ = ("_may_be_stale", "_state_hashes", "is_diverged")
@@ -79,7 +79,7 @@ class Following(ReplicaState):
             self._trace("promised", epoch=message.epoch, leader=message.source)
         return True
 
-    def _refuse(self, message: Addressed) -> None:
+    def _reject_epoch(self, message: Addressed) -> None:
         """Reply to a message from a stale epoch with the promised epoch and its leader."""
         self._send(EpochRefused(self.replica, message.source, self._epoch, self._leader))
 
@@ -96,7 +96,7 @@ class Following(ReplicaState):
                 self._accept_entries(entries)
             self._acknowledge(message, previous + len(entries))
         else:
-            self._answer_conflict(message)
+            self._reject_append(message)
 
     def _append_overlapping(self, message: AppendRequest) -> None:
         """Handle an append that starts below the local commit index. Committed entries must match; the rest is appended."""
@@ -148,8 +148,8 @@ class Following(ReplicaState):
         """Adopt the leader's commit index, but only as far as the local log is known to match the leader's (rule 5)."""
         self._commit_to(commit if commit < agreed else agreed)  # noqa: FURB136 the hot path
 
-    def _answer_conflict(self, message: AppendRequest) -> None:
-        index, epoch = self._agreeing_before(message.previous_index, message.previous_epoch)
+    def _reject_append(self, message: AppendRequest) -> None:
+        index, epoch = self._conflict_hint(message.previous_index, message.previous_epoch)
         self._send(
             AppendReply(
                 self.replica,
@@ -163,7 +163,7 @@ class Following(ReplicaState):
             )
         )
 
-    def _agreeing_before(self, index: int, epoch: int) -> tuple[int, int]:
+    def _conflict_hint(self, index: int, epoch: int) -> tuple[int, int]:
         """Return the last (index, epoch) at which this log may match the peer's. It is never below the commit index."""
         found = self._log.find_conflict(index=index, epoch=epoch)
         if found is None or found[0] < self._commit:
@@ -177,11 +177,11 @@ class Following(ReplicaState):
         snapshot = message.snapshot
         if message.epoch == self._epoch and self._leader == self.replica:
             if self._role is CANDIDATE:
-                self._take_snapshot(message)
+                self._install_snapshot(message)
             return
         if not self._obey(message):
             return
-        self._take_snapshot(message)
+        self._install_snapshot(message)
         self._send(
             AppendReply(
                 self.replica,
@@ -195,7 +195,7 @@ class Following(ReplicaState):
             )
         )
 
-    def _take_snapshot(self, message: InstallSnapshot) -> None:
+    def _install_snapshot(self, message: InstallSnapshot) -> None:
         snapshot = message.snapshot
         if snapshot.index <= self._commit:
             return
@@ -230,9 +230,9 @@ class Following(ReplicaState):
 
     # --- state digests
 
-    def _keep_state_hash(self, index: int, digest: bytes) -> None:
+    def _store_state_hash(self, index: int, digest: bytes) -> None:
         self._state_hashes[index] = digest
-        while len(self._state_hashes) > STATE_HASHES_KEPT:
+        while len(self._state_hashes) > STATE_HASHES_MAX:
             del self._state_hashes[min(self._state_hashes)]
 
     def _on_state_hash(self, message: StateHash, now: Instant) -> None:  # noqa: ARG002 common handler signature

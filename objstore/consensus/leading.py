@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Sequence
 
-from objstore.consensus.following import Following
+from objstore.consensus.following import Follower
 from objstore.consensus.membership import (
     NO_REPLICA,
     ChangeKind,
@@ -43,21 +43,17 @@ from objstore.consensus.ready import (
 from objstore.model.errors import InvariantError, NotLeader, OperationAborted, SlowDown, check
 from objstore.model.instant import Instant
 
-__all__ = ["Leading", "Rejection"]
+__all__ = ["Leader", "Rejection"]
 
 Rejection = NotLeader | SlowDown | OperationAborted
 """The reason why a proposal was rejected. It is returned, not raised. The proposal had no effect, so a retry is safe."""
 
 
-class Leading(Following):
+class Leader(Follower):
     """The leader side of a replica: replication, commit, linearizable reads and membership changes."""
 
     __slots__ = (
         "_durable",
-        "_handover_deadline",
-        "_handover_ready",
-        "_handover_target",
-        "_handover_told",
         "_inflight_bytes",
         "_may_send",
         "_now",
@@ -67,6 +63,10 @@ class Leading(Following):
         "_resend_at",
         "_round",
         "_rounds",
+        "_transfer_announced",
+        "_transfer_deadline",
+        "_transfer_ready",
+        "_transfer_target",
     )
 
     def __init__(self, config: LogConfig, state: LogState) -> None:
@@ -80,10 +80,10 @@ class Leading(Following):
         self._round = 0
         self._reads_waiting: list[object] = []
         self._rounds: deque[tuple[int, int, list[object]]] = deque()
-        self._handover_target = NO_REPLICA
-        self._handover_deadline = Instant(0)
-        self._handover_ready = NO_REPLICA
-        self._handover_told = False
+        self._transfer_target = NO_REPLICA
+        self._transfer_deadline = Instant(0)
+        self._transfer_ready = NO_REPLICA
+        self._transfer_announced = False
         self._resend_at: Instant | None = None
         self._now = Instant(0)
 
@@ -103,7 +103,7 @@ class Leading(Following):
         A proposal has succeeded once an entry of this epoch is applied at its index. If leadership is lost before that, the
         outcome is unknown (trap T7).
         """
-        if self._role is not LEADER or self._handover_target:
+        if self._role is not LEADER or self._transfer_target:
             return self._not_leader()
         first = self._log.last_index + 1
         size_bytes = 0
@@ -118,12 +118,12 @@ class Leading(Following):
             [Entry(epoch, index, payload) for index, payload in enumerate(payloads, first)]
         )
         self._inflight_bytes += size_bytes
-        self._open_work(now)
+        self._wake_for_request(now)
         return first
 
     def _not_leader(self) -> NotLeader:
-        if self._handover_target:
-            return NotLeader("a leadership transfer is in progress", leader=self._handover_target)
+        if self._transfer_target:
+            return NotLeader("a leadership transfer is in progress", leader=self._transfer_target)
         if self._role is CANDIDATE:
             return NotLeader("the new leader is still taking over", leader=self.replica)
         return NotLeader(leader=self.leader)
@@ -155,7 +155,7 @@ class Leading(Following):
         return self._log.epoch_at(index) == self._epoch
 
     @property
-    def _has_opened(self) -> bool:
+    def _has_committed_no_op(self) -> bool:
         """Whether this leader has committed the no-op entry of its epoch (rule 3)."""
         return self._role is LEADER and self._commit >= self._opening_index
 
@@ -171,9 +171,9 @@ class Leading(Following):
     def _has_something_to_send(self) -> bool:
         last, window, current = self._log.last_index, self.config.window_entries, self._round
         for progress in self._progress.values():
-            if progress.must_hear or progress.round_sent < current:
+            if progress.needs_heartbeat or progress.round_sent < current:
                 return True
-            if progress.next <= last and progress.room(window) > 0:
+            if progress.next <= last and progress.capacity(window) > 0:
                 return True
         return False
 
@@ -181,7 +181,7 @@ class Leading(Following):
         """Build append requests for all followers that have entries, a read round or a heartbeat due."""
         last, current = self._log.last_index, self._round
         for peer, progress in self._progress.items():
-            if progress.next <= last or progress.round_sent < current or progress.must_hear:
+            if progress.next <= last or progress.round_sent < current or progress.needs_heartbeat:
                 self._fill_append(peer, progress)
 
     def _needed_after(self) -> int:
@@ -195,14 +195,14 @@ class Leading(Following):
     def _fill_append(self, peer: ReplicaId, progress: Progress) -> None:
         log, window = self._log, self.config.window_entries
         while progress.next <= log.last_index:
-            room = progress.room(window)
-            if room <= 0:
+            capacity = progress.capacity(window)
+            if capacity <= 0:
                 break
             if progress.next <= log.compacted_index:
-                self._want_older(peer, progress)
+                self._request_older(peer, progress)
                 break
-            self._send_append(peer, progress, room)
-        if progress.must_hear or progress.round_sent < self._round:
+            self._send_append(peer, progress, capacity)
+        if progress.needs_heartbeat or progress.round_sent < self._round:
             self._send_append(peer, progress, 0)
 
     def _send_append(self, peer: ReplicaId, progress: Progress, entries_max: int) -> None:
@@ -232,7 +232,7 @@ class Leading(Following):
             )
         )
         progress.round_sent = self._round
-        progress.must_hear = False
+        progress.needs_heartbeat = False
         if entries:
             progress.sent(entries[-1].index)
 
@@ -253,8 +253,8 @@ class Leading(Following):
             self.peer_restarted(message.source, now)
         if self._rounds:
             self._confirm_reads()
-        if self._handover_target:
-            self._announce_handover()
+        if self._transfer_target:
+            self._announce_transfer()
         self._wake(now)
 
     def _on_accepted(self, message: AppendReply, progress: Progress) -> None:
@@ -276,7 +276,7 @@ class Leading(Following):
             probe_next = (
                 message.commit + 1 if self.config.has_history else self._log.compacted_index
             )
-        progress.refused(probe_next=probe_next)
+        progress.rejected(probe_next=probe_next)
 
     def peer_restarted(self, peer: ReplicaId, now: Instant) -> None:
         """Reset the progress of a follower that has restarted, and probe it again.
@@ -286,7 +286,7 @@ class Leading(Following):
         """
         if peer in self._progress:
             progress = self._progress[peer] = Progress(next_index=self._log.last_index + 1)
-            progress.must_hear = True
+            progress.needs_heartbeat = True
             self._wake(now)
 
     def _on_epoch_refused(self, message: EpochRefused, now: Instant) -> None:  # noqa: ARG002 common handler signature
@@ -305,22 +305,22 @@ class Leading(Following):
 
     def _arm_timer(self) -> None:
         """Run the retransmission timer only while a follower's response is outstanding."""
-        if not self._is_unsettled():
+        if not self._awaits_responses():
             self._resend_at = None
         elif self._resend_at is None:
             self._resend_at = Instant(self._now + self.config.resend_ms)
 
-    def _open_work(self, now: Instant) -> None:
+    def _wake_for_request(self, now: Instant) -> None:
         """Mark that appends are due, and start the retransmission timer. A cheaper `_wake` for new proposals and reads."""
         self._now = now
         self._may_send = True
         if self._resend_at is None and self._progress:
             self._resend_at = Instant(now + self.config.resend_ms)
 
-    def _is_unsettled(self) -> bool:
+    def _awaits_responses(self) -> bool:
         if not self._progress:
             return False
-        if self._rounds or self._reads_waiting or self._handover_target:
+        if self._rounds or self._reads_waiting or self._transfer_target:
             return True
         last, commit = self._log.last_index, self._commit
         for progress in self._progress.values():  # noqa: SIM110 the hot path
@@ -333,15 +333,15 @@ class Leading(Following):
         armed_at = (self._resend_at or now) - self.config.resend_ms
         for progress in self._progress.values():
             if progress.state is SNAPSHOT and now >= progress.snapshot_deadline:
-                progress.snapshot_over()
+                progress.end_snapshot()
             behind = progress.match < self._log.last_index
             if behind and progress.heard_at <= armed_at:  # a responding follower is only slow
-                progress.silent()
-            progress.must_hear = (
+                progress.timed_out()
+            progress.needs_heartbeat = (
                 behind or progress.commit_known < self._commit or progress.round_acked < self._round
             )
         self._resend_at = None
-        self._end_handover(now)
+        self._expire_transfer(now)
         self._wake(now)
 
     # --- rule 6: reads
@@ -350,13 +350,13 @@ class Leading(Following):
         """Start the quorum check for a linearizable read. `context` is returned in `Ready.reads` or `Ready.reads_dropped`."""
         if self._role is not LEADER:
             return self._not_leader()
-        if self._is_alone:
+        if self._is_only_voter:
             self._reads.append(ReadState(context, self._read_index()))
             return None
         if len(self._reads_waiting) >= self.config.pending_reads_max:
             return SlowDown()
         self._reads_waiting.append(context)
-        self._open_work(now)
+        self._wake_for_request(now)
         return None
 
     def _read_index(self) -> int:
@@ -393,11 +393,11 @@ class Leading(Following):
 
     def propose_change(self, change: MembershipChange, now: Instant) -> int | Rejection:
         """Append a membership change. It takes effect immediately, and becomes permanent when it is committed."""
-        if self._role is not LEADER or self._handover_target:
+        if self._role is not LEADER or self._transfer_target:
             return self._not_leader()
-        refusal = self._change_refusal(change)
-        if refusal:
-            return OperationAborted(refusal, replica=change.replica)
+        reason = self._change_refusal(change)
+        if reason:
+            return OperationAborted(reason, replica=change.replica)
         membership = change.applied_to(self.membership)
         if membership is None:
             return OperationAborted(
@@ -418,8 +418,8 @@ class Leading(Following):
     def _change_refusal(self, change: MembershipChange) -> str:
         """Return why a membership change is not allowed now, or "" if it is (rule 7)."""
         if not self.is_replicated and self._applied < self._log.last_index:
-            return "entries that were meant for nobody else are not applied yet"
-        if not self._has_opened:
+            return "entries of the single-replica log are not applied yet"
+        if not self._has_committed_no_op:
             return "the epoch has not committed its first entry"
         if self._memberships[-1][0] > self._commit:
             return "another membership change is not committed yet"
@@ -429,15 +429,15 @@ class Leading(Following):
             return "the learner has not caught up"
         return ""
 
-    def _want_older(self, peer: ReplicaId, progress: Progress) -> None:
+    def _request_older(self, peer: ReplicaId, progress: Progress) -> None:
         """Request entries that are no longer in memory from the driver, or else a snapshot. An unresponsive follower is only
         probed.
         """
         if not self.config.has_history:
-            self._want_snapshot(peer, progress)
+            self._request_snapshot(peer, progress)
             return
         progress.wait_for_entries()
-        if not progress.is_silent:
+        if not progress.is_unresponsive:
             self._entries_wanted.append(EntriesWanted(peer, progress.next - 1))
             self._may_have_news = True
 
@@ -453,7 +453,7 @@ class Leading(Following):
             return
         self._now = now
         if not entries:
-            self._want_snapshot(wanted.target, progress)
+            self._request_snapshot(wanted.target, progress)
             return
         check(entries[0].index == wanted.after + 1, "other entries than those that were wanted")
         check(entries[-1].index <= self._applied, "entries were read that are not applied")
@@ -471,7 +471,7 @@ class Leading(Following):
         )
         progress.round_sent = self._round
 
-    def _want_snapshot(self, peer: ReplicaId, progress: Progress) -> None:
+    def _request_snapshot(self, peer: ReplicaId, progress: Progress) -> None:
         deadline = Instant(self._now + self.config.snapshot_ms)
         progress.needs_snapshot(index=self._log.compacted_index, deadline=deadline)
         self._snapshots_wanted.append(peer)
@@ -495,7 +495,7 @@ class Leading(Following):
         """Report that a snapshot transfer failed, so that the follower is probed again."""
         progress = self._progress.get(target)
         if progress is not None and progress.state is SNAPSHOT:
-            progress.snapshot_over()
+            progress.end_snapshot()
             self._wake(now)
 
     # --- leadership transfer
@@ -505,46 +505,46 @@ class Leading(Following):
 
         If the transfer times out, this replica resumes as leader.
         """
-        if self._role is not LEADER or self._handover_target:
+        if self._role is not LEADER or self._transfer_target:
             return self._not_leader()
         if target == self.replica or not self.membership.is_voter(target):
             return OperationAborted(
                 "leadership can only be transferred to another voter", replica=target
             )
-        self._handover_target = target
-        self._handover_deadline = Instant(now + self.config.handover_ms)
-        self._handover_told = False
-        self._announce_handover()
+        self._transfer_target = target
+        self._transfer_deadline = Instant(now + self.config.handover_ms)
+        self._transfer_announced = False
+        self._announce_transfer()
         self._wake(now)
         return None
 
-    def _announce_handover(self) -> None:
+    def _announce_transfer(self) -> None:
         """Request the target's assignment, once, when it has the whole log and all entries are committed."""
-        progress = self._progress.get(self._handover_target)
-        if progress is None or self._handover_told:
+        progress = self._progress.get(self._transfer_target)
+        if progress is None or self._transfer_announced:
             return
         if progress.match == self._log.last_index == self._commit:
-            self._handover_ready = self._handover_target
+            self._transfer_ready = self._transfer_target
             self._may_have_news = True
-            self._handover_told = True
+            self._transfer_announced = True
 
-    def _end_handover(self, now: Instant) -> None:
-        if self._handover_target and now >= self._handover_deadline:
-            self._trace("hand_over_ended", target=self._handover_target)
-            self._handover_target = self._handover_ready = NO_REPLICA
+    def _expire_transfer(self, now: Instant) -> None:
+        if self._transfer_target and now >= self._transfer_deadline:
+            self._trace("hand_over_ended", target=self._transfer_target)
+            self._transfer_target = self._transfer_ready = NO_REPLICA
 
     # --- state digests
 
     def report_state_hash(self, index: int, digest: bytes) -> None:
         """Record the driver's state digest at a hash point. A leader also sends it to its followers for comparison."""
-        self._keep_state_hash(index, digest)
+        self._store_state_hash(index, digest)
         if self._role is LEADER:
             for peer in self._progress:
                 self._send(StateHash(self.replica, peer, self._epoch, index, digest))
 
     # --- stepping down
 
-    def _left_leadership(self) -> None:
+    def _clear_role_state(self) -> None:
         self._reads_dropped.extend(self._reads_waiting)
         for _, _, contexts in self._rounds:
             self._reads_dropped.extend(contexts)
@@ -552,5 +552,5 @@ class Leading(Following):
         self._rounds.clear()
         self._progress = {}
         self._inflight_bytes = 0
-        self._handover_target = self._handover_ready = NO_REPLICA
+        self._transfer_target = self._transfer_ready = NO_REPLICA
         self._resend_at = None

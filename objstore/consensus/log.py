@@ -26,11 +26,11 @@ class ReplicaLog:
 
     __slots__ = (
         "_compacted_epoch",
+        "_emitted",
         "_entries",
-        "_handed",
         "_truncated",
         "compacted_index",
-        "has_unhanded",
+        "has_unemitted",
         "last_index",
         "size_bytes",
     )
@@ -44,15 +44,15 @@ class ReplicaLog:
         """Index of the last entry. Read-only for callers."""
         self.size_bytes = 0
         """Total payload size of the entries in memory."""
-        self.has_unhanded = False
+        self.has_unemitted = False
         """Whether new entries or a truncation are waiting for the next Ready. Read-only for callers."""
         self._compacted_epoch = compacted_epoch
         self._entries: list[Entry] = []
         self._truncated = 0
         if entries:
             self.append(entries)
-        self._handed = self.last_index
-        self.has_unhanded = False
+        self._emitted = self.last_index
+        self.has_unemitted = False
 
     @property
     def last_epoch(self) -> int:
@@ -69,8 +69,8 @@ class ReplicaLog:
         """Return the entries with after < index <= upto. All of them must be in memory."""
         compacted = self.compacted_index
         if not compacted <= after <= upto <= self.last_index:
-            check(compacted <= after, "entries were asked for that are compacted")
-            check(upto <= self.last_index, "entries were asked for beyond the end")
+            check(compacted <= after, "the requested entries are compacted")
+            check(upto <= self.last_index, "the requested entries are beyond the end of the log")
         return self._entries[after - compacted : upto - compacted]
 
     def batch_after(self, after: int, entries_max: int, bytes_max: int) -> tuple[Entry, ...]:
@@ -79,7 +79,7 @@ class ReplicaLog:
             return ()
         begin = after - self.compacted_index
         if begin < 0:
-            raise InvariantError("entries were asked for that are compacted")
+            raise InvariantError("the requested entries are compacted")
         candidates = self._entries[begin : begin + entries_max]
         if self.size_bytes <= bytes_max:
             return tuple(candidates)
@@ -96,7 +96,7 @@ class ReplicaLog:
             raise InvariantError("entries must be contiguous")
         self._entries.extend(entries)
         self.last_index += len(entries)
-        self.has_unhanded = True
+        self.has_unemitted = True
         self.size_bytes += entries_size(entries)
 
     def truncate_from(self, index: int) -> None:
@@ -106,18 +106,18 @@ class ReplicaLog:
         del self._entries[index - self.compacted_index - 1 :]
         self.last_index = self.compacted_index + len(self._entries)
         self.size_bytes -= entries_size(removed)
-        if index <= self._handed:
-            self._handed = index - 1
+        if index <= self._emitted:
+            self._emitted = index - 1
             self._truncated = min(self._truncated or index, index)
-        self.has_unhanded = self._handed < self.last_index or self._truncated > 0
+        self.has_unemitted = self._emitted < self.last_index or self._truncated > 0
 
     def restore(self, snapshot: Snapshot) -> None:
         """Discard all entries and restart the log after a snapshot."""
         self._entries.clear()
         self.size_bytes = 0
         self._truncated = 0
-        self.has_unhanded = False
-        self.compacted_index = self.last_index = self._handed = snapshot.index
+        self.has_unemitted = False
+        self.compacted_index = self.last_index = self._emitted = snapshot.index
         self._compacted_epoch = snapshot.epoch
 
     def compact_to(self, index: int) -> None:
@@ -128,7 +128,7 @@ class ReplicaLog:
         epoch = self.epoch_at(index)
         if epoch is None:
             raise InvariantError("compaction point is not in the log")
-        check(index <= self._handed, "entries cannot be compacted before they were handed out")
+        check(index <= self._emitted, "entries cannot be compacted before they were handed out")
         if count == len(self._entries):
             self.size_bytes = 0
         else:
@@ -136,12 +136,12 @@ class ReplicaLog:
         del self._entries[:count]
         self.compacted_index, self._compacted_epoch = index, epoch
 
-    def hand_out(self) -> tuple[int, list[Entry]]:
+    def emit(self) -> tuple[int, list[Entry]]:
         """Return the pending truncation index (0 for none) and the entries to persist, and mark both as emitted."""
         truncated, self._truncated = self._truncated, 0
-        self.has_unhanded = False
-        entries = self._entries[self._handed - self.compacted_index :]
-        self._handed = self.last_index
+        self.has_unemitted = False
+        entries = self._entries[self._emitted - self.compacted_index :]
+        self._emitted = self.last_index
         return truncated, entries
 
     def retention_point(self, *, upto: int, entries_max: int, bytes_max: int) -> int:

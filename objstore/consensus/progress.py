@@ -39,9 +39,9 @@ class Progress:
     __slots__ = (
         "commit_known",
         "heard_at",
-        "is_silent",
+        "is_unresponsive",
         "match",
-        "must_hear",
+        "needs_heartbeat",
         "next",
         "paused",
         "round_acked",
@@ -57,10 +57,10 @@ class Progress:
         self.next = next_index
         self.paused = False
         """In PROBE: an append is in flight, so wait for its response or the timer."""
-        self.must_hear = False
+        self.needs_heartbeat = False
         """An append is due even without entries, because the follower lags behind or has not responded."""
         self.heard_at = Instant(0)
-        self.is_silent = False
+        self.is_unresponsive = False
         """The follower has not responded since the last timeout, so no older entries are read from disk for it."""
         self.round_sent = 0
         self.round_acked = 0
@@ -69,7 +69,7 @@ class Progress:
         self.snapshot_index = 0
         self.snapshot_deadline = Instant(0)
 
-    def room(self, window_entries: int) -> int:
+    def capacity(self, window_entries: int) -> int:
         """Return how many more entries may be sent now. In PROBE, that is at most one."""
         if self.state is REPLICATE:
             return window_entries - (self.next - 1 - self.match)
@@ -84,36 +84,36 @@ class Progress:
 
     def accepted(self, index: int) -> bool:
         """Record an acknowledgement up to an index. Return whether it advanced `match`."""
-        news = index > self.match
-        if news:
+        has_advanced = index > self.match
+        if has_advanced:
             self.match = index
         if self.next <= self.match:
             self.next = self.match + 1
         if self.state is not REPLICATE:
             if self.state is SNAPSHOT and self.match < self.snapshot_index:
-                return news
+                return has_advanced
             self.state = REPLICATE
             self.next = self.match + 1
-            self.is_silent = False
+            self.is_unresponsive = False
         self.paused = False
-        return news
+        return has_advanced
 
-    def refused(self, *, probe_next: int) -> None:
+    def rejected(self, *, probe_next: int) -> None:
         """Handle a rejected append: probe from `probe_next`, but never at or below `match`."""
-        self.is_silent = False
+        self.is_unresponsive = False
         if self.state is SNAPSHOT:
             return
         self.state = PROBE
         self.next = max(self.match + 1, min(probe_next, self.next))
         self.paused = False
 
-    def silent(self) -> None:
+    def timed_out(self) -> None:
         """Handle a timeout: the entries in flight may be lost, so probe again."""
         if self.state is REPLICATE:
             self.state = PROBE
             self.next = self.match + 1
         self.paused = False
-        self.is_silent = True
+        self.is_unresponsive = True
 
     def wait_for_entries(self) -> None:
         """Pause sending until the driver has read the older entries that the follower needs."""
@@ -126,7 +126,7 @@ class Progress:
         self.snapshot_index = index
         self.snapshot_deadline = deadline
 
-    def snapshot_over(self) -> None:
+    def end_snapshot(self) -> None:
         """Return to probing after a snapshot has failed or timed out."""
         self.state = PROBE
         self.next = self.match + 1

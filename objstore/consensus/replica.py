@@ -51,7 +51,7 @@ class ReplicaState:
         "_epoch",
         "_hard_state_changed",
         "_hint",
-        "_is_alone",
+        "_is_only_voter",
         "_is_replicated",
         "_leader",
         "_log",
@@ -91,7 +91,7 @@ class ReplicaState:
         self._applying = state.applied
         self._commit = min(max(state.hard_state.commit, state.applied), self._log.last_index)
         self._memberships: list[tuple[int, Membership]] = [(state.applied, state.membership)]
-        self._note_membership()
+        self._cache_membership()
         self._learn_memberships(self._log.between(state.applied, self._log.last_index))
         self._hard_state_changed = False
         self._soft_state = self._current_soft_state()
@@ -192,19 +192,19 @@ class ReplicaState:
         for entry in entries:
             if entry.kind is MEMBERSHIP:
                 self._memberships.append((entry.index, decode_membership(entry.payload)))
-        self._note_membership()
+        self._cache_membership()
 
     def _forget_memberships_from(self, index: int) -> None:
         """Revert the membership changes that a truncation at this index removes."""
         while len(self._memberships) > 1 and self._memberships[-1][0] >= index:
             self._memberships.pop()
-        self._note_membership()
+        self._cache_membership()
 
-    def _note_membership(self) -> None:
+    def _cache_membership(self) -> None:
         """Cache the current membership and the flags derived from it, for the hot path."""
         self._membership = self._memberships[-1][1]
         self._is_replicated = len(self._membership.members) > 1
-        self._is_alone = self._membership.voters == (self.replica,)
+        self._is_only_voter = self._membership.voters == (self.replica,)
 
     def _membership_at(self, index: int) -> Membership:
         return [membership for since, membership in self._memberships if since <= index][-1]
@@ -235,7 +235,7 @@ class ReplicaState:
         check(snapshot.index > self._commit, "a snapshot must not take anything back")
         self._log.restore(snapshot)
         self._memberships = [(snapshot.index, snapshot.membership)]
-        self._note_membership()
+        self._cache_membership()
         self._commit = self._applying = self._applied = snapshot.index
         self._snapshot = snapshot
         self._trace("snapshot_installed", index=snapshot.index, epoch=snapshot.epoch)
@@ -254,7 +254,7 @@ class ReplicaState:
         if self._role is not FOLLOWER:
             self._trace("stepped_down", epoch=self._epoch, reason=reason)
         self._take_role(FOLLOWER)
-        self._left_leadership()
+        self._clear_role_state()
 
-    def _left_leadership(self) -> None:
+    def _clear_role_state(self) -> None:
         """Hook in which subclasses clear their leader or candidate state."""

@@ -17,7 +17,7 @@ dead replica never blocks a takeover that a majority supports.
 
 from __future__ import annotations
 
-from objstore.consensus.leading import Leading
+from objstore.consensus.leading import Leader
 from objstore.consensus.membership import NO_REPLICA, Membership, ReplicaId, encode_membership
 from objstore.consensus.messages import (
     Entry,
@@ -34,10 +34,10 @@ from objstore.consensus.ready import CANDIDATE, FOLLOWER, LEADER, LogConfig, Log
 from objstore.model.errors import NotLeader
 from objstore.model.instant import Instant
 
-__all__ = ["TakingOver"]
+__all__ = ["Candidate"]
 
 
-class TakingOver(Leading):
+class Candidate(Leader):
     """The candidate side of a replica: the takeover from its assignment as leader until it can serve."""
 
     __slots__ = ("_awaits_all", "_promises", "_retry_at", "_source")
@@ -69,7 +69,7 @@ class TakingOver(Leading):
         self._source = NO_REPLICA
         self._promises = {self.replica: (self._log.last_epoch, self._log.last_index)}
         self._awaits_all = self._may_be_stale
-        self._ask_promises(now)
+        self._request_promises(now)
         self._try_open(now)
         return None
 
@@ -89,7 +89,7 @@ class TakingOver(Leading):
 
     # --- rule 1: promises
 
-    def _ask_promises(self, now: Instant) -> None:
+    def _request_promises(self, now: Instant) -> None:
         for voter in self.membership.voters:
             if voter not in self._promises:
                 self._send(PromiseRequest(self.replica, voter, self._epoch))
@@ -152,7 +152,7 @@ class TakingOver(Leading):
         if message.snapshot_follows:
             self._retry_at = Instant(now + self.config.snapshot_ms)
         elif not message.matched:
-            self._fetch(*self._agreeing_before(message.previous_index, message.previous_epoch), now)
+            self._fetch(*self._conflict_hint(message.previous_index, message.previous_epoch), now)
         elif self._log.epoch_at(message.previous_index) == message.previous_epoch:
             self._accept_fetched(message, now)
 
@@ -169,7 +169,7 @@ class TakingOver(Leading):
         if (self._log.last_epoch, self._log.last_index) == bounds:
             self._source = NO_REPLICA
             if not self._has_promises():
-                self._ask_promises(now)
+                self._request_promises(now)
             self._try_open(now)
         else:
             self._fetch(self._log.last_index, self._log.last_epoch, now)
@@ -211,11 +211,11 @@ class TakingOver(Leading):
             self._trace("source_silent", epoch=self._epoch, source=self._source)
             self._promises.pop(self._source, None)
             self._source = NO_REPLICA
-        self._ask_promises(now)
+        self._request_promises(now)
         self._try_open(now)
 
-    def _left_leadership(self) -> None:
-        super()._left_leadership()
+    def _clear_role_state(self) -> None:
+        super()._clear_role_state()
         self._promises = {}
         self._source = NO_REPLICA
         self._retry_at = None

@@ -43,28 +43,32 @@ class _Directories(Protocol):
 async def record_capacities(control: ControlStore, directories: _Directories) -> None:
     """Measure the drives that are in service. Drives on one filesystem share it equally; offline drives keep their records."""
     sizes = await asyncio.gather(*map(_filesystem_bytes, directories.sites))
-    online = [(site, size) for site, size in zip(directories.sites, sizes, strict=True) if size]
+    online = [
+        (data_dir, size) for data_dir, size in zip(directories.sites, sizes, strict=True) if size
+    ]
     mounts = await asyncio.to_thread(read_mounts)
-    filesystems = await asyncio.to_thread(lambda: [_filesystem(site, mounts) for site, _ in online])
+    filesystems = await asyncio.to_thread(
+        lambda: [_filesystem(data_dir, mounts) for data_dir, _ in online]
+    )
     counts = Counter(filesystems)
     is_complete = all(sizes) and not directories.unnamed
-    for (site, size), filesystem in zip(online, filesystems, strict=True):
-        measured = DriveCapacity(site.drive_id, size, counts[filesystem])
+    for (data_dir, size), filesystem in zip(online, filesystems, strict=True):
+        measured = DriveCapacity(data_dir.drive_id, size, counts[filesystem])
         with suppress(StorageFull):  # The next measurement tries again.
-            await record_capacity(control, site.slot, measured, is_count_complete=is_complete)
+            await record_capacity(control, data_dir.slot, measured, is_count_complete=is_complete)
 
 
-async def _filesystem_bytes(site: _Directory) -> int:
+async def _filesystem_bytes(data_dir: _Directory) -> int:
     """Return 0 if the drive is offline, does not respond or reports no size."""
     with suppress(ObjstoreError, TimeoutError):
-        if site.drive is not None:
+        if data_dir.drive is not None:
             async with asyncio.timeout(_TIMEOUT_S):
-                return (await site.drive.usage()).total_bytes
+                return (await data_dir.drive.usage()).total_bytes
     return 0
 
 
-def _filesystem(site: _Directory, mounts: Mapping[Path, Mount]) -> str:
-    return mount_of(site.directory, mounts).device or str(site.device)
+def _filesystem(data_dir: _Directory, mounts: Mapping[Path, Mount]) -> str:
+    return mount_of(data_dir.directory, mounts).device or str(data_dir.device)
 
 
 class CapacityJob(Job):

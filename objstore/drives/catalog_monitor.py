@@ -16,7 +16,7 @@ from objstore.storage.posix_drive import PosixDrive
 
 __all__ = ["CatalogDriveMonitor"]
 
-LOOK_EVERY_S: Final = 0.5
+POLL_INTERVAL_S: Final = 0.5
 RETRY_TIMEOUT_S: Final = 5.0
 
 
@@ -35,7 +35,7 @@ class CatalogDriveMonitor(Job):
     ) -> None:
         """`others` are the directories that hold only shards."""
         super().__init__()
-        self.interval_s = LOOK_EVERY_S
+        self.interval_s = POLL_INTERVAL_S
         self._drive = drive
         self._others = others
         self.is_there = True
@@ -44,14 +44,14 @@ class CatalogDriveMonitor(Job):
         self._on_fatal = on_fatal
 
     async def work(self) -> JobState:
-        if self._drive.has_given_up:
+        if self._drive.is_disabled:
             self._on_fatal(DriveUnavailable(self._drive.failure))
-        self.is_there = await _answers(self._drive)
-        self.others_away = sum([not await _answers(other) for other in self._others])
+        self.is_there = await _responds(self._drive)
+        self.others_away = sum([not await _responds(other) for other in self._others])
         return JobState.IDLE
 
 
-async def _answers(drive: PosixDrive) -> bool:
+async def _responds(drive: PosixDrive) -> bool:
     try:
         async with asyncio.timeout(RETRY_TIMEOUT_S):
             await drive.ping()

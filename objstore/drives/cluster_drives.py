@@ -30,9 +30,9 @@ __all__ = ["DIRECTORIES", "ClusterDrives", "register_drives"]
 
 DIRECTORIES: Final = Method[str, list[PublishedDirectory]]("store.sites", 5.0, request=TEXT)
 """RPC that lists a node's drives. The request is the store ID."""
-_LOOK_S: Final = 1.0
+_POLL_S: Final = 1.0
 """The polling interval for a node's drives."""
-_AWAY_S: Final = 0.2
+_OFFLINE_POLL_S: Final = 0.2
 """The polling interval while a node has an offline drive, because writes may need that drive as soon as it returns."""
 _HEALTH_S: Final = 0.1
 """The interval for checking the set of peers and their liveness."""
@@ -51,7 +51,7 @@ def register_drives(router: Router, directories: DataDirectories) -> None:
     DriveService(directories.drives).register(router)
 
 
-class _Verdicts(Protocol):
+class _FailureDetector(Protocol):
     def health(self, node: NodeId) -> Health: ...
 
 
@@ -62,13 +62,13 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         self,
         store: str,
         peers: Sequence[RemoteNode],
-        verdicts: _Verdicts,
+        detector: _FailureDetector,
         local: Mapping[DriveId, Drive],
     ) -> None:
         """The caller may modify `peers` and `local` at any time."""
         self._store = store
         self._peers = peers
-        self._verdicts = verdicts
+        self._detector = detector
         self._local = local
         self._nodes: dict[RemoteNode, _Node] = {}
         self._remote: dict[DriveId, tuple[Drive, _Node]] = {}
@@ -93,7 +93,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
 
     def others(self) -> list[PublishedDirectory]:
         """Return the drives that other nodes have published. Each path is prefixed with its node's address."""
-        return [site for node in self._nodes.values() for site in node.told()]
+        return [entry for node in self._nodes.values() for entry in node.describe()]
 
     def remote_in_service(self) -> set[DriveId]:
         """Return the IDs of the other nodes' drives that can be reached."""
@@ -120,28 +120,28 @@ class ClusterDrives(Mapping[DriveId, Drive]):
     def _track_peers(self) -> None:
         if list(self._nodes) != list(self._peers):
             self._nodes = {
-                peer: self._nodes.get(peer) or _Node(self._store, peer, self._verdicts)
+                peer: self._nodes.get(peer) or _Node(self._store, peer, self._detector)
                 for peer in self._peers
             }
-            self._gather()
+            self._merge()
 
     async def _follow(self, node: _Node) -> None:
         while node in self._nodes.values():
-            pause_s = _AWAY_S if node.lacks_drive else _LOOK_S
+            pause_s = _OFFLINE_POLL_S if node.has_offline_drive else _POLL_S
             for _ in range(round(pause_s / _HEALTH_S)):
                 await asyncio.sleep(_HEALTH_S)
-                if node.has_turned:
-                    self._gather()
+                if node.has_changed:
+                    self._merge()
                     break
-            if node.is_there:
+            if node.is_reachable:
                 await self._refresh(node)
 
     async def _refresh(self, node: _Node) -> None:
         with suppress(ObjstoreError):
             if await node.look():
-                self._gather()
+                self._merge()
 
-    def _gather(self) -> None:
+    def _merge(self) -> None:
         """Merge the drives of all nodes. A drive that has moved is used on the node that has it in service."""
         remote: dict[DriveId, tuple[Drive, _Node]] = {}
         for node in self._nodes.values():
@@ -154,62 +154,62 @@ class ClusterDrives(Mapping[DriveId, Drive]):
 class _Node:
     """A remote node and the drives that it has published."""
 
-    def __init__(self, store: str, peer: RemoteNode, verdicts: _Verdicts) -> None:
+    def __init__(self, store: str, peer: RemoteNode, detector: _FailureDetector) -> None:
         self._store = store
         self._peer = peer
-        self._verdicts = verdicts
-        self._sites: Sequence[PublishedDirectory] = ()
+        self._detector = detector
+        self._published: Sequence[PublishedDirectory] = ()
         self._drives: dict[DriveId, Drive] = {}
-        self._was_there = False
+        self._was_reachable = False
 
     @property
-    def is_there(self) -> bool:
+    def is_reachable(self) -> bool:
         """Whether the node is connected, and the failure detector has not declared it down."""
         return self._peer.is_connected and self.health in {Health.ALIVE, Health.SUSPECT}
 
     @property
-    def has_turned(self) -> bool:
+    def has_changed(self) -> bool:
         """Whether the node has become reachable or unreachable since the last call of `drives`."""
-        return self.is_there != self._was_there
+        return self.is_reachable != self._was_reachable
 
     @property
-    def lacks_drive(self) -> bool:
-        return any(site.cause for site in self._sites)
+    def has_offline_drive(self) -> bool:
+        return any(entry.cause for entry in self._published)
 
     @property
     def health(self) -> Health:
-        return self._verdicts.health(self._peer.node_id)
+        return self._detector.health(self._peer.node_id)
 
     async def look(self) -> bool:
         """Fetch the node's drive list and return whether it changed. Each incarnation of a drive has a new ID."""
-        sites = await DIRECTORIES.call(self._peer, self._store)
-        if sites == self._sites:
+        published = await DIRECTORIES.call(self._peer, self._store)
+        if published == self._published:
             return False
-        known = {site.slot: site for site in self._sites}
+        known = {entry.slot: entry for entry in self._published}
         self._drives = {
-            site.slot: self._drives[site.slot]
-            if known.get(site.slot) == site
-            else self._drive(site)
-            for site in sites
+            entry.slot: self._drives[entry.slot]
+            if known.get(entry.slot) == entry
+            else self._drive(entry)
+            for entry in published
         }
-        self._sites = sites
+        self._published = published
         return True
 
-    def told(self) -> Iterator[PublishedDirectory]:
+    def describe(self) -> Iterator[PublishedDirectory]:
         """Yield the node's drives for display, with the node's address before each path."""
-        for site in self._sites:
-            where = f"{self._peer.address} {site.directory}"
-            yield msgspec.structs.replace(site, directory=where)
+        for entry in self._published:
+            where = f"{self._peer.address} {entry.directory}"
+            yield msgspec.structs.replace(entry, directory=where)
 
     def drives(self) -> dict[DriveId, Drive]:
         """Return the node's drives by slot. All are offline while the node is unreachable."""
-        self._was_there = self.is_there
-        if self._was_there:
+        self._was_reachable = self.is_reachable
+        if self._was_reachable:
             return self._drives
         cause = f"{self._peer.address} does not respond"
         return {slot: OfflineDrive(slot, cause) for slot in self._drives}
 
-    def _drive(self, site: PublishedDirectory) -> Drive:
-        if site.cause:
-            return OfflineDrive(site.slot, site.cause)
-        return RemoteDrive(site.drive_id, self._peer)
+    def _drive(self, entry: PublishedDirectory) -> Drive:
+        if entry.cause:
+            return OfflineDrive(entry.slot, entry.cause)
+        return RemoteDrive(entry.drive_id, self._peer)

@@ -14,12 +14,14 @@ from objstore.observability.fatal import end_process
 __all__ = ["open_control"]
 
 
-async def open_control(stack: AsyncExitStack, sites: DataDirectories) -> ReplicatedControlStore:
+async def open_control(
+    stack: AsyncExitStack, directories: DataDirectories
+) -> ReplicatedControlStore:
     """Open the replicated control store on the online directories. Raises `StartupError`."""
     paths = {
-        str(site.drive_id): site.directory / CONTROL_FILE_NAME
-        for site in sites.sites
-        if site.drive is not None
+        str(data_dir.drive_id): data_dir.directory / CONTROL_FILE_NAME
+        for data_dir in directories.sites
+        if data_dir.drive is not None
     }
     store = ReplicatedControlStore(paths, on_fatal=end_process)
     try:

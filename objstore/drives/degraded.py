@@ -20,54 +20,54 @@ class Availability(NamedTuple):
     """Counts of the directories and catalog partitions of a store, and of those that are offline, readable or writable."""
 
     directories: int
-    away: int
+    offline: int
     partitions: int = 1
     """Number of catalog partitions. Keys are spread evenly over them."""
     readable: int = 1
     writable: int = 1
 
 
-def why_none(reach: Availability) -> str:
+def why_none(state: Availability) -> str:
     """Return why no object can be read or no object can be written, or "" if some can."""
-    if not reach.readable:
+    if not state.readable:
         return "no catalog partition is available"
-    if not reach.writable:
-        return f"writes are unavailable: {offline_count(reach.away, reach.directories)}"
+    if not state.writable:
+        return f"writes are unavailable: {offline_count(state.offline, state.directories)}"
     return ""
 
 
 def degraded_state(
-    reach: Availability, scheme: Scheme, *, inline_limit_bytes: int, is_reduced: bool = False
+    state: Availability, scheme: Scheme, *, inline_limit_bytes: int, is_reduced: bool = False
 ) -> str:
     """Describe the offline directories and the requests that fail as a result, or return "" if everything is online.
 
     `is_reduced` means that new data uses reduced redundancy, which survives one loss. While a drive is offline, such data is
     written with the standard scheme.
     """
-    if not reach.away and reach.readable == reach.writable == reach.partitions:
+    if not state.offline and state.readable == state.writable == state.partitions:
         return ""
     return "; ".join(
         [
-            offline_count(reach.away, reach.directories),
-            *_failing(reach, scheme, inline_limit_bytes, is_reduced=is_reduced),
+            offline_count(state.offline, state.directories),
+            *_failing(state, scheme, inline_limit_bytes, is_reduced=is_reduced),
         ]
     )
 
 
 def _failing(
-    reach: Availability, scheme: Scheme, inline_limit_bytes: int, *, is_reduced: bool
+    state: Availability, scheme: Scheme, inline_limit_bytes: int, *, is_reduced: bool
 ) -> Iterator[str]:
-    lost, stuck = reach.partitions - reach.readable, reach.partitions - reach.writable
+    lost, stuck = state.partitions - state.readable, state.partitions - state.writable
     if lost:
-        yield f"{_percent(lost, reach)}% of all keys cannot be read"
+        yield f"{_percent(lost, state)}% of all keys cannot be read"
     if stuck:
-        yield f"{_percent(stuck, reach)}% of all keys cannot be written"
-    there = reach.directories - reach.away
-    if there < scheme_of_small(scheme).durable_shards_min:
+        yield f"{_percent(stuck, state)}% of all keys cannot be written"
+    online = state.directories - state.offline
+    if online < scheme_of_small(scheme).durable_shards_min:
         yield f"objects larger than {inline_limit_bytes} bytes cannot be written"
-    elif there < scheme.durable_shards_min:
+    elif online < scheme.durable_shards_min:
         yield f"objects larger than {max(SMALL_BYTES_MAX, inline_limit_bytes)} bytes cannot be written"
-    if reach.away > scheme_of_class(scheme, is_reduced=is_reduced).m:
+    if state.offline > scheme_of_class(scheme, is_reduced=is_reduced).m:
         yield f"some objects larger than {inline_limit_bytes} bytes cannot be read"
 
 
@@ -75,5 +75,5 @@ def offline_count(offline: int, total: int) -> str:
     return f"{offline} of {total} directories offline"
 
 
-def _percent(partitions: int, reach: Availability) -> int:
-    return max(1, 100 * partitions // reach.partitions)
+def _percent(partitions: int, state: Availability) -> int:
+    return max(1, 100 * partitions // state.partitions)

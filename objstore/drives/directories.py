@@ -41,7 +41,13 @@ from objstore.drives.capacity import record_capacities
 from objstore.drives.discovery import discover_directories
 from objstore.drives.failed_mount import FailedMount
 from objstore.drives.file_owners import user_name
-from objstore.drives.startup_plan import Action, Place, StartupPlan, decide, without_layout_changes
+from objstore.drives.startup_plan import (
+    Action,
+    DirectoryPlan,
+    StartupPlan,
+    decide,
+    without_layout_changes,
+)
 from objstore.jobs.rebuild import mark_for_rebuild
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import DriveUnavailable, StorageFull
@@ -50,7 +56,7 @@ from objstore.model.names import DriveId, NodeId
 from objstore.model.startup import StartupError
 from objstore.storage.drive import Drive, DriveIdentity
 from objstore.storage.layout import (
-    FOUNDING_NAME,
+    BOOTSTRAP_NAME,
     format_drive,
     remove_files,
     renew_identity,
@@ -66,8 +72,8 @@ from objstore.tasks import shielded
 __all__ = ["DataDirectories", "DataDirectory"]
 
 _NO_DRIVE = DriveId("")
-_KEPT_IN_DATABASES = (CATALOG_FILE_NAME, CONTROL_FILE_NAME)
-_ENDINGS_OF_DATABASES = ("", "-wal", "-shm", "-journal")
+_DATABASES = (CATALOG_FILE_NAME, CONTROL_FILE_NAME)
+_DATABASE_SUFFIXES = ("", "-wal", "-shm", "-journal")
 _log = structlog.get_logger("objstore.drives")
 
 
@@ -92,9 +98,9 @@ class DataDirectory(Struct):
     """Monotonic time of the next write probe."""
     is_damaged: bool = False
     """The catalog on this drive is corrupt."""
-    is_doubted: bool = False
+    is_suspect: bool = False
     """The filesystem has failed since the drive got its ID, so the last acknowledged writes may be missing."""
-    databases: Sequence[str] = _KEPT_IN_DATABASES
+    databases: Sequence[str] = _DATABASES
     """Database files that must exist in the directory."""
 
     @property
@@ -112,22 +118,22 @@ class DataDirectories:
     """
 
     def __init__(
-        self, opening: StartupPlan, clock: Clock, settings: DriveSettings, system: System
+        self, plan: StartupPlan, clock: Clock, settings: DriveSettings, system: System
     ) -> None:
-        self.sites = [DataDirectory(Path(place.path)) for place in opening.places]
+        self.sites = [DataDirectory(Path(planned.path)) for planned in plan.places]
         self.drives: dict[DriveId, Drive] = {}
-        self.cluster_id = opening.store or os.urandom(16).hex()
-        self.node_id = opening.node or NodeId(os.urandom(8).hex())
+        self.cluster_id = plan.store or os.urandom(16).hex()
+        self.node_id = plan.node or NodeId(os.urandom(8).hex())
         """ID of this node, generated at its first startup."""
-        self.unnamed = dict(opening.unnamed)
+        self.unnamed = dict(plan.unnamed)
         """Last known paths of the store's drives that are in none of the configured directories."""
-        self.is_replicated = opening.is_replicated
+        self.is_replicated = plan.is_replicated
         """Whether the catalog is replicated. If not, it is in the first directory."""
-        self.is_live_copy = opening.is_live_copy
-        self._opening = opening
-        self._is_founding = opening.is_founding
+        self.is_live_copy = plan.is_live_copy
+        self._plan = plan
+        self._is_bootstrap = plan.is_founding
         self._run = 0
-        self._is_signed = False
+        self._has_run = False
         self.clock = clock
         self._settings = settings
         self._system = system
@@ -154,7 +160,9 @@ class DataDirectories:
         unnamed = dict.fromkeys(
             self.unnamed.values(), "belongs to the store, but was not listed at startup"
         )
-        return unnamed | {site.path: site.cause for site in self.sites if site.drive is None}
+        return unnamed | {
+            data_dir.path: data_dir.cause for data_dir in self.sites if data_dir.drive is None
+        }
 
     @property
     def reserve_bytes(self) -> int | None:
@@ -165,13 +173,13 @@ class DataDirectories:
 
     def open(self) -> None:
         """Open the store's existing drives, or format all drives of a new store. Raises `StartupError`."""
-        for site, place in zip(self.sites, self._opening.places, strict=True):
-            if place.action is Action.OPEN:
-                self._open(site)
-            elif place.action is Action.FORMAT and self._is_founding:
-                self._format_or_refuse(site)
+        for data_dir, planned in zip(self.sites, self._plan.places, strict=True):
+            if planned.action is Action.OPEN:
+                self._open(data_dir)
+            elif planned.action is Action.FORMAT and self._is_bootstrap:
+                self._format_or_fail(data_dir)
             else:
-                site.cause = place.cause
+                data_dir.cause = planned.cause
 
     async def settle(self, control: ControlStore, adopt: Adopt | None = None) -> set[DriveId]:
         """Initialize new and replacement drives, and record all drives in the control store. Return the IDs of the new ones.
@@ -180,95 +188,97 @@ class DataDirectories:
         drive's own ID if it is an addition. Raises `StartupError`.
         """
         check_level(await control.get(LEVEL_KEY))
-        records = await self._own_records(control)
-        for site, place in zip(self.sites, self._opening.places, strict=True):
-            known = records.get(place.replaces)
-            if site.drive is None and place.action in {Action.FORMAT, Action.RENEW}:
-                self._take_in(site, place, known)
-            self._put_in_place(site, known)
+        records = await self._claim_records(control)
+        for data_dir, planned in zip(self.sites, self._plan.places, strict=True):
+            known = records.get(planned.replaces)
+            if data_dir.drive is None and planned.action in {Action.FORMAT, Action.REINITIALIZE}:
+                self._initialize(data_dir, planned, known)
+            self._assign_slot(data_dir, known)
         fresh = set()
-        for site, place in zip(self.sites, self._opening.places, strict=True):
-            if site.drive is None:
+        for data_dir, planned in zip(self.sites, self._plan.places, strict=True):
+            if data_dir.drive is None:
                 continue
-            instead_of = place.replaces or site.drive_id
-            if site.drive_id not in records:
-                fresh.add(site.drive_id)
+            instead_of = planned.replaces or data_dir.drive_id
+            if data_dir.drive_id not in records:
+                fresh.add(data_dir.drive_id)
                 if adopt is not None:
-                    await adopt(site, instead_of)
-            if instead_of != site.drive_id:
-                await mark_for_rebuild(control, site.slot)
-            await self.remember(control, site)
-        await self.sign(control, self.sites)
+                    await adopt(data_dir, instead_of)
+            if instead_of != data_dir.drive_id:
+                await mark_for_rebuild(control, data_dir.slot)
+            await self.record(control, data_dir)
+        await self.record_run(control, self.sites)
         await record_capacities(control, self)
         with suppress(StorageFull):  # retried at the next startup
-            await record_node(control, self.node_id, _serves_and_stores)
+            await record_node(control, self.node_id, _with_storage_role)
             await join_level(control, self.node_id)
         return fresh
 
-    def _put_in_place(self, site: DataDirectory, known: DriveRecord | None) -> None:
+    def _assign_slot(self, data_dir: DataDirectory, known: DriveRecord | None) -> None:
         """Assign a directory its ring slot, and map the slot to its drive or to an offline placeholder."""
-        if site.drive is not None:
-            site.is_doubted = (
-                known is not None and known.drive_id == site.drive_id and known.is_doubted
+        if data_dir.drive is not None:
+            data_dir.is_suspect = (
+                known is not None and known.drive_id == data_dir.drive_id and known.is_doubted
             )
-            site.slot = site.drive_id if known is None else slot_of(known)
-            self.drives[site.slot] = site.drive
+            data_dir.slot = data_dir.drive_id if known is None else slot_of(known)
+            self.drives[data_dir.slot] = data_dir.drive
             return
         if known is None:
-            raise StartupError(f"{site.directory} cannot be used: {site.cause}")
-        site.drive_id, site.slot = known.drive_id, slot_of(known)
-        site.device, site.inode = known.device, known.inode
-        self.drives[site.slot] = OfflineDrive(site.slot, site.cause)
-        _log.error("drive_offline", directory=site.path, cause=site.cause)
+            raise StartupError(f"{data_dir.directory} cannot be used: {data_dir.cause}")
+        data_dir.drive_id, data_dir.slot = known.drive_id, slot_of(known)
+        data_dir.device, data_dir.inode = known.device, known.inode
+        self.drives[data_dir.slot] = OfflineDrive(data_dir.slot, data_dir.cause)
+        _log.error("drive_offline", directory=data_dir.path, cause=data_dir.cause)
 
-    def _take_in(self, site: DataDirectory, place: Place, known: DriveRecord | None) -> None:
-        if place.action is Action.FORMAT and (known is None or known.path != site.path):
-            self._format_or_refuse(site)
+    def _initialize(
+        self, data_dir: DataDirectory, planned: DirectoryPlan, known: DriveRecord | None
+    ) -> None:
+        if planned.action is Action.FORMAT and (known is None or known.path != data_dir.path):
+            self._format_or_fail(data_dir)
             return
         try:
-            if place.action is Action.FORMAT:
-                self.format(site)
+            if planned.action is Action.FORMAT:
+                self.format(data_dir)
                 return
             # Open it first to take its lock: another process may be serving this drive.
-            self._open(site)
-            if site.drive is not None:
-                site.drive.close()
-                site.drive = None
-                self.renew(site)
+            self._open(data_dir)
+            if data_dir.drive is not None:
+                data_dir.drive.close()
+                data_dir.drive = None
+                self.reinitialize(data_dir)
         except DriveUnavailable as error:
-            site.cause = str(error)
+            data_dir.cause = str(error)
 
-    def _format_or_refuse(self, site: DataDirectory) -> None:
+    def _format_or_fail(self, data_dir: DataDirectory) -> None:
         try:
-            self.format(site)
+            self.format(data_dir)
         except DriveUnavailable as error:
             raise StartupError(
-                f"{site.directory} cannot be used: {error}",
+                f"{data_dir.directory} cannot be used: {error}",
                 next_step=f"use an empty directory that user {user_name(os.geteuid())} can write to",
             ) from error
 
-    async def sign(self, control: ControlStore, sites: Iterable[DataDirectory]) -> None:
+    async def record_run(self, control: ControlStore, data_dirs: Iterable[DataDirectory]) -> None:
         """Write this run's number to the given drives, then record it for them in the control store.
 
         The drives come first, in order, so a drive has a lower number than the control store only if it is a stale copy. If a
         drive cannot be written, the control store is not updated.
         """
         runs = await _runs(control)
-        if not self._is_signed:
+        if not self._has_run:
             # Exceed all earlier run numbers. The clock ensures that even after the whole store was restored from a backup.
-            self._run = max(self._opening.run, runs.last + 1, self.clock.now())
-        self._is_signed = True
-        there = [site for site in sites if site.drive is not None]
+            self._run = max(self._plan.run, runs.last + 1, self.clock.now())
+        self._has_run = True
+        online = [data_dir for data_dir in data_dirs if data_dir.drive is not None]
         with suppress(OSError, StorageFull):
-            for site in there:
+            for data_dir in online:
                 # Shielded: a late write would overwrite the record of a clean shutdown.
-                await shielded(asyncio.to_thread(self._mark, site, is_closed=False))
-            await _note_run(control, self._run, [site.drive_id for site in there])
+                await shielded(asyncio.to_thread(self._mark, data_dir, is_closed=False))
+            await _record_run(control, self._run, [data_dir.drive_id for data_dir in online])
 
-    async def is_older(self, control: ControlStore, site: DataDirectory) -> bool:
+    async def is_stale(self, control: ControlStore, data_dir: DataDirectory) -> bool:
         """Return whether a returning directory is a stale copy of its drive, and so may lack acknowledged writes."""
-        recorded = (await _runs(control)).of_drives.get(site.drive_id, 0)
-        found = await asyncio.to_thread(read_mark, site.directory, site.drive_id)
+        recorded = (await _runs(control)).of_drives.get(data_dir.drive_id, 0)
+        found = await asyncio.to_thread(read_mark, data_dir.directory, data_dir.drive_id)
         if found is None:
             return recorded > 0
         mark, is_copied = found
@@ -277,31 +287,31 @@ class DataDirectories:
     def record_clean_shutdown(self) -> None:
         """Record a clean shutdown on all online drives. Nothing may be written to them afterwards."""
         with suppress(OSError):
-            for site in self.sites:
-                if site.drive is not None and self._is_signed:
-                    self._mark(site, is_closed=True)
+            for data_dir in self.sites:
+                if data_dir.drive is not None and self._has_run:
+                    self._mark(data_dir, is_closed=True)
 
-    def _mark(self, site: DataDirectory, *, is_closed: bool) -> None:
-        if read_node(site.directory, self.cluster_id) != self.node_id:
-            write_node(site.directory, self.cluster_id, self.node_id)
-        paths = (*(site.path for site in self.sites), *self.unnamed.values())
-        write_mark(site.directory, StoreMark(site.drive_id, self._run, is_closed, paths))
+    def _mark(self, data_dir: DataDirectory, *, is_closed: bool) -> None:
+        if read_node(data_dir.directory, self.cluster_id) != self.node_id:
+            write_node(data_dir.directory, self.cluster_id, self.node_id)
+        paths = (*(data_dir.path for data_dir in self.sites), *self.unnamed.values())
+        write_mark(data_dir.directory, StoreMark(data_dir.drive_id, self._run, is_closed, paths))
 
     def end_founding(self) -> None:
         """Remove the bootstrap marker from all drives. Call this before any data is stored. Raises `StartupError`."""
-        for site in self.sites:
+        for data_dir in self.sites:
             try:
-                if site.drive is not None:
-                    remove_files(site.directory, [FOUNDING_NAME])
+                if data_dir.drive is not None:
+                    remove_files(data_dir.directory, [BOOTSTRAP_NAME])
             except DriveUnavailable as error:
-                raise StartupError(f"{site.directory} cannot be written: {error}") from error
-        self._is_founding = False
+                raise StartupError(f"{data_dir.directory} cannot be written: {error}") from error
+        self._is_bootstrap = False
 
     async def records(self, control: ControlStore) -> dict[DriveId, DriveRecord]:
         """Return the drive records of the control store by drive ID, the most recently written last."""
         return records_in(await control.list(DRIVES))
 
-    async def _own_records(self, control: ControlStore) -> dict[DriveId, DriveRecord]:
+    async def _claim_records(self, control: ControlStore) -> dict[DriveId, DriveRecord]:
         """Return the drive records, after assigning those without a node ID to this node. Such records predate clusters."""
         records = await self.records(control)
         for drive, record in records.items():
@@ -311,49 +321,49 @@ class DataDirectories:
                     await control.put(DRIVES + drive, msgspec.json.encode(records[drive]))
         return records
 
-    async def remember(self, control: ControlStore, site: DataDirectory) -> None:
+    async def record(self, control: ControlStore, data_dir: DataDirectory) -> None:
         """Write a directory's drive record to the control store, then delete the records of earlier drives in its slot."""
         record = DriveRecord(
-            site.drive_id,
-            site.path,
-            site.slot,
-            site.device,
-            site.inode,
-            site.is_doubted,
+            data_dir.drive_id,
+            data_dir.path,
+            data_dir.slot,
+            data_dir.device,
+            data_dir.inode,
+            data_dir.is_suspect,
             self.node_id,
         )
         data = msgspec.json.encode(record)
-        item = await control.get(DRIVES + site.drive_id)
+        item = await control.get(DRIVES + data_dir.drive_id)
         if item is None or item.value != data:
-            await control.put(DRIVES + site.drive_id, data)
+            await control.put(DRIVES + data_dir.drive_id, data)
         for other in (await self.records(control)).values():
-            if slot_of(other) == site.slot and other.drive_id != site.drive_id:
+            if slot_of(other) == data_dir.slot and other.drive_id != data_dir.drive_id:
                 await control.delete(DRIVES + other.drive_id)
 
     def close(self) -> None:
-        for site in self.sites:
-            if site.drive is not None:
-                site.drive.close()
+        for data_dir in self.sites:
+            if data_dir.drive is not None:
+                data_dir.drive.close()
 
     # --- while running
 
-    def take_out(self, site: DataDirectory, cause: str) -> None:
+    def take_out(self, data_dir: DataDirectory, cause: str) -> None:
         """Take a directory's drive out of service and close it."""
-        drive, site.drive, site.cause = site.drive, None, cause
-        self.drives[site.slot] = OfflineDrive(site.slot, cause)
+        drive, data_dir.drive, data_dir.cause = data_dir.drive, None, cause
+        self.drives[data_dir.slot] = OfflineDrive(data_dir.slot, cause)
         if drive is not None:
             drive.close(cancels=False)
 
-    def format(self, site: DataDirectory) -> None:
+    def format(self, data_dir: DataDirectory) -> None:
         """Format a blank directory as a new drive and open it. Blocks; raises `StartupError` or `DriveUnavailable`."""
         identity = DriveIdentity(self.cluster_id, DriveId(os.urandom(8).hex()), self.clock.now())
-        format_drive(site.directory, identity, is_founding=self._is_founding)
-        site.is_doubted = False
-        self._open(site)
-        if site.drive is None:
-            raise DriveUnavailable(site.cause, drive=site.path)
+        format_drive(data_dir.directory, identity, is_founding=self._is_bootstrap)
+        data_dir.is_suspect = False
+        self._open(data_dir)
+        if data_dir.drive is None:
+            raise DriveUnavailable(data_dir.cause, drive=data_dir.path)
 
-    def renew(self, site: DataDirectory) -> None:
+    def reinitialize(self, data_dir: DataDirectory) -> None:
         """Start a new incarnation of a drive: assign a new ID, keep the shards and discard the databases. Blocks.
 
         A corrupt catalog is quarantined for the operator. A merely suspect one is deleted, because the other drives hold all
@@ -364,50 +374,51 @@ class DataDirectories:
         """
         identity = DriveIdentity(self.cluster_id, DriveId(os.urandom(8).hex()), self.clock.now())
         # Remove each database before its WAL: a WAL without its database is ignored.
-        names = [name + end for name in _KEPT_IN_DATABASES for end in _ENDINGS_OF_DATABASES]
-        if site.is_doubted and not site.is_damaged:
-            remove_files(site.directory, names)
+        names = [name + end for name in _DATABASES for end in _DATABASE_SUFFIXES]
+        if data_dir.is_suspect and not data_dir.is_damaged:
+            remove_files(data_dir.directory, names)
         else:
-            set_aside(site.directory, names, mark=site.drive_id)
-        renew_identity(site.directory, identity)
-        site.is_doubted = False
-        self._open(site)
-        if site.drive is None:
-            raise DriveUnavailable(site.cause, drive=site.path)
-        site.is_damaged = False
+            set_aside(data_dir.directory, names, mark=data_dir.drive_id)
+        renew_identity(data_dir.directory, identity)
+        data_dir.is_suspect = False
+        self._open(data_dir)
+        if data_dir.drive is None:
+            raise DriveUnavailable(data_dir.cause, drive=data_dir.path)
+        data_dir.is_damaged = False
 
-    def reopen(self, site: DataDirectory) -> None:
+    def reopen(self, data_dir: DataDirectory) -> None:
         """Reopen an offline drive and verify its ID. Blocks; raises `DriveUnavailable`."""
-        expected = site.drive_id
-        self._open(site)
-        if site.drive is None or site.drive_id != expected:
+        expected = data_dir.drive_id
+        self._open(data_dir)
+        if data_dir.drive is None or data_dir.drive_id != expected:
             raise DriveUnavailable(
-                site.cause or "the directory now contains a different drive", drive=site.path
+                data_dir.cause or "the directory now contains a different drive",
+                drive=data_dir.path,
             )
 
-    def put_into_service(self, site: DataDirectory) -> None:
+    def put_into_service(self, data_dir: DataDirectory) -> None:
         """Make a directory's drive available to the data path."""
-        if site.drive is not None:
-            self.drives[site.slot] = site.drive
+        if data_dir.drive is not None:
+            self.drives[data_dir.slot] = data_dir.drive
 
-    def _open(self, site: DataDirectory) -> None:
+    def _open(self, data_dir: DataDirectory) -> None:
         try:
-            site.drive = PosixDrive.open(
-                site.directory,
+            data_dir.drive = PosixDrive.open(
+                data_dir.directory,
                 cluster_id=self.cluster_id,
                 clock=self.clock,
                 settings=self._settings,
                 system=self._system,
             )
-            status = site.directory.stat()
+            status = data_dir.directory.stat()
         except (DriveUnavailable, OSError) as error:
-            site.cause = str(error)
+            data_dir.cause = str(error)
             return
-        site.drive_id, site.cause, site.failed_mount = site.drive.drive_id, "", None
-        site.device, site.inode = status.st_dev, status.st_ino
+        data_dir.drive_id, data_dir.cause, data_dir.failed_mount = data_dir.drive.drive_id, "", None
+        data_dir.device, data_dir.inode = status.st_dev, status.st_ino
 
 
-def _serves_and_stores(record: NodeRecord) -> NodeRecord:
+def _with_storage_role(record: NodeRecord) -> NodeRecord:
     return (
         record if record.has_drives else msgspec.structs.replace(record, roles=(GATEWAY, STORAGE))
     )
@@ -417,16 +428,16 @@ async def _runs(control: ControlStore) -> Runs:
     return _decode_runs(await control.get(RUNS))
 
 
-async def _note_run(control: ControlStore, run: int, drives: Sequence[DriveId]) -> None:
+async def _record_run(control: ControlStore, run: int, drives: Sequence[DriveId]) -> None:
     """Record the run number of these drives. Uses compare-and-swap, because other nodes update the same record."""
-    is_noted = False
-    while not is_noted:
+    is_recorded = False
+    while not is_recorded:
         item = await control.get(RUNS)
         before = _decode_runs(item)
         record = Runs(max(before.last, run), {**before.of_drives, **dict.fromkeys(drives, run)})
         revision = 0 if item is None else item.revision
         data = msgspec.json.encode(record)
-        is_noted = await control.put(RUNS, data, expected_revision=revision) is not None
+        is_recorded = await control.put(RUNS, data, expected_revision=revision) is not None
 
 
 def _decode_runs(item: Item | None) -> Runs:

@@ -27,7 +27,7 @@ from objstore.cluster.rings import DATA_RINGS
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.file_owners import user_name
 from objstore.drives.newer_files import newer_file
-from objstore.drives.startup_plan import NO_NODE, DirectoryProbe, Known, most_named
+from objstore.drives.startup_plan import NO_NODE, DirectoryProbe, RecordedLayout, most_named
 from objstore.metadata.replicas.log import log_ends
 from objstore.metadata.replicas.partition_members import PartitionMembers
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
@@ -35,7 +35,7 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import DriveId, NodeId
 from objstore.sqlite.file import forget_cached, open_reader
 from objstore.storage.drive import DriveIdentity
-from objstore.storage.layout import FOUNDING_NAME, IDENTITY_NAME, read_identity
+from objstore.storage.layout import BOOTSTRAP_NAME, IDENTITY_NAME, read_identity
 from objstore.storage.node_mark import read_node
 from objstore.storage.store_mark import read_mark
 
@@ -43,7 +43,7 @@ __all__ = ["ControlCopy", "discover_directories", "missing_mount", "read_elsewhe
 
 NEIGHBOURS_MAX: Final = 1_000
 _MOUNTS: Final = Path("/proc/self/mountinfo")
-_WANTED_MOUNTS: Final = Path("/etc/fstab")
+_FSTAB: Final = Path("/etc/fstab")
 
 
 class ControlCopy(NamedTuple):
@@ -69,31 +69,31 @@ class _Drive(NamedTuple):
 
 
 def discover_directories(
-    directories: Sequence[Path], elsewhere: ControlCopy | None = None, *, own: NodeId = NO_NODE
-) -> tuple[list[DirectoryProbe], Known | None]:
+    directories: Sequence[Path], remote: ControlCopy | None = None, *, own: NodeId = NO_NODE
+) -> tuple[list[DirectoryProbe], RecordedLayout | None]:
     """Probe each directory, and read the store's recorded state from the newest control store copy among them. Blocks.
 
-    A cluster node passes the contents of the cluster's control store as `remote`, and its node ID as `local_node`.
+    A cluster node passes the contents of the cluster's control store as `remote`, and its node ID as `own`.
     """
-    drives = {directory: _look(directory) for directory in directories}
+    drives = {directory: _inspect(directory) for directory in directories}
     copies = [drive.copy for drive in drives.values() if drive.copy is not None]
-    newest = elsewhere or max(copies, key=lambda copy: copy[:2], default=None)
-    node = own or _own_node(drives, newest)
+    newest = remote or max(copies, key=lambda copy: copy[:2], default=None)
+    node = own or _local_node(drives, newest)
     records = {} if newest is None else _served_by(node, newest.records)
     neighbours = (
         _neighbours(drives)
         if any(d.identity is None for d in drives.values()) or newest is None
         else {}
     )
-    seen = [_seen(directory, drives, records, neighbours) for directory in directories]
+    probes = [_probe(directory, drives, records, neighbours) for directory in directories]
     if newest is None:
-        return seen, None
-    return seen, Known(
+        return probes, None
+    return probes, RecordedLayout(
         node=node,
         is_replicated=newest.is_replicated,
         members={drive: record.path for drive, record in records.items()},
         control=newest.control,
-        groups=_groups(directories) if newest.is_replicated and elsewhere is None else frozenset(),
+        groups=_voter_sets(directories) if newest.is_replicated and remote is None else frozenset(),
         is_complete=newest.is_complete,
         run=newest.runs.last,
         runs=newest.runs.of_drives,
@@ -101,7 +101,7 @@ def discover_directories(
     )
 
 
-def _own_node(drives: Mapping[Path, _Drive], newest: ControlCopy | None) -> NodeId:
+def _local_node(drives: Mapping[Path, _Drive], newest: ControlCopy | None) -> NodeId:
     """Return the node ID that the directories record. Restored backups have none, so fall back to the drive records."""
     named = most_named(_node_in(directory, drive) for directory, drive in drives.items())
     if named or newest is None:
@@ -121,7 +121,7 @@ def _served_by(
     return {drive: record for drive, record in records.items() if record.node in (NO_NODE, node)}
 
 
-def _look(directory: Path) -> _Drive:
+def _inspect(directory: Path) -> _Drive:
     if _exists(directory) and not os.access(directory, os.R_OK | os.X_OK):
         return _Drive(None, _why_not_written(directory), None)
     if newer := newer_file(directory):
@@ -198,7 +198,7 @@ def _read_copy(reader: ControlReader) -> ControlCopy:
     )
 
 
-def _groups(directories: Iterable[Path]) -> frozenset[frozenset[DriveId]]:
+def _voter_sets(directories: Iterable[Path]) -> frozenset[frozenset[DriveId]]:
     """Return the replica sets of all catalog partitions, each taken from the partition's most up-to-date log."""
     members = PartitionMembers({})
     for directory in directories:
@@ -212,7 +212,7 @@ def _groups(directories: Iterable[Path]) -> frozenset[frozenset[DriveId]]:
     return frozenset(frozenset(map(DriveId, m.voters)) for m in members.known.values())
 
 
-def _seen(
+def _probe(
     directory: Path,
     drives: Mapping[Path, _Drive],
     records: Mapping[DriveId, DriveRecord],
@@ -232,7 +232,7 @@ def _seen(
             for at, (_, paths) in neighbours.items()
             if path in paths
         )
-        doubt = next(claims, "") or ("" if is_prepared else missing_mount(directory, drives))
+        hint = next(claims, "") or ("" if is_prepared else missing_mount(directory, drives))
         return DirectoryProbe(
             path=path,
             real=real,
@@ -240,7 +240,7 @@ def _seen(
             newer=drive.newer,
             is_of_other_user=_is_of_other_user(directory),
             is_prepared=is_prepared,
-            doubt=doubt,
+            missing_mount_hint=hint,
         )
     found = read_mark(directory, identity.drive_id)
     near = {str(at) for at, (store, _) in neighbours.items() if store == identity.cluster_id}
@@ -256,9 +256,9 @@ def _seen(
         is_closed=found is None or found[0].is_closed,
         is_copied=found is not None and found[1],
         has_control=drive.copy is not None,
-        has_catalogue=_has_content(directory / CATALOG_FILE_NAME),
-        is_founding=found is None and _exists(directory / FOUNDING_NAME),
-        company=tuple(near.union(() if found is None else found[0].directories)),
+        has_catalog=_has_content(directory / CATALOG_FILE_NAME),
+        is_founding=found is None and _exists(directory / BOOTSTRAP_NAME),
+        siblings=tuple(near.union(() if found is None else found[0].directories)),
         cluster="" if drive.copy is not None else cluster_known_in(directory),
     )
 
@@ -317,18 +317,18 @@ def _claims(directory: Path) -> tuple[str, frozenset[str]]:
 # --- mounts
 
 
-def missing_mount(directory: Path, others: Iterable[Path], *, wanted: Path = _WANTED_MOUNTS) -> str:
+def missing_mount(directory: Path, others: Iterable[Path], *, wanted: Path = _FSTAB) -> str:
     """Return evidence that a filesystem should be mounted at or above an empty directory, or "" if there is none."""
-    place = Path(os.path.realpath(directory))
+    folder = Path(os.path.realpath(directory))
     for point in _points(wanted):
-        if point in (place, *place.parents) and not point.is_mount():
+        if point in (folder, *folder.parents) and not point.is_mount():
             return f"nothing is mounted at {point}, although {wanted} lists it"
-    while not place.exists():
-        place = place.parent
+    while not folder.exists():
+        folder = folder.parent
     mounts = {_mount_above(Path(os.path.realpath(other))) for other in others}
-    beside = [mount for mount in sorted(mounts) if mount.parent == place.parent != mount]
-    if beside and place not in mounts and _is_empty(place):
-        return f"nothing is mounted at {place}, unlike at {beside[0]}"
+    beside = [mount for mount in sorted(mounts) if mount.parent == folder.parent != mount]
+    if beside and folder not in mounts and _is_empty(folder):
+        return f"nothing is mounted at {folder}, unlike at {beside[0]}"
     return ""
 
 
@@ -346,7 +346,7 @@ def _points(table: Path) -> Iterator[Path]:
 
 def _mount_above(path: Path) -> Path:
     return next(
-        place for place in (path, *path.parents) if place.is_mount() or place == place.parent
+        folder for folder in (path, *path.parents) if folder.is_mount() or folder == folder.parent
     )
 
 

@@ -16,9 +16,9 @@ from objstore.drives.mount_monitor import MountMonitor
 
 __all__ = ["FailedMount"]
 
-REST_S: Final = 60.0
-REST_S_MAX: Final = 3_600.0
-NEEDED_REST_S: Final = 2.0
+BACKOFF_S: Final = 60.0
+BACKOFF_S_MAX: Final = 3_600.0
+NEEDED_BACKOFF_S: Final = 2.0
 """Retry delay for a drive that a majority needs. It lets in-flight operations finish."""
 
 
@@ -29,10 +29,10 @@ class FailedMount:
         """`failures` counts this failure too, and determines the backoff. May block on the filesystem."""
         self._mount = MountMonitor(directory)
         self._failed_at = monotonic()
-        self._rest_s = min(REST_S_MAX, REST_S * 2.0 ** min(failures - 1, 10))
+        self._backoff_s = min(BACKOFF_S_MAX, BACKOFF_S * 2.0 ** min(failures - 1, 10))
 
-    def may_be_used(self, directory: Path, *, is_needed: bool) -> bool:
+    def may_retry(self, directory: Path, *, is_needed: bool) -> bool:
         """Return whether the backoff has passed or the filesystem was remounted. May block on the filesystem."""
-        rested_s = monotonic() - self._failed_at
-        rest_s = NEEDED_REST_S if is_needed else self._rest_s
-        return rested_s >= rest_s or self._mount.is_over(directory)
+        elapsed_s = monotonic() - self._failed_at
+        backoff_s = NEEDED_BACKOFF_S if is_needed else self._backoff_s
+        return elapsed_s >= backoff_s or self._mount.was_unmounted(directory)

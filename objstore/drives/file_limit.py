@@ -18,12 +18,12 @@ from objstore.storage.posix_drive import DriveSettings
 
 __all__ = ["connections_that_fit", "drive_settings", "raise_file_limit"]
 
-FILES_ALONE: Final = 64
+FILES_BASE: Final = 64
 """Descriptors that a process needs regardless of its connections and directories."""
-FILES_A_DIRECTORY: Final = 32
+FILES_PER_DIRECTORY: Final = 32
 """Descriptors per data directory: databases, WALs, the lock and one file per I/O thread. An idle directory uses 14."""
 NO_LIMIT: Final = 1 << 20
-NO_LIMIT_ELSEWHERE: Final = 10_240
+NO_LIMIT_MACOS: Final = 10_240
 """macOS reports an unlimited hard limit, but rejects a soft limit above this value."""
 
 
@@ -51,7 +51,7 @@ def _granted() -> int:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard != resource.RLIM_INFINITY:
         return hard
-    return max(soft, NO_LIMIT if machine.is_linux() else NO_LIMIT_ELSEWHERE)
+    return max(soft, NO_LIMIT if machine.is_linux() else NO_LIMIT_MACOS)
 
 
 def drive_settings(settings: Settings) -> DriveSettings:
@@ -62,9 +62,9 @@ def drive_settings(settings: Settings) -> DriveSettings:
     left = granted - _needed(settings.listen.connections_max, directories)
     return DriveSettings(
         reserve_bytes=storage.reserve_bytes or None,
-        kept_shards=min(GENERATION_MAX, max(1, left // (2 * directories))),
+        cache_size=min(GENERATION_MAX, max(1, left // (2 * directories))),
     )
 
 
 def _needed(connections_max: int, directories: int) -> int:
-    return connections_max + FILES_ALONE + FILES_A_DIRECTORY * directories
+    return connections_max + FILES_BASE + FILES_PER_DIRECTORY * directories

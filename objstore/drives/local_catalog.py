@@ -29,8 +29,8 @@ from objstore.placement import METADATA_PARTITIONS, Ring
 
 __all__ = ["NodeReplicas"]
 
-_ALONE: Final = NodeId("")
-_FOUNDED: Final = "metadata/founded"
+_STANDALONE: Final = NodeId("")
+_BOOTSTRAPPED: Final = "metadata/founded"
 _log = structlog.get_logger("objstore.replicas")
 
 
@@ -41,7 +41,7 @@ class NodeReplicas(ReplicaStores):
         self,
         control: ControlStore,
         *,
-        node: NodeId = _ALONE,
+        node: NodeId = _STANDALONE,
         unnamed: Sequence[DriveId] = (),
         clock: Clock | None = None,
         keeps_ring: bool = False,
@@ -50,7 +50,7 @@ class NodeReplicas(ReplicaStores):
         self._control = control
         self._node = node
         self._clock = clock
-        self._unnamed = unnamed
+        self._unlisted = unnamed
         self._keeps_ring = keeps_ring
         self._ring: Ring | None = None
         self.coordinator = LocalCoordinator(control, {})
@@ -58,16 +58,20 @@ class NodeReplicas(ReplicaStores):
         self.catalog = ReplicatedCatalog(self.coordinator)
         super().__init__(self.coordinator, LocalTransport())
 
-    async def open(self, sites: Sequence[DataDirectory], *, fresh: Collection[DriveId]) -> None:
+    async def open(self, data_dirs: Sequence[DataDirectory], *, fresh: Collection[DriveId]) -> None:
         """Open the replica stores of the online directories and assign leaders. `fresh` are newly initialized drives."""
-        await self.place([site.drive_id for site in sites])
-        is_founded = await self._control.get(_FOUNDED) is not None
+        await self.place([data_dir.drive_id for data_dir in data_dirs])
+        is_bootstrapped = await self._control.get(_BOOTSTRAPPED) is not None
         stores = {
-            site.drive_id: store
-            for site in sites
-            if (store := self.open_store(site, is_new=not is_founded or site.drive_id in fresh))
+            data_dir.drive_id: store
+            for data_dir in data_dirs
+            if (
+                store := self.open_store(
+                    data_dir, is_new=not is_bootstrapped or data_dir.drive_id in fresh
+                )
+            )
         }
-        await self._found(sites, stores)
+        await self._bootstrap(data_dirs, stores)
         for store in stores.values():
             self.coordinator.add(store)
         await self.coordinator.open()
@@ -78,7 +82,7 @@ class NodeReplicas(ReplicaStores):
         If there are fewer drives than replicas, the unlisted drives stay in the ring.
         """
         if len(drives) < METADATA_WIDTH:
-            drives = [*drives, *self._unnamed]
+            drives = [*drives, *self._unlisted]
         decide = partial(local_metadata_ring, self._control, node=self._node, drives=drives)
         rings = await read_rings(self._control, METADATA_RINGS) if self._keeps_ring else {}
         rings = rings or await publish_ring(self._control, METADATA_RINGS, decide)
@@ -99,29 +103,29 @@ class NodeReplicas(ReplicaStores):
         self.catalog.close()
         await super().close()
 
-    async def _found(
-        self, sites: Sequence[DataDirectory], stores: dict[DriveId, ReplicaStore]
+    async def _bootstrap(
+        self, data_dirs: Sequence[DataDirectory], stores: dict[DriveId, ReplicaStore]
     ) -> None:
         """Bootstrap all partitions, once. A partition of a formerly unreplicated catalog starts with its drive as the only
         voter.
         """
-        if await self._control.get(_FOUNDED) is not None:
+        if await self._control.get(_BOOTSTRAPPED) is not None:
             return
         ring = self._ring
-        founders = {
+        initial = {
             partition: Membership(tuple(sorted(ReplicaId(d) for d in ring.homes(partition))))
             for partition in map(PartitionId, range(METADATA_PARTITIONS))
             if ring is not None
         }
-        for site in sites:
-            store = stores.get(site.drive_id)
+        for data_dir in data_dirs:
+            store = stores.get(data_dir.drive_id)
             left = [] if store is None else store.reader.partitions()
             for partition in left:
-                founders[partition] = Membership((ReplicaId(site.drive_id),))
+                initial[partition] = Membership((ReplicaId(data_dir.drive_id),))
         for drive, store in stores.items():
-            own = {p: m for p, m in founders.items() if m.is_voter(ReplicaId(drive))}
-            await store.found(own)
-        await self._control.put(_FOUNDED, b"1")
+            local = {p: m for p, m in initial.items() if m.is_voter(ReplicaId(drive))}
+            await store.found(local)
+        await self._control.put(_BOOTSTRAPPED, b"1")
 
 
 def _replicas(ring: Ring) -> dict[PartitionId, tuple[ReplicaId, ...]]:

@@ -54,18 +54,18 @@ from objstore.storage.publish import replace_file
 from objstore.storage.system import FAILURES
 from objstore.tasks import gather, shielded
 
-__all__ = ["DriveMonitor", "DriveState", "guard_drives", "look_at", "prove"]
+__all__ = ["DriveMonitor", "DriveState", "check_directory", "guard_drives", "verify_writable"]
 
 T = TypeVar("T")
 _Step: TypeAlias = Callable[[DataDirectory], Awaitable[None]]
 
 LOOK_EVERY_S: Final = 0.5
-CLOSE_LOOK_S: Final = 0.05
-CLOSE_BYTES: Final = 32 * MIB
+FAST_POLL_S: Final = 0.05
+NEAR_RESERVE_BYTES: Final = 32 * MIB
 """Poll faster when less than this is free above the reserve. Small objects could use it up between two normal polls."""
-CLOSE_LOOKS: Final = 100
+FAST_POLLS: Final = 100
 """Number of fast polls after a drive reaches its reserve, because the store becomes full when the next drive does."""
-SETTLED_LOOKS: Final = 3
+SETTLED_POLLS: Final = 3
 """Consecutive unchanged polls before a blank or catalog-less directory is reused, because a wipe may still be running."""
 RETRY_TIMEOUT_S: Final = 12.0
 """How long an offline suspect drive waits for the other drives to hold all committed entries."""
@@ -90,12 +90,12 @@ class DriveState(Enum):
     FAILING = "its filesystem is failing"
 
 
-class _Look(NamedTuple):
+class _Health(NamedTuple):
     state: DriveState
     changed_ns: int = 0
     """Latest directory mtime of a blank or catalog-less drive. It shows whether files are still being deleted."""
     lacks_room: bool = False
-    is_close: bool = False
+    is_near_reserve: bool = False
     """Whether free space is only slightly above the reserve."""
 
 
@@ -129,9 +129,9 @@ class ReplicasOnDrives(Protocol):
     def growth_bytes(self, drive: DriveId) -> int: ...
     def limit(self, drive: DriveId, *, lacks_room: bool) -> None: ...
     def fault_of(self, drive: DriveId) -> Exception | None: ...
-    def has_let_go(self, drive: DriveId) -> bool: ...
+    def is_released(self, drive: DriveId) -> bool: ...
     def leave(self, drive: DriveId, cause: Exception) -> None: ...
-    def join(self, site: DataDirectory, *, is_new: bool) -> None: ...
+    def join(self, data_dir: DataDirectory, *, is_new: bool) -> None: ...
 
     async def place(self, drives: Sequence[DriveId]) -> None:
         """Assign this node's catalog replicas to these drives."""
@@ -147,209 +147,231 @@ class DriveMonitor:
 
     def __init__(
         self,
-        sites: DataDirectories,
+        directories: DataDirectories,
         control: ControlOnDrives,
         replicas: ReplicasOnDrives,
         *,
         on_return: Callable[[DataDirectory], None],
     ) -> None:
-        self._sites = sites
+        self._dirs = directories
         self._control = control
         self._replicas = replicas
         self._on_return = on_return
-        self._returning = asyncio.Lock()
-        self._noted: set[DriveId] = set()
+        self._recovery_lock = asyncio.Lock()
+        self._recorded: set[DriveId] = set()
         """Drives that are already recorded as suspect in the control store."""
-        self._told: dict[str, str] = {}
+        self._logged: dict[str, str] = {}
         """The last logged recovery error of each path, to avoid repeating it."""
 
     async def run(self) -> None:
-        sites = self._sites.sites
-        await gather([guard_drives(self._in_service, len(sites)), *map(self._watch, sites)])
+        data_dirs = self._dirs.sites
+        await gather([guard_drives(self._in_service, len(data_dirs)), *map(self._watch, data_dirs)])
 
-    async def _watch(self, site: DataDirectory) -> None:
-        thread = ThreadPool(1, thread_name_prefix=f"watch {site.directory.name}")
-        previous, count = _Look(DriveState.FINE), 0
+    async def _watch(self, data_dir: DataDirectory) -> None:
+        thread = ThreadPool(1, thread_name_prefix=f"watch {data_dir.directory.name}")
+        previous, count = _Health(DriveState.FINE), 0
         try:
             while True:
-                growth_bytes = self._replicas.growth_bytes(site.drive_id)
-                look = await _in_thread(thread, partial(self._look, site, growth_bytes))
-                self._replicas.limit(site.drive_id, lacks_room=look.lacks_room)
-                count = count + 1 if look == previous else 1
-                previous = look
-                if site.drive is None and look.state is not DriveState.FINE:
-                    self._control.lose(site.drive_id)
-                if site.drive is not None:
-                    await self._watch_in_service(site, look.state)
-                elif look.state in _FAILED:
-                    site.is_doubted = True
-                elif (step := await self._way_back(site, look.state, count)) is not None:
-                    await self._try(site, step)
-                await self._note_doubt(site)
-                is_close = look.is_close or (look.lacks_room and count < CLOSE_LOOKS)
-                await asyncio.sleep(CLOSE_LOOK_S if is_close else LOOK_EVERY_S)
+                growth_bytes = self._replicas.growth_bytes(data_dir.drive_id)
+                health = await _in_thread(thread, partial(self._check, data_dir, growth_bytes))
+                self._replicas.limit(data_dir.drive_id, lacks_room=health.lacks_room)
+                count = count + 1 if health == previous else 1
+                previous = health
+                if data_dir.drive is None and health.state is not DriveState.FINE:
+                    self._control.lose(data_dir.drive_id)
+                if data_dir.drive is not None:
+                    await self._watch_in_service(data_dir, health.state)
+                elif health.state in _FAILED:
+                    data_dir.is_suspect = True
+                elif (step := await self._recovery_step(data_dir, health.state, count)) is not None:
+                    await self._try(data_dir, step)
+                await self._record_suspect(data_dir)
+                is_near_reserve = health.is_near_reserve or (
+                    health.lacks_room and count < FAST_POLLS
+                )
+                await asyncio.sleep(FAST_POLL_S if is_near_reserve else LOOK_EVERY_S)
         finally:
             thread.shutdown(wait=False)
 
-    def _look(self, site: DataDirectory, growth_bytes: int) -> _Look:
+    def _check(self, data_dir: DataDirectory, growth_bytes: int) -> _Health:
         """Check a directory's health and whether its catalog has space to grow. Blocks."""
-        state = look_at(site)
-        if state is DriveState.FINE and site.drive is not None and monotonic() >= site.probe_at:
-            state = _probe(site)
+        state = check_directory(data_dir)
+        if (
+            state is DriveState.FINE
+            and data_dir.drive is not None
+            and monotonic() >= data_dir.probe_at
+        ):
+            state = _probe(data_dir)
         try:
             if state in {DriveState.BLANK, DriveState.NO_CATALOG}:
-                return _Look(state, changed_ns=_last_change(site.directory))
+                return _Health(state, changed_ns=_last_change(data_dir.directory))
             if state is DriveState.FINE:
-                usage = usage_of(site.directory, self._sites.reserve_bytes)
+                usage = usage_of(data_dir.directory, self._dirs.reserve_bytes)
                 left_bytes = usage.free_bytes - usage.reserve_bytes - growth_bytes
-                is_close = 0 <= left_bytes < CLOSE_BYTES
-                return _Look(state, lacks_room=left_bytes < 0, is_close=is_close)
+                is_near_reserve = 0 <= left_bytes < NEAR_RESERVE_BYTES
+                return _Health(state, lacks_room=left_bytes < 0, is_near_reserve=is_near_reserve)
         except OSError as error:
-            return _Look(_state_of(error))
-        return _Look(state)
+            return _Health(_state_of(error))
+        return _Health(state)
 
-    async def _watch_in_service(self, site: DataDirectory, state: DriveState) -> None:
-        fault = self._replicas.fault_of(site.drive_id)
-        retired = site.drive.failure if site.drive is not None else ""
+    async def _watch_in_service(self, data_dir: DataDirectory, state: DriveState) -> None:
+        fault = self._replicas.fault_of(data_dir.drive_id)
+        failure = data_dir.drive.failure if data_dir.drive is not None else ""
         if state is not DriveState.FINE:
-            site.is_doubted |= state in _FAILED
+            data_dir.is_suspect |= state in _FAILED
             if state is DriveState.FAILING:
-                await self._note_failure(site)
-            self._take_out(site, state.value)
+                await self._record_failure(data_dir)
+            self._take_offline(data_dir, state.value)
         elif fault is not None and is_damage(fault):
-            if await self._can_do_without(site):
-                site.is_damaged = True
-                self._take_out(site, f"its catalog is damaged: {fault}")
-        elif fault is not None or retired:
-            await self._note_failure(site)
-            site.is_doubted |= bool(retired) or (fault is not None and is_failure(fault))
-            self._take_out(site, retired or f"an operation failed: {fault}")
-        elif self._control.was_full(site.drive_id):
-            await self._try(site, self._catch_up)
-        elif site.is_doubted and await self._can_do_without(site):
-            self._take_out(site, "its filesystem failed earlier")
+            if await self._can_do_without(data_dir):
+                data_dir.is_damaged = True
+                self._take_offline(data_dir, f"its catalog is damaged: {fault}")
+        elif fault is not None or failure:
+            await self._record_failure(data_dir)
+            data_dir.is_suspect |= bool(failure) or (fault is not None and is_failure(fault))
+            self._take_offline(data_dir, failure or f"an operation failed: {fault}")
+        elif self._control.was_full(data_dir.drive_id):
+            await self._try(data_dir, self._catch_up)
+        elif data_dir.is_suspect and await self._can_do_without(data_dir):
+            self._take_offline(data_dir, "its filesystem failed earlier")
 
-    async def _note_failure(self, site: DataDirectory) -> None:
-        site.failures += 1
-        remember = partial(FailedMount, site.directory, failures=site.failures)
-        site.failed_mount = await asyncio.to_thread(remember)
+    async def _record_failure(self, data_dir: DataDirectory) -> None:
+        data_dir.failures += 1
+        record = partial(FailedMount, data_dir.directory, failures=data_dir.failures)
+        data_dir.failed_mount = await asyncio.to_thread(record)
 
-    async def _way_back(self, site: DataDirectory, state: DriveState, looks: int) -> _Step | None:
+    async def _recovery_step(
+        self, data_dir: DataDirectory, state: DriveState, polls: int
+    ) -> _Step | None:
         """Return the recovery step for an offline directory, or None if it cannot return yet."""
-        if not self._replicas.has_let_go(site.drive_id):
+        if not self._replicas.is_released(data_dir.drive_id):
             return None
         if state is DriveState.BLANK:
-            return self._start_anew if looks >= SETTLED_LOOKS else None
+            return self._reformat if polls >= SETTLED_POLLS else None
         if state is DriveState.NO_CATALOG:
-            return self._renew if looks >= SETTLED_LOOKS else None
+            return self._reinitialize if polls >= SETTLED_POLLS else None
         if state is not DriveState.FINE:
             return None
-        if not (site.is_damaged or site.is_doubted):
-            return self._take_back
-        is_spare = await self._can_do_without(site, retry_timeout_s=RETRY_TIMEOUT_S)
-        return self._renew_if_spared if is_spare else self._take_back
+        if not (data_dir.is_damaged or data_dir.is_suspect):
+            return self._reopen
+        is_redundant = await self._can_do_without(data_dir, retry_timeout_s=RETRY_TIMEOUT_S)
+        return self._reinitialize_if_redundant if is_redundant else self._reopen
 
-    async def _can_do_without(self, site: DataDirectory, *, retry_timeout_s: float = 0.0) -> bool:
-        return await self._replicas.can_do_without(site.drive_id, retry_timeout_s=retry_timeout_s)
+    async def _can_do_without(
+        self, data_dir: DataDirectory, *, retry_timeout_s: float = 0.0
+    ) -> bool:
+        return await self._replicas.can_do_without(
+            data_dir.drive_id, retry_timeout_s=retry_timeout_s
+        )
 
     def _in_service(self) -> list[PosixDrive]:
-        return [site.drive for site in self._sites.sites if site.drive is not None]
+        return [data_dir.drive for data_dir in self._dirs.sites if data_dir.drive is not None]
 
-    def _take_out(self, site: DataDirectory, cause: str) -> None:
-        failure = DriveUnavailable(cause, drive=site.path)
-        _log.error("drive_lost", directory=site.path, drive=site.drive_id, cause=cause)
-        self._sites.take_out(site, cause)
-        self._replicas.leave(site.drive_id, failure)
-        self._control.lose(site.drive_id)
+    def _take_offline(self, data_dir: DataDirectory, cause: str) -> None:
+        failure = DriveUnavailable(cause, drive=data_dir.path)
+        _log.error("drive_lost", directory=data_dir.path, drive=data_dir.drive_id, cause=cause)
+        self._dirs.take_out(data_dir, cause)
+        self._replicas.leave(data_dir.drive_id, failure)
+        self._control.lose(data_dir.drive_id)
 
-    async def _note_doubt(self, site: DataDirectory) -> None:
+    async def _record_suspect(self, data_dir: DataDirectory) -> None:
         """Persist a drive's suspect flag so that it survives restarts. A failed write is retried at the next poll."""
-        if site.is_doubted and site.drive_id not in self._noted:
+        if data_dir.is_suspect and data_dir.drive_id not in self._recorded:
             with contextlib.suppress(ObjstoreError):
-                await self._sites.remember(self._control, site)
-                self._noted.add(site.drive_id)
+                await self._dirs.record(self._control, data_dir)
+                self._recorded.add(data_dir.drive_id)
 
-    async def _try(self, site: DataDirectory, step: _Step) -> None:
+    async def _try(self, data_dir: DataDirectory, step: _Step) -> None:
         try:
-            async with self._returning:
-                await step(site)
+            async with self._recovery_lock:
+                await step(data_dir)
         except (ObjstoreError, apsw.Error, OSError) as error:
-            site.cause = str(error)
-            if self._told.get(site.path) != site.cause:
-                self._told[site.path] = site.cause
-                _log.warning("drive_return_failed", directory=site.path, cause=site.cause)
+            data_dir.cause = str(error)
+            if self._logged.get(data_dir.path) != data_dir.cause:
+                self._logged[data_dir.path] = data_dir.cause
+                _log.warning("drive_return_failed", directory=data_dir.path, cause=data_dir.cause)
         else:
-            self._told.pop(site.path, None)
+            self._logged.pop(data_dir.path, None)
 
-    async def _start_anew(self, site: DataDirectory) -> None:
-        site.replaces = site.replaces or site.drive_id
-        await shielded(asyncio.to_thread(self._sites.format, site))
-        await self._return(site, instead_of=site.replaces)
+    async def _reformat(self, data_dir: DataDirectory) -> None:
+        data_dir.replaces = data_dir.replaces or data_dir.drive_id
+        await shielded(asyncio.to_thread(self._dirs.format, data_dir))
+        await self._admit(data_dir, instead_of=data_dir.replaces)
 
-    async def _renew(self, site: DataDirectory) -> None:
-        site.replaces = site.replaces or site.drive_id
-        await shielded(asyncio.to_thread(self._prove_and, self._sites.renew, site))
-        await self._return(site, instead_of=site.replaces)
+    async def _reinitialize(self, data_dir: DataDirectory) -> None:
+        data_dir.replaces = data_dir.replaces or data_dir.drive_id
+        await shielded(asyncio.to_thread(self._verify_and, self._dirs.reinitialize, data_dir))
+        await self._admit(data_dir, instead_of=data_dir.replaces)
 
-    async def _renew_if_spared(self, site: DataDirectory) -> None:
+    async def _reinitialize_if_redundant(self, data_dir: DataDirectory) -> None:
         """Check again under the recovery lock that the drive is redundant: another may have failed or been wiped meanwhile."""
-        if await self._can_do_without(site):
-            await self._renew(site)
+        if await self._can_do_without(data_dir):
+            await self._reinitialize(data_dir)
 
-    def _prove_and(
-        self, step: Callable[[DataDirectory], None], site: DataDirectory, *, is_needed: bool = False
+    def _verify_and(
+        self,
+        step: Callable[[DataDirectory], None],
+        data_dir: DataDirectory,
+        *,
+        is_needed: bool = False,
     ) -> None:
-        prove(site, is_needed=is_needed)
-        step(site)
+        verify_writable(data_dir, is_needed=is_needed)
+        step(data_dir)
 
-    async def _take_back(self, site: DataDirectory) -> None:
-        if await self._sites.is_older(self._control, site):
+    async def _reopen(self, data_dir: DataDirectory) -> None:
+        if await self._dirs.is_stale(self._control, data_dir):
             # A suspect drive returns only as a new incarnation, once the other drives hold everything that is committed.
-            site.is_doubted = True
-            raise DriveUnavailable("directory is an outdated copy of the drive", drive=site.path)
-        await shielded(asyncio.to_thread(self._prove_and, self._sites.reopen, site, is_needed=True))
-        await self._return(site, instead_of=site.replaces or site.drive_id)
+            data_dir.is_suspect = True
+            raise DriveUnavailable(
+                "directory is an outdated copy of the drive", drive=data_dir.path
+            )
+        await shielded(
+            asyncio.to_thread(self._verify_and, self._dirs.reopen, data_dir, is_needed=True)
+        )
+        await self._admit(data_dir, instead_of=data_dir.replaces or data_dir.drive_id)
 
-    async def _catch_up(self, site: DataDirectory) -> None:
+    async def _catch_up(self, data_dir: DataDirectory) -> None:
         """Resync a control store copy that missed writes, for example while its drive was full."""
-        path = site.directory / CONTROL_FILE_NAME
-        await self._control.adopt(site.drive_id, path, instead_of=site.drive_id)
+        path = data_dir.directory / CONTROL_FILE_NAME
+        await self._control.adopt(data_dir.drive_id, path, instead_of=data_dir.drive_id)
 
-    async def _return(self, site: DataDirectory, *, instead_of: DriveId) -> None:
+    async def _admit(self, data_dir: DataDirectory, *, instead_of: DriveId) -> None:
         """Put a recovered drive into service. The control store must record it before anything is stored on it."""
         control, replicas = self._control, self._replicas
         try:
             await control.adopt(
-                site.drive_id, site.directory / CONTROL_FILE_NAME, instead_of=instead_of
+                data_dir.drive_id, data_dir.directory / CONTROL_FILE_NAME, instead_of=instead_of
             )
-            if instead_of != site.drive_id:
-                await mark_for_rebuild(control, site.slot)
-            await self._sites.remember(control, site)
-            await self._sites.sign(control, [site])
-            await replicas.place([other.drive_id for other in self._sites.sites])
+            if instead_of != data_dir.drive_id:
+                await mark_for_rebuild(control, data_dir.slot)
+            await self._dirs.record(control, data_dir)
+            await self._dirs.record_run(control, [data_dir])
+            await replicas.place([other.drive_id for other in self._dirs.sites])
         except BaseException as error:
             # A partly admitted drive is unusable. Take it offline, so that the monitor retries it.
-            self._sites.take_out(site, str(error))
-            if instead_of != site.drive_id or control.has_majority:
-                control.lose(site.drive_id)
+            self._dirs.take_out(data_dir, str(error))
+            if instead_of != data_dir.drive_id or control.has_majority:
+                control.lose(data_dir.drive_id)
             # Otherwise keep its control store copy open: after all drives were offline, they must rejoin one by one to reach
             # a majority.
             raise
-        replicas.join(site, is_new=instead_of != site.drive_id)
-        site.replaces = DriveId("")
-        self._sites.put_into_service(site)
-        self._on_return(site)
-        _log.info("drive_returned", directory=site.path, drive=site.drive_id, was=instead_of)
+        replicas.join(data_dir, is_new=instead_of != data_dir.drive_id)
+        data_dir.replaces = DriveId("")
+        self._dirs.put_into_service(data_dir)
+        self._on_return(data_dir)
+        _log.info(
+            "drive_returned", directory=data_dir.path, drive=data_dir.drive_id, was=instead_of
+        )
 
 
-async def guard_drives(in_service: Callable[[], Sequence[PosixDrive]], sites_count: int) -> None:
+async def guard_drives(in_service: Callable[[], Sequence[PosixDrive]], drives_count: int) -> None:
     """Suspend hung drives and resume those that have recovered. Runs until cancelled."""
-    lateness = SchedulingLag()
+    lag = SchedulingLag()
     while True:
         drives = in_service()
-        limit_s = STALLED_S + lateness.allowance_s(monotonic())
+        limit_s = STALLED_S + lag.allowance_s(monotonic())
         hanging = [drive for drive in drives if drive.stalled_s > limit_s]
-        are_many = len(hanging) > max(1, sites_count // 3)
+        are_many = len(hanging) > max(1, drives_count // 3)
         for drive in drives:
             if drive.is_suspended:
                 if drive.resume(waits=are_many):
@@ -357,38 +379,38 @@ async def guard_drives(in_service: Callable[[], Sequence[PosixDrive]], sites_cou
             elif drive in hanging and not are_many:
                 _log.warning("drive_hangs", drive=drive.drive_id)
                 drive.suspend("drive hangs")
-        await lateness.sleep(GUARD_EVERY_S)
+        await lag.sleep(GUARD_EVERY_S)
 
 
-def look_at(site: DataDirectory) -> DriveState:
+def check_directory(data_dir: DataDirectory) -> DriveState:
     """Check the health of a data directory. Blocks if the drive hangs."""
     try:
-        return _state(site)
+        return _state(data_dir)
     except (DriveUnavailable, OSError) as error:
         return _state_of(error)
 
 
-def _state(site: DataDirectory) -> DriveState:
-    directory = site.directory
-    if not _is_there(directory):
+def _state(data_dir: DataDirectory) -> DriveState:
+    directory = data_dir.directory
+    if not _exists(directory):
         return DriveState.MISSING
-    is_same = same_directory(directory, site.device, site.inode)
+    is_same = same_directory(directory, data_dir.device, data_dir.inode)
     identity = read_identity(directory)
-    if not is_same and (site.drive is not None or identity is None):
+    if not is_same and (data_dir.drive is not None or identity is None):
         # A different directory without an identity suggests a missing mount. With one, an offline drive may have been remounted.
         return DriveState.ANOTHER
     if identity is None:
         return DriveState.BLANK
-    if identity.drive_id != site.drive_id:
+    if identity.drive_id != data_dir.drive_id:
         return DriveState.DAMAGED if is_same else DriveState.ANOTHER
-    has_files = all(_is_there(directory / name) for name in site.databases)
-    if not (has_files or site.replaces):
+    has_files = all(_exists(directory / name) for name in data_dir.databases)
+    if not (has_files or data_dir.replaces):
         return DriveState.NO_CATALOG
     is_read_only = bool(os.statvfs(directory).f_flag & os.ST_RDONLY)
     return DriveState.READ_ONLY if is_read_only else DriveState.FINE
 
 
-def _is_there(path: Path) -> bool:
+def _exists(path: Path) -> bool:
     """Return whether a path exists. Raises `OSError` on I/O errors, which `Path.exists` hides since Python 3.14."""
     try:
         path.stat()
@@ -413,34 +435,36 @@ def _last_change(directory: Path) -> int:
     return newest
 
 
-def _probe(site: DataDirectory) -> DriveState:
+def _probe(data_dir: DataDirectory) -> DriveState:
     """Run the periodic write probe, which detects filesystem failures on an idle drive."""
-    site.probe_at = monotonic() + PROBE_EVERY_S
+    data_dir.probe_at = monotonic() + PROBE_EVERY_S
     try:
-        prove(site)
+        verify_writable(data_dir)
     except DriveUnavailable as error:
         if _state_of(error) is DriveState.FAILING:
             return DriveState.FAILING
     return DriveState.FINE
 
 
-def prove(site: DataDirectory, *, is_needed: bool = False) -> None:
+def verify_writable(data_dir: DataDirectory, *, is_needed: bool = False) -> None:
     """Verify that a directory is usable by writing and syncing a file. Blocks; raises `DriveUnavailable`.
 
     A filesystem that became read-only after an error does not always show that in its mount flags.
     """
-    failed = site.failed_mount
-    if failed is not None and not failed.may_be_used(site.directory, is_needed=is_needed):
-        raise DriveUnavailable("its filesystem failed and has not been remounted", drive=site.path)
-    if failed is not None and descriptors_of(site.directory / CATALOG_FILE_NAME):
-        raise DriveUnavailable("files from before the failure are still open", drive=site.path)
-    probe = site.directory / TMP_NAME / PROBE_NAME
+    failed = data_dir.failed_mount
+    if failed is not None and not failed.may_retry(data_dir.directory, is_needed=is_needed):
+        raise DriveUnavailable(
+            "its filesystem failed and has not been remounted", drive=data_dir.path
+        )
+    if failed is not None and descriptors_of(data_dir.directory / CATALOG_FILE_NAME):
+        raise DriveUnavailable("files from before the failure are still open", drive=data_dir.path)
+    probe = data_dir.directory / TMP_NAME / PROBE_NAME
     try:
         replace_file(probe, b"")
         probe.unlink()
     except OSError as error:
         raise DriveUnavailable(
-            "directory cannot be written", drive=site.path, reason=str(error)
+            "directory cannot be written", drive=data_dir.path, reason=str(error)
         ) from error
 
 

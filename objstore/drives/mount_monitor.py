@@ -29,7 +29,7 @@ class MountMonitor:
 
     def __init__(self, directory: Path) -> None:
         """Without inotify, only a change of the device number is detected."""
-        self._is_over = False
+        self._was_unmounted = False
         self._device = _device_of(directory)
         library = ctypes.CDLL(None, use_errno=True)
         self._descriptor = -1
@@ -42,12 +42,16 @@ class MountMonitor:
         if self._descriptor >= 0:
             os.close(self._descriptor)
 
-    def is_over(self, directory: Path) -> bool:
+    def was_unmounted(self, directory: Path) -> bool:
         """Return whether the filesystem was unmounted, or the directory is now on another device. Blocks."""
-        self._is_over = self._is_over or self._has_heard() or _device_of(directory) != self._device
-        return self._is_over
+        self._was_unmounted = (
+            self._was_unmounted
+            or self._has_unmount_event()
+            or _device_of(directory) != self._device
+        )
+        return self._was_unmounted
 
-    def _has_heard(self) -> bool:
+    def _has_unmount_event(self) -> bool:
         with suppress(OSError):  # no events, or no inotify
             while events := os.read(self._descriptor, _EVENTS_BYTES):
                 if any(event[1] & _UNMOUNT for event in _EVENT.iter_unpack(events)):

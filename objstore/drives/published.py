@@ -27,10 +27,12 @@ class PublishedDirectory(msgspec.Struct, frozen=True, array_like=True):
 
 
 def published_directories(directories: DataDirectories) -> list[PublishedDirectory]:
-    return [_shared(directories.drives[site.slot], site) for site in directories.sites]
+    return [_shared(directories.drives[data_dir.slot], data_dir) for data_dir in directories.sites]
 
 
-def _shared(drive: Drive, site: DataDirectory) -> PublishedDirectory:
+def _shared(drive: Drive, data_dir: DataDirectory) -> PublishedDirectory:
     if isinstance(drive, PosixDrive):
-        return PublishedDirectory(site.slot, drive.drive_id, site.path, "")
-    return PublishedDirectory(site.slot, site.drive_id, site.path, site.cause or OFFLINE)
+        return PublishedDirectory(data_dir.slot, drive.drive_id, data_dir.path, "")
+    return PublishedDirectory(
+        data_dir.slot, data_dir.drive_id, data_dir.path, data_dir.cause or OFFLINE
+    )

@@ -34,11 +34,11 @@ class ReplicaStores:
         self._unusable: dict[DriveId, Exception] = {}
         self._left: dict[DriveId, ReplicaStore] = {}
 
-    def join(self, site: DataDirectory, *, is_new: bool) -> None:
+    def join(self, data_dir: DataDirectory, *, is_new: bool) -> None:
         """Open a drive's replica store and add it to the host. It then copies any missing partitions that the ring assigns to
         it.
         """
-        store = self.open_store(site, is_new=is_new)
+        store = self.open_store(data_dir, is_new=is_new)
         if store is not None:
             self._host.add(store)
 
@@ -50,7 +50,7 @@ class ReplicaStores:
             store.abandon(cause)
             self._left[drive] = store
 
-    def has_let_go(self, drive: DriveId) -> bool:
+    def is_released(self, drive: DriveId) -> bool:
         """Return whether a removed replica store has finished all I/O on its file."""
         store = self._left.get(drive)
         if store is None or store.is_over:
@@ -75,32 +75,32 @@ class ReplicaStores:
         for store in self._host.stores:
             await store.close()
 
-    def open_store(self, site: DataDirectory, *, is_new: bool) -> ReplicaStore | None:
+    def open_store(self, data_dir: DataDirectory, *, is_new: bool) -> ReplicaStore | None:
         """Open a directory's replica store, or return None if it is unusable.
 
         A drive whose catalog file has disappeared or is empty must not restart under the same ID (trap T2), so the monitor
         reinitializes it. A file in a newer format, or one that fails to open for another reason, is left unchanged.
         """
-        path = site.directory / CATALOG_FILE_NAME
-        if site.drive is None:
+        path = data_dir.directory / CATALOG_FILE_NAME
+        if data_dir.drive is None:
             return None
         if not is_new and not (path.exists() and path.stat().st_size):
             path.unlink(missing_ok=True)
-            _log.error("replica_store_gone", directory=site.path)
-            self._unusable[site.drive_id] = CorruptRecord("the catalog file is missing")
+            _log.error("replica_store_gone", directory=data_dir.path)
+            self._unusable[data_dir.drive_id] = CorruptRecord("the catalog file is missing")
             return None
         try:
             store = ReplicaStore(
                 path,
-                ReplicaId(site.drive_id),
+                ReplicaId(data_dir.drive_id),
                 self._transport,
                 on_report=self._host.on_report,
                 on_failure=self._host.on_failure,
                 kept_bytes=KEPT_BYTES,
             )
         except (apsw.Error, ObjstoreError, OSError) as error:
-            _log.error("replica_store_unusable", directory=site.path, cause=str(error))
-            self._unusable[site.drive_id] = error
+            _log.error("replica_store_unusable", directory=data_dir.path, cause=str(error))
+            self._unusable[data_dir.drive_id] = error
             return None
         store.stamp_by(self.stamp)
         store.start()

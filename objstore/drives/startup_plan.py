@@ -30,10 +30,10 @@ from objstore.model.startup import StartupError
 
 __all__ = [
     "Action",
-    "Age",
+    "DirectoryPlan",
     "DirectoryProbe",
-    "Known",
-    "Place",
+    "Freshness",
+    "RecordedLayout",
     "StartupPlan",
     "decide",
     "most_named",
@@ -49,12 +49,12 @@ REPLICATED_MIN: Final = 3
 _MISSING = "its drive is missing: is it mounted? To replace a lost drive, mount an empty filesystem here or list another path"
 
 
-class Age(Enum):
+class Freshness(Enum):
     """Whether a drive is up to date, according to its run number, the other drives and the control store."""
 
     CURRENT = "up to date"
-    UNCLEAR = "a copy that was made while the server was running"
-    OLDER = "an outdated copy"
+    LIVE_COPY = "a copy that was made while the server was running"
+    STALE = "an outdated copy"
 
 
 class DirectoryProbe(Struct, frozen=True, kw_only=True):
@@ -80,22 +80,22 @@ class DirectoryProbe(Struct, frozen=True, kw_only=True):
     """The directory is a copy: its files have different inodes than when they were served."""
     has_control: bool = False
     """The directory holds a readable copy of the control store."""
-    has_catalogue: bool = False
+    has_catalog: bool = False
     is_founding: bool = False
     """The drive was formatted by a bootstrap that did not finish."""
     is_of_other_user: bool = False
     """The directory is unusable because it or its identity file belongs to another user."""
     is_prepared: bool = False
     """The directory is blank, but not because of a missing mount: it has the old drive's inode, or is a filesystem's root."""
-    doubt: str = ""
+    missing_mount_hint: str = ""
     """Evidence that a blank directory should hold a drive; empty if there is none."""
-    company: tuple[str, ...] = ()
+    siblings: tuple[str, ...] = ()
     """Paths of the store's other directories, according to this drive and its sibling directories."""
     cluster: str = ""
     """The cluster ID in the directory's control store mirror; empty if there is none."""
 
 
-class Known(Struct, frozen=True, kw_only=True):
+class RecordedLayout(Struct, frozen=True, kw_only=True):
     """The store's layout as recorded in the newest copy of the control store."""
 
     node: NodeId = NO_NODE
@@ -122,12 +122,12 @@ class Action(Enum):
 
     OPEN = "open"
     FORMAT = "format"
-    RENEW = "renew"
+    REINITIALIZE = "reinitialize"
     """Start a new drive incarnation: keep the shards, but discard the untrusted catalog."""
-    AWAY = "away"
+    OFFLINE = "offline"
 
 
-class Place(Struct, frozen=True, kw_only=True):
+class DirectoryPlan(Struct, frozen=True, kw_only=True):
     """The planned action for one directory."""
 
     path: str
@@ -152,7 +152,7 @@ class StartupPlan(Struct, frozen=True, kw_only=True):
     is_founding: bool = False
     """The store is being bootstrapped and has never held data."""
     is_replicated: bool
-    places: tuple[Place, ...]
+    places: tuple[DirectoryPlan, ...]
     """One entry for each configured directory. An unreplicated catalog is in the first."""
     unnamed: Mapping[DriveId, str] = field(default_factory=dict)
     """Last known paths of the store's drives that are in none of the configured directories."""
@@ -160,49 +160,51 @@ class StartupPlan(Struct, frozen=True, kw_only=True):
     """All drives are copies that were made while the store was running, so objects may be missing."""
 
 
-def decide(seen: Sequence[DirectoryProbe], known: Known | None, *, wanted: str = "") -> StartupPlan:
+def decide(
+    probes: Sequence[DirectoryProbe], known: RecordedLayout | None, *, wanted: str = ""
+) -> StartupPlan:
     """Compute the startup plan, or raise `StartupError`.
 
     `known` is None if no directory has a control store. If `wanted` is set, only the store with that ID is accepted.
     """
-    _refuse_newer(seen)
-    _refuse_overlaps(seen)
-    store = _one_store(seen, wanted)
+    _reject_newer(probes)
+    _reject_overlaps(probes)
+    store = _one_store(probes, wanted)
     if known is not None and known.cluster:
-        raise _shared(seen)
-    node = most_named(s.node for s in seen) or (NO_NODE if known is None else known.node)
+        raise _cluster_error(probes)
+    node = most_named(s.node for s in probes) or (NO_NODE if known is None else known.node)
     if known is None or not known.is_complete:
-        return replace(_found(seen, store, known), node=node)
-    places, unnamed = _assign(seen, known)
-    opening = StartupPlan(
+        return replace(_bootstrap(probes, store, known), node=node)
+    places, unnamed = _assign(probes, known)
+    plan = StartupPlan(
         store=store,
         node=node,
-        run=1 + max(known.run, *(s.run for s in seen)),
+        run=1 + max(known.run, *(s.run for s in probes)),
         is_replicated=known.is_replicated,
         places=places,
         unnamed=unnamed,
-        is_live_copy=all(_is_unclear(s) for s in seen if s.drive in known.members),
+        is_live_copy=all(_is_live_copy(s) for s in probes if s.drive in known.members),
     )
     if known.is_replicated:
-        _require_majorities(seen, known, places)
-        return opening
-    return _with_home(seen, known, opening)
+        _require_majorities(probes, known, places)
+        return plan
+    return _plan_unreplicated(probes, known, plan)
 
 
 def without_layout_changes(plan: StartupPlan) -> StartupPlan:
     """Restrict a plan for an admin command, which never adds, formats or reinitializes a drive. Raises `StartupError`."""
-    if new := [place.path for place in plan.places if plan.is_founding or not place.replaces]:
+    if new := [planned.path for planned in plan.places if plan.is_founding or not planned.replaces]:
         raise StartupError(
             f"{_list(new)}: not part of the store, and only a server adds directories",
             next_step="list only the store's directories, or start the server with all of them first",
         )
     cause = "a new or outdated drive, which the next start of the server rebuilds"
     places = [
-        place
-        if place.action is Action.AWAY
-        or (place.action is Action.OPEN and place.drive == place.replaces)
-        else replace(place, action=Action.AWAY, drive=place.replaces, cause=cause)
-        for place in plan.places
+        planned
+        if planned.action is Action.OFFLINE
+        or (planned.action is Action.OPEN and planned.drive == planned.replaces)
+        else replace(planned, action=Action.OFFLINE, drive=planned.replaces, cause=cause)
+        for planned in plan.places
     ]
     return replace(plan, places=tuple(places))
 
@@ -216,9 +218,9 @@ def most_named(nodes: Iterable[NodeId]) -> NodeId:
 # --- store identity
 
 
-def _refuse_newer(seen: Iterable[DirectoryProbe]) -> None:
+def _reject_newer(probes: Iterable[DirectoryProbe]) -> None:
     """Reject directories that contain files in a newer format."""
-    for s in seen:
+    for s in probes:
         if s.newer:
             raise StartupError(
                 f"{s.path}/{s.newer} was written by a newer version of objstore",
@@ -226,9 +228,9 @@ def _refuse_newer(seen: Iterable[DirectoryProbe]) -> None:
             )
 
 
-def _refuse_overlaps(seen: Sequence[DirectoryProbe]) -> None:
+def _reject_overlaps(probes: Sequence[DirectoryProbe]) -> None:
     """Reject duplicate directories, and nested ones unless both are already drives."""
-    for one, other in combinations(seen, 2):
+    for one, other in combinations(probes, 2):
         if one.real == other.real:
             raise StartupError(
                 f"{one.path} and {other.path} are the same directory",
@@ -242,17 +244,17 @@ def _refuse_overlaps(seen: Sequence[DirectoryProbe]) -> None:
             )
 
 
-def _one_store(seen: Sequence[DirectoryProbe], wanted: str) -> str:
+def _one_store(probes: Sequence[DirectoryProbe], wanted: str) -> str:
     """Return the ID of the one store that the directories belong to, or "" if all are blank."""
-    for drive, count in Counter(s.drive for s in seen if s.drive).items():
+    for drive, count in Counter(s.drive for s in probes if s.drive).items():
         if count > 1:
             raise StartupError(
-                f"{_list(s.path for s in seen if s.drive == drive)} contain the same drive: one is a copy of the other",
+                f"{_list(s.path for s in probes if s.drive == drive)} contain the same drive: one is a copy of the other",
                 next_step="list only the one that was used most recently",
             )
-    stores = sorted({s.store for s in seen if s.store})
+    stores = sorted({s.store for s in probes if s.store})
     if len(stores) > 1:
-        parts = (_list(s.path for s in seen if s.store == store) for store in stores)
+        parts = (_list(s.path for s in probes if s.store == store) for store in stores)
         raise StartupError(
             f"the directories belong to different stores: {' | '.join(parts)}",
             next_step="list the directories of only one store",
@@ -267,36 +269,38 @@ def _one_store(seen: Sequence[DirectoryProbe], wanted: str) -> str:
     return store
 
 
-def _found(seen: Sequence[DirectoryProbe], store: str, known: Known | None) -> StartupPlan:
+def _bootstrap(
+    probes: Sequence[DirectoryProbe], store: str, known: RecordedLayout | None
+) -> StartupPlan:
     """Plan the bootstrap of a new store, or resume one that was interrupted before any data was stored."""
-    _refuse_unusable(seen)
+    _reject_unusable(probes)
     if known is None:
-        _refuse_remains(seen)
-    _refuse_doubtful(seen)
+        _reject_partial_store(probes)
+    _reject_unmounted(probes)
     places = [
-        Place(path=s.path, action=Action.OPEN if s.drive else Action.FORMAT, drive=s.drive)
-        for s in sorted(seen, key=lambda s: not s.has_control)
+        DirectoryPlan(path=s.path, action=Action.OPEN if s.drive else Action.FORMAT, drive=s.drive)
+        for s in sorted(probes, key=lambda s: not s.has_control)
     ]
-    is_replicated = len(seen) >= REPLICATED_MIN or (known is not None and known.is_replicated)
+    is_replicated = len(probes) >= REPLICATED_MIN or (known is not None and known.is_replicated)
     return StartupPlan(
         store=store, is_founding=True, is_replicated=is_replicated, places=tuple(places)
     )
 
 
-def _refuse_remains(seen: Sequence[DirectoryProbe]) -> None:
+def _reject_partial_store(probes: Sequence[DirectoryProbe]) -> None:
     """Reject drives of an existing store whose control store is in none of the directories."""
-    lost = [s for s in seen if s.drive and not s.is_founding]
+    lost = [s for s in probes if s.drive and not s.is_founding]
     if not lost:
         return
     if any(s.cluster for s in lost):
-        raise _shared(lost)
-    company = {path for s in lost for path in s.company}
-    empty = [s.path for s in seen if s.path in company and not s.drive]
-    others = sorted(company - {s.path for s in seen})
-    home = next((s for s in lost if s.has_catalogue), None)
-    if home and not (others or empty):
+        raise _cluster_error(lost)
+    siblings = {path for s in lost for path in s.siblings}
+    empty = [s.path for s in probes if s.path in siblings and not s.drive]
+    others = sorted(siblings - {s.path for s in probes})
+    primary = next((s for s in lost if s.has_catalog), None)
+    if primary and not (others or empty):
         raise StartupError(
-            f"{home.path}/control.sqlite is missing or damaged, and the store cannot be opened without it",
+            f"{primary.path}/control.sqlite is missing or damaged, and the store cannot be opened without it",
             next_step="restore the store from a backup",
         )
     step = "list all directories of the store; if the one with the catalog is lost, restore the store from a backup"
@@ -314,16 +318,16 @@ def _refuse_remains(seen: Sequence[DirectoryProbe]) -> None:
     )
 
 
-def _shared(seen: Iterable[DirectoryProbe]) -> StartupError:
+def _cluster_error(probes: Iterable[DirectoryProbe]) -> StartupError:
     """Build the error for a cluster node that was started as a standalone server."""
     return StartupError(
-        f"{_list(s.path for s in seen)}: part of a cluster",
+        f"{_list(s.path for s in probes)}: part of a cluster",
         next_step="start this node with --join, like the other nodes",
     )
 
 
-def _refuse_unusable(seen: Iterable[DirectoryProbe]) -> None:
-    for s in seen:
+def _reject_unusable(probes: Iterable[DirectoryProbe]) -> None:
+    for s in probes:
         if s.cause:
             raise StartupError(f"{s.path} cannot be used: {s.cause}", next_step=_remedy(s))
 
@@ -336,12 +340,12 @@ def _remedy(s: DirectoryProbe) -> str:
     return "use an empty directory, or a data directory that objstore created as this user"
 
 
-def _refuse_doubtful(seen: Iterable[DirectoryProbe]) -> None:
+def _reject_unmounted(probes: Iterable[DirectoryProbe]) -> None:
     """Reject blank directories that probably have a missing mount, instead of formatting them."""
-    for s in seen:
-        if s.doubt and not s.drive:
+    for s in probes:
+        if s.missing_mount_hint and not s.drive:
             raise StartupError(
-                f"{s.path} is empty, but {s.doubt}",
+                f"{s.path} is empty, but {s.missing_mount_hint}",
                 next_step="mount its drive, and list all directories of its store; to use this filesystem "
                 "anyway, create a new subdirectory and list that instead",
             )
@@ -351,33 +355,36 @@ def _refuse_doubtful(seen: Iterable[DirectoryProbe]) -> None:
 
 
 def _assign(
-    seen: Sequence[DirectoryProbe], known: Known
-) -> tuple[tuple[Place, ...], dict[DriveId, str]]:
+    probes: Sequence[DirectoryProbe], known: RecordedLayout
+) -> tuple[tuple[DirectoryPlan, ...], dict[DriveId, str]]:
     """Return the action for each directory, and the recorded drives that match no directory."""
-    present = {s.drive for s in seen}
+    present = {s.drive for s in probes}
     missing = {drive: path for drive, path in known.members.items() if drive not in present}
-    places: dict[str, Place] = {}
+    places: dict[str, DirectoryPlan] = {}
     newcomers = []
-    for s in seen:
-        was_here = _missing_at(s.path, seen, known, missing)
+    for s in probes:
+        was_here = _missing_at(s.path, probes, known, missing)
         if s.drive in known.members:
-            places[s.path] = _of_member(s, seen, known)
+            places[s.path] = _plan_member(s, probes, known)
         elif was_here is None:
             newcomers.append(s)
         else:
-            places[s.path] = _in_its_place(s, was_here)
+            places[s.path] = _plan_missing(s, was_here)
             del missing[was_here]
-    _refuse_unusable(newcomers)
-    _refuse_doubtful(s for s in newcomers if not s.is_prepared)
+    _reject_unusable(newcomers)
+    _reject_unmounted(s for s in newcomers if not s.is_prepared)
     for s in newcomers:
-        heir_of = next(iter(missing), NO_DRIVE)
-        missing.pop(heir_of, None)
-        places[s.path] = _taken_in(s, heir_of)
-    return tuple(places[s.path] for s in seen), missing
+        replaced = next(iter(missing), NO_DRIVE)
+        missing.pop(replaced, None)
+        places[s.path] = _plan_new(s, replaced)
+    return tuple(places[s.path] for s in probes), missing
 
 
 def _missing_at(
-    path: str, seen: Sequence[DirectoryProbe], known: Known, missing: Mapping[DriveId, str]
+    path: str,
+    probes: Sequence[DirectoryProbe],
+    known: RecordedLayout,
+    missing: Mapping[DriveId, str],
 ) -> DriveId | None:
     """Return the missing drive that is expected at a path. If the path's own drive has moved, any missing drive may be meant."""
     for drive, was_at in missing.items():
@@ -385,112 +392,124 @@ def _missing_at(
             return drive
     if path not in known.members.values():
         return None
-    others = {s.path for s in seen if s.drive not in known.members}
+    others = {s.path for s in probes if s.drive not in known.members}
     return next((drive for drive, was_at in missing.items() if was_at not in others), None)
 
 
-def _of_member(s: DirectoryProbe, seen: Sequence[DirectoryProbe], known: Known) -> Place:
-    action = Action.OPEN if _age(s, seen, known) is Age.CURRENT else Action.RENEW
+def _plan_member(
+    s: DirectoryProbe, probes: Sequence[DirectoryProbe], known: RecordedLayout
+) -> DirectoryPlan:
+    action = (
+        Action.OPEN if _freshness(s, probes, known) is Freshness.CURRENT else Action.REINITIALIZE
+    )
     if s.cause:
-        action = Action.AWAY
-    return Place(path=s.path, action=action, drive=s.drive, replaces=s.drive, cause=s.cause)
+        action = Action.OFFLINE
+    return DirectoryPlan(path=s.path, action=action, drive=s.drive, replaces=s.drive, cause=s.cause)
 
 
-def _age(s: DirectoryProbe, seen: Sequence[DirectoryProbe], known: Known) -> Age:
+def _freshness(
+    s: DirectoryProbe, probes: Sequence[DirectoryProbe], known: RecordedLayout
+) -> Freshness:
     """Determine whether a drive has all writes that it acknowledged.
 
     A copy of a running drive may lack the last writes of that run. If all drives are such copies, they are accepted, and the
     store is treated as if it had crashed.
     """
     if s.run < known.runs.get(s.drive, 0):
-        return Age.OLDER
-    others = (other for other in seen if other.drive in known.members and other is not s)
-    if _is_unclear(s) and not all(_is_unclear(other) for other in others):
-        return Age.UNCLEAR
-    return Age.CURRENT
+        return Freshness.STALE
+    others = (other for other in probes if other.drive in known.members and other is not s)
+    if _is_live_copy(s) and not all(_is_live_copy(other) for other in others):
+        return Freshness.LIVE_COPY
+    return Freshness.CURRENT
 
 
-def _is_unclear(s: DirectoryProbe) -> bool:
+def _is_live_copy(s: DirectoryProbe) -> bool:
     return s.is_copied and not s.is_closed
 
 
-def _in_its_place(s: DirectoryProbe, was_here: DriveId) -> Place:
+def _plan_missing(s: DirectoryProbe, was_here: DriveId) -> DirectoryPlan:
     """Plan a directory whose recorded drive is missing: either a replacement, or offline."""
     if s.drive or s.is_prepared:
-        return _taken_in(s, was_here)
+        return _plan_new(s, was_here)
     cause = s.cause or _MISSING
-    return Place(path=s.path, action=Action.AWAY, drive=was_here, replaces=was_here, cause=cause)
+    return DirectoryPlan(
+        path=s.path, action=Action.OFFLINE, drive=was_here, replaces=was_here, cause=cause
+    )
 
 
-def _taken_in(s: DirectoryProbe, heir_of: DriveId) -> Place:
+def _plan_new(s: DirectoryProbe, replaced: DriveId) -> DirectoryPlan:
     """Plan a new drive. A directory with a formerly replaced or partly added drive keeps its shards."""
     action = Action.FORMAT
     if s.drive:
-        action = Action.RENEW if s.has_catalogue else Action.OPEN
-    return Place(path=s.path, action=action, drive=s.drive, replaces=heir_of)
+        action = Action.REINITIALIZE if s.has_catalog else Action.OPEN
+    return DirectoryPlan(path=s.path, action=action, drive=s.drive, replaces=replaced)
 
 
 # --- completeness checks
 
 
-def _with_home(seen: Sequence[DirectoryProbe], known: Known, opening: StartupPlan) -> StartupPlan:
+def _plan_unreplicated(
+    probes: Sequence[DirectoryProbe], known: RecordedLayout, plan: StartupPlan
+) -> StartupPlan:
     """Plan a store with an unreplicated catalog. With three or more directories, the catalog becomes replicated."""
-    homes = [s for s in seen if s.has_control]
-    if len(homes) > 1:
+    primaries = [s for s in probes if s.has_control]
+    if len(primaries) > 1:
         raise StartupError(
-            f"{_list(s.path for s in homes)} each contain a catalog",
+            f"{_list(s.path for s in primaries)} each contain a catalog",
             next_step="list only the one that was used most recently; you can empty the other and add it again",
         )
-    home = homes[0]
-    if home.cause or not home.has_catalogue:
+    primary = primaries[0]
+    if primary.cause or not primary.has_catalog:
         raise StartupError(
-            f"{home.path} holds the store's catalog, but cannot be used: "
-            f"{home.cause or 'the catalog file is missing or empty'}",
-            next_step=f"make {home.path} usable again, or restore its catalog from a backup",
+            f"{primary.path} holds the store's catalog, but cannot be used: "
+            f"{primary.cause or 'the catalog file is missing or empty'}",
+            next_step=f"make {primary.path} usable again, or restore its catalog from a backup",
         )
-    newest = max((s.run, s.is_closed) for s in seen)
-    is_older = newest > (max(home.run, known.run), home.is_closed)
-    if not is_older and 0 < home.run < known.runs.get(
-        home.drive, 0
+    newest = max((s.run, s.is_closed) for s in probes)
+    is_older = newest > (max(primary.run, known.run), primary.is_closed)
+    if not is_older and 0 < primary.run < known.runs.get(
+        primary.drive, 0
     ):  # a drive without a run number is trusted
-        raise _mixed([home])
+        raise _mixed_error([primary])
     if is_older:
         raise StartupError(
-            f"{home.path} holds an outdated copy of the catalog",
+            f"{primary.path} holds an outdated copy of the catalog",
             next_step="list the directory with the newest catalog; if that is lost, start once with "
-            f"{home.path} alone, which discards all writes since the copy",
+            f"{primary.path} alone, which discards all writes since the copy",
         )
-    first = Place(path=home.path, action=Action.OPEN, drive=home.drive, replaces=home.drive)
-    places = (first, *(place for place in opening.places if place.path != home.path))
-    away = [place for place in places if place.action is Action.AWAY]
+    first = DirectoryPlan(
+        path=primary.path, action=Action.OPEN, drive=primary.drive, replaces=primary.drive
+    )
+    places = (first, *(planned for planned in plan.places if planned.path != primary.path))
+    offline = [planned for planned in places if planned.action is Action.OFFLINE]
     is_replicated = len(places) >= REPLICATED_MIN
-    if is_replicated and away:
+    if is_replicated and offline:
         raise StartupError(
-            f"{away[0].path} cannot be used: {away[0].cause}",
+            f"{offline[0].path} cannot be used: {offline[0].cause}",
             next_step="to add a third directory, first bring the existing directories online, or omit the failed one",
         )
-    return replace(opening, is_replicated=is_replicated, places=places)
+    return replace(plan, is_replicated=is_replicated, places=places)
 
 
 def _require_majorities(
-    seen: Sequence[DirectoryProbe], known: Known, places: Sequence[Place]
+    probes: Sequence[DirectoryProbe], known: RecordedLayout, places: Sequence[DirectoryPlan]
 ) -> None:
     """Raise `StartupError` if acknowledged writes might exist only on missing drives."""
-    believed = {place.drive for place in places if place.action is Action.OPEN}
-    controls = {s.drive for s in seen if s.has_control} & believed
-    catalogues = {s.drive for s in seen if s.has_catalogue} & believed
-    short = {group for group in known.groups if not _is_majority(catalogues, group)}
+    trusted = {planned.drive for planned in places if planned.action is Action.OPEN}
+    controls = {s.drive for s in probes if s.has_control} & trusted
+    catalogs = {s.drive for s in probes if s.has_catalog} & trusted
+    short = {group for group in known.groups if not _is_majority(catalogs, group)}
     if not _is_majority(controls, known.control):
         short.add(known.control)
     if not short:
         return
-    members = [s for s in seen if s.drive in known.members]
+    members = [s for s in probes if s.drive in known.members]
     if len(members) == len(known.members) and all(
-        _age(s, seen, known) is Age.OLDER for s in members
+        _freshness(s, probes, known) is Freshness.STALE for s in members
     ):
-        raise _mixed(members)
-    needed = frozenset[DriveId]().union(*short) - (controls & catalogues)
-    causes = sorted(_why_missing(drive, seen, known, places) for drive in needed)
+        raise _mixed_error(members)
+    needed = frozenset[DriveId]().union(*short) - (controls & catalogs)
+    causes = sorted(_why_missing(drive, probes, known, places) for drive in needed)
     raise StartupError(
         "too few of the store's directories are available: the latest writes could be missing",
         *causes,
@@ -498,30 +517,33 @@ def _require_majorities(
     )
 
 
-def _mixed(seen: Iterable[DirectoryProbe]) -> StartupError:
+def _mixed_error(probes: Iterable[DirectoryProbe]) -> StartupError:
     """Build the error for files from different points in time, as when a backup is copied over a newer store."""
     return StartupError(
-        f"{_list(s.path for s in seen)}: files from different points in time, for "
+        f"{_list(s.path for s in probes)}: files from different points in time, for "
         "example from a backup that was copied over a store",
         next_step="empty the directories before you restore the backup, or move away the "
         "newer files that remain, which end in -wal and -shm",
     )
 
 
-def _is_majority(there: Iterable[DriveId], group: frozenset[DriveId]) -> bool:
-    return not group or 2 * len(group.intersection(there)) > len(group)
+def _is_majority(present: Iterable[DriveId], group: frozenset[DriveId]) -> bool:
+    return not group or 2 * len(group.intersection(present)) > len(group)
 
 
 def _why_missing(
-    drive: DriveId, seen: Sequence[DirectoryProbe], known: Known, places: Sequence[Place]
+    drive: DriveId,
+    probes: Sequence[DirectoryProbe],
+    known: RecordedLayout,
+    places: Sequence[DirectoryPlan],
 ) -> str:
     path = known.members.get(drive, f"drive {drive}")
-    if found := next((s for s in seen if s.drive == drive), None):
-        age = _age(found, seen, known)
+    if found := next((s for s in probes if s.drive == drive), None):
+        freshness = _freshness(found, probes, known)
         lack = found.cause or "part of its catalog is missing"
-        return f"{found.path}: {lack if age is Age.CURRENT else age.value}"
-    place = next((p for p in places if p.path == path), None)
-    return f"{path}: {'not listed' if place is None else place.cause or 'empty'}"
+        return f"{found.path}: {lack if freshness is Freshness.CURRENT else freshness.value}"
+    planned = next((p for p in places if p.path == path), None)
+    return f"{path}: {'not listed' if planned is None else planned.cause or 'empty'}"
 
 
 def _list(paths: Iterable[str]) -> str:

@@ -141,11 +141,11 @@ async def adopt_store_key(control: ControlStore, directories: Sequence[Path], ke
     Earlier versions sealed with whichever copy came first. Secrets that only a differing copy opens are sealed again with the
     key before that copy is replaced. Raises `StartupError`.
     """
-    wanted = bytes.fromhex(key.reveal())
+    correct = bytes.fromhex(key.reveal())
     copies = await asyncio.to_thread(_read_copies, directories)
-    bad = [copy for copy in copies if copy.key != wanted]
+    bad = [copy for copy in copies if copy.key != correct]
     if others := [copy for copy in bad if copy.key is not None]:
-        sealer = Sealer(wanted, os.urandom)
+        sealer = Sealer(correct, os.urandom)
 
         def reseal(one: AccessKey) -> AccessKey:
             secret = _open(one, others)
@@ -154,7 +154,7 @@ async def adopt_store_key(control: ControlStore, directories: Sequence[Path], ke
             )
 
         await _change_access_keys(control, reseal)
-    repaired = [await asyncio.to_thread(_repair, copy, wanted) for copy in bad]
+    repaired = [await asyncio.to_thread(_repair, copy, correct) for copy in bad]
     for directory in directories:
         with suppress(OSError):
             await asyncio.to_thread((directory / RESET_FILE).unlink)

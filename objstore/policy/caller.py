@@ -54,7 +54,7 @@ class Caller:
     """None for a long-term access key."""
     has_limits: bool = field(init=False, repr=False, compare=False)
     """An identity policy, a permissions boundary or a session policy applies."""
-    _surely: dict[str, tuple[tuple[str, ...], frozenset[str]]] = field(
+    _unconditional: dict[str, tuple[tuple[str, ...], frozenset[str]]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
 
@@ -71,9 +71,9 @@ class Caller:
 
         False means that a full evaluation must decide. Resource policies are not considered.
         """
-        allowed = self._surely.get(action)
+        allowed = self._unconditional.get(action)
         if allowed is None:
-            allowed = self._surely[action] = self._always_allowed(action)
+            allowed = self._unconditional[action] = self._always_allowed(action)
         prefixes, literals = allowed
         return resource.startswith(prefixes) or resource in literals
 
@@ -87,7 +87,7 @@ class Caller:
         if not (is_limited or has_deny or isinstance(self.facts, _PartialFacts)):
             for statement in statements:
                 if not (statement.conditions or statement.excludes_resources):
-                    prefixes += statement.resources.beginnings(self.facts.get)
+                    prefixes += statement.resources.allowed_prefixes(self.facts.get)
                     literals |= statement.resources.literals
         return tuple(prefixes), frozenset(literals)
 

@@ -24,7 +24,7 @@ __all__ = ["Condition", "UnknownOperator", "compile_condition"]
 
 _Matcher: TypeAlias = Callable[[str, Lookup], bool]
 """Returns whether a request value matches any of the condition's values."""
-_Maker: TypeAlias = Callable[[Sequence[str], bool], _Matcher]
+_Factory: TypeAlias = Callable[[Sequence[str], bool], _Matcher]
 """Builds a matcher from the condition's values and whether variables are enabled. Raises `ValueError` for an invalid value."""
 _Test: TypeAlias = Callable[["tuple[str, ...] | None", Lookup], bool]
 
@@ -61,33 +61,35 @@ def compile_condition(
     parts = _OPERATOR.fullmatch(name.lower())
     if parts is None:
         raise UnknownOperator(name)
-    over, base, if_exists = parts.groups()
+    set_operator, base, if_exists = parts.groups()
     if base == "null":
-        if over or if_exists:
+        if set_operator or if_exists:
             raise UnknownOperator(name)
         return Condition(key.lower(), _presence(values))
-    is_negated = base not in _MAKERS
-    maker = _MAKERS.get(_POSITIVE.get(base, "") if is_negated else base)
-    if maker is None:
+    is_negated = base not in _FACTORIES
+    factory = _FACTORIES.get(_POSITIVE.get(base, "") if is_negated else base)
+    if factory is None:
         raise UnknownOperator(name)
-    matches = maker(values, has_variables)
+    matches = factory(values, has_variables)
     if key.lower() == _KMS_KEY_ID:
         matches = _any_key_id(matches, values)
-    test = _test(over, matches, is_negated=is_negated, is_optional=if_exists is not None)
+    test = _test(set_operator, matches, is_negated=is_negated, is_optional=if_exists is not None)
     return Condition(key.lower(), test, tuple(values))
 
 
 def _presence(values: Sequence[str]) -> _Test:
     """Compile the `Null` operator, which tests whether a key is absent or present."""
-    wanted = {value.lower() for value in values}
-    if not wanted or not wanted.issubset(_BOOLEANS):
+    expected = {value.lower() for value in values}
+    if not expected or not expected.issubset(_BOOLEANS):
         raise ValueError("neither true nor false")
-    return lambda found, _lookup: ("false" if found else "true") in wanted
+    return lambda found, _lookup: ("false" if found else "true") in expected
 
 
-def _test(over: str | None, matches: _Matcher, *, is_negated: bool, is_optional: bool) -> _Test:
+def _test(
+    set_operator: str | None, matches: _Matcher, *, is_negated: bool, is_optional: bool
+) -> _Test:
     """Wrap a matcher with the rules for missing and multivalued keys: `IfExists`, `ForAllValues` and `ForAnyValue`."""
-    if over is None:
+    if set_operator is None:
 
         def test(found: tuple[str, ...] | None, lookup: Lookup) -> bool:
             if not found:
@@ -96,7 +98,7 @@ def _test(over: str | None, matches: _Matcher, *, is_negated: bool, is_optional:
                 return matches(found[0], lookup) != is_negated
             return any(matches(value, lookup) for value in found) != is_negated
 
-    elif over == "forallvalues":
+    elif set_operator == "forallvalues":
 
         def test(found: tuple[str, ...] | None, lookup: Lookup) -> bool:
             return all(matches(value, lookup) != is_negated for value in found or ())
@@ -114,7 +116,7 @@ def _test(over: str | None, matches: _Matcher, *, is_negated: bool, is_optional:
 # --- matchers
 
 
-def _texts(*, has_wildcards: bool = False, folds_case: bool = False) -> _Maker:
+def _texts(*, has_wildcards: bool = False, folds_case: bool = False) -> _Factory:
     def make(values: Sequence[str], has_variables: bool) -> _Matcher:  # noqa: FBT001 - signature of the operator table
         return Patterns(
             values,
@@ -128,11 +130,11 @@ def _texts(*, has_wildcards: bool = False, folds_case: bool = False) -> _Maker:
 
 def _arns(values: Sequence[str], has_variables: bool) -> _Matcher:  # noqa: FBT001 - signature of the operator table
     """Build a matcher that compares ARNs field by field. A wildcard matches a colon only in the last field."""
-    wanted, whole = [], []
+    expected, whole = [], []
     for value in values:
         parts = split_arn(value)
         if len(parts) == _ARN_PARTS:
-            wanted.append([Patterns([part], has_variables=has_variables) for part in parts])
+            expected.append([Patterns([part], has_variables=has_variables) for part in parts])
         elif "${" in value:  # a variable stands for several fields, as in `${aws:PrincipalArn}`
             whole.append(value)
         else:
@@ -145,7 +147,7 @@ def _arns(values: Sequence[str], has_variables: bool) -> _Matcher:  # noqa: FBT0
             unsplit.matches(value, lookup)
             or any(
                 all(pattern.matches(part, lookup) for pattern, part in zip(arn, parts, strict=True))
-                for arn in wanted
+                for arn in expected
             )
         )
 
@@ -167,17 +169,19 @@ def _any_key_id(matches: _Matcher, values: Sequence[str]) -> _Matcher:
     return matches_key
 
 
-def _ordered(read: Callable[[str], Decimal | None], compare: Callable[[Any, Any], bool]) -> _Maker:
+def _ordered(
+    read: Callable[[str], Decimal | None], compare: Callable[[Any, Any], bool]
+) -> _Factory:
     """Return a matcher factory for a numeric or date comparison. An unparsable request value never matches."""
 
     def make(values: Sequence[str], _: bool) -> _Matcher:  # noqa: FBT001 - signature of the operator table
-        wanted = [read(value) for value in values]
-        if None in wanted:
+        expected = [read(value) for value in values]
+        if None in expected:
             raise ValueError("cannot be compared")
 
         def matches(value: str, _lookup: Lookup) -> bool:
             found = read(value)
-            return found is not None and any(compare(found, limit) for limit in wanted)
+            return found is not None and any(compare(found, limit) for limit in expected)
 
         return matches
 
@@ -188,7 +192,7 @@ def _number(text: str) -> Decimal | None:
     return Decimal(text) if _NUMBER.fullmatch(text) else None
 
 
-def _moment(text: str) -> Decimal | None:
+def _timestamp(text: str) -> Decimal | None:
     """Parse an ISO 8601 date or a Unix timestamp into seconds since 1970."""
     number = _number(text)
     if number is not None and len(text) != len("2026"):
@@ -203,18 +207,18 @@ def _moment(text: str) -> Decimal | None:
 
 
 def _booleans(values: Sequence[str], _: bool) -> _Matcher:  # noqa: FBT001 - signature of the operator table
-    wanted = {value.lower() for value in values}
-    if not wanted.issubset(_BOOLEANS):
+    expected = {value.lower() for value in values}
+    if not expected.issubset(_BOOLEANS):
         raise ValueError("neither true nor false")
-    return lambda value, _lookup: value.lower() in wanted
+    return lambda value, _lookup: value.lower() in expected
 
 
 def _bytes(values: Sequence[str], _: bool) -> _Matcher:  # noqa: FBT001 - signature of the operator table
-    wanted = {base64.b64decode(value, validate=True) for value in values}
+    expected = {base64.b64decode(value, validate=True) for value in values}
 
     def matches(value: str, _lookup: Lookup) -> bool:
         try:
-            return base64.b64decode(value, validate=True) in wanted
+            return base64.b64decode(value, validate=True) in expected
         except ValueError:
             return False
 
@@ -244,7 +248,7 @@ _COMPARISONS: Final[dict[str, Callable[[Any, Any], bool]]] = {
     "greaterthanequals": operator.ge,
 }
 
-_MAKERS: Final[dict[str, _Maker]] = {
+_FACTORIES: Final[dict[str, _Factory]] = {
     "stringequals": _texts(),
     "stringequalsignorecase": _texts(folds_case=True),
     "stringlike": _texts(has_wildcards=True),
@@ -254,7 +258,7 @@ _MAKERS: Final[dict[str, _Maker]] = {
     "arnequals": _arns,
     "arnlike": _arns,
     **{f"numeric{name}": _ordered(_number, compare) for name, compare in _COMPARISONS.items()},
-    **{f"date{name}": _ordered(_moment, compare) for name, compare in _COMPARISONS.items()},
+    **{f"date{name}": _ordered(_timestamp, compare) for name, compare in _COMPARISONS.items()},
 }
 
 _POSITIVE: Final = {

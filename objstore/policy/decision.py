@@ -22,7 +22,9 @@ from objstore.policy.statement import Policy, Question, Reach, Statement
 
 __all__ = ["Decision", "Rights", "Source", "decide"]
 
-_MENDING: Final = frozenset({"s3:getbucketpolicy", "s3:putbucketpolicy", "s3:deletebucketpolicy"})
+_POLICY_ACTIONS: Final = frozenset(
+    {"s3:getbucketpolicy", "s3:putbucketpolicy", "s3:deletebucketpolicy"}
+)
 """Actions that no bucket policy can deny to the bucket owner (s3 rule 7.4.4)."""
 
 
@@ -63,7 +65,7 @@ class Decision(NamedTuple):
     """The deciding statement; None for an implicit deny, or an implicit permission of the owner or administrator."""
 
 
-class _Opinion(Struct, frozen=True):
+class _Match(Struct, frozen=True):
     """The matching Deny or Allow statement among the policies of one kind."""
 
     deny: Statement | None = None
@@ -71,42 +73,42 @@ class _Opinion(Struct, frozen=True):
     reach: Reach = Reach.NOT
 
 
-_SILENCE: Final = _Opinion()
+_NO_MATCH: Final = _Match()
 
 
-def decide(question: Question, rights: Rights) -> Decision:
+def decide(request: Question, rights: Rights) -> Decision:
     """Allow or deny a request. This runs for every request, so it must be fast."""
-    principal = question.principal
+    principal = request.principal
     of_resource = rights.lists if rights.resource is None else (rights.resource, *rights.lists)
-    resource = _ask(of_resource, question) if of_resource else _SILENCE
+    resource = _match(of_resource, request) if of_resource else _NO_MATCH
     is_owner = principal.is_account and principal.account == rights.owner_account
     if resource.deny and not (
-        question.action in _MENDING and (is_owner or principal.is_administrator)
+        request.action in _POLICY_ACTIONS and (is_owner or principal.is_administrator)
     ):
         return Decision(False, Source.RESOURCE, resource.deny)
-    identity = _ask(rights.identity, question) if rights.identity else _SILENCE
+    identity = _match(rights.identity, request) if rights.identity else _NO_MATCH
     if identity.deny:
         return Decision(False, Source.IDENTITY, identity.deny)
     is_limited = rights.boundary is not None or rights.session is not None
-    limit = _limit(question, rights) if is_limited else None
+    limit = _limit(request, rights) if is_limited else None
     if limit is not None and limit.statement is not None:
         return limit
     if principal.is_administrator:
         return limit or Decision(True, Source.ADMINISTRATOR, None)
     if rights.owner_account in (None, principal.account):
-        return _within(question, resource, identity, limit)
+        return _same_account(request, resource, identity, limit)
     if rights.restricts_public and rights.resource is not None and rights.resource.is_public:
         return Decision(False, Source.RESOURCE, None)
-    return _between(question, resource, identity, limit)
+    return _cross_account(request, resource, identity, limit)
 
 
-def _within(
-    question: Question, resource: _Opinion, identity: _Opinion, limit: Decision | None
+def _same_account(
+    request: Question, resource: _Match, identity: _Match, limit: Decision | None
 ) -> Decision:
     """Evaluate a same-account request that no statement explicitly denies."""
     if resource.reach is Reach.ITSELF:
         return Decision(True, Source.RESOURCE, resource.allow)
-    if question.principal.is_account:
+    if request.principal.is_account:
         return limit or Decision(True, Source.OWNER, None)
     if identity.allow:
         return limit or Decision(True, Source.IDENTITY, identity.allow)
@@ -115,11 +117,11 @@ def _within(
     return Decision(False, Source.IDENTITY, None)
 
 
-def _between(
-    question: Question, resource: _Opinion, identity: _Opinion, limit: Decision | None
+def _cross_account(
+    request: Question, resource: _Match, identity: _Match, limit: Decision | None
 ) -> Decision:
     """Evaluate a cross-account or anonymous request that no statement explicitly denies."""
-    principal = question.principal
+    principal = request.principal
     if resource.allow is None:
         return Decision(False, Source.RESOURCE, None)
     if principal.account and not (principal.is_account or identity.allow):
@@ -127,34 +129,34 @@ def _between(
     return limit or Decision(True, Source.RESOURCE, resource.allow)
 
 
-def _limit(question: Question, rights: Rights) -> Decision | None:
+def _limit(request: Question, rights: Rights) -> Decision | None:
     """Return the denial by the permissions boundary or the session policies, if any. Only an explicit Deny has a statement."""
-    refusal = None
+    denial = None
     for source, policies in (
         (Source.BOUNDARY, None if rights.boundary is None else (rights.boundary,)),
         (Source.SESSION, rights.session),
     ):
         if policies is None:
             continue
-        opinion = _ask(policies, question)
-        if opinion.deny:
-            return Decision(False, source, opinion.deny)
-        if opinion.allow is None and refusal is None:
-            refusal = Decision(False, source, None)
-    return refusal
+        match = _match(policies, request)
+        if match.deny:
+            return Decision(False, source, match.deny)
+        if match.allow is None and denial is None:
+            denial = Decision(False, source, None)
+    return denial
 
 
-def _ask(policies: Iterable[Policy], question: Question) -> _Opinion:
+def _match(policies: Iterable[Policy], request: Question) -> _Match:
     """Return the first matching Deny, or else the matching Allow that names the principal most directly."""
     allow: Statement | None = None
-    closest = _SILENCE.reach
+    closest = _NO_MATCH.reach
     for policy in policies:
-        for statement in policy.on(question.action, question.alias):
-            reach = statement.reach(question)
+        for statement in policy.on(request.action, request.alias):
+            reach = statement.reach(request)
             if not reach:
                 continue
             if not statement.is_allow:
-                return _Opinion(deny=statement)
+                return _Match(deny=statement)
             if reach > closest:
                 allow, closest = statement, reach
-    return _SILENCE if allow is None else _Opinion(None, allow, closest)
+    return _NO_MATCH if allow is None else _Match(None, allow, closest)

@@ -178,11 +178,11 @@ class _StatementReader:
             _fail(f"Invalid effect: {effect}", self._element("Effect"))
         principals = self._principals()
         actions, excludes_actions = self._texts("Action")
-        self._judge_actions(actions)
+        self._check_actions(actions)
         resources, excludes_resources = self._texts("Resource")
-        self._judge_resources(resources)
+        self._check_resources(resources)
         if not (excludes_actions or excludes_resources):
-            self._judge_together(actions, resources)
+            self._check_combination(actions, resources)
         aliases = [] if excludes_actions else list(filter(is_admin_action, actions))
         return Statement(
             number=self._number,
@@ -294,17 +294,17 @@ class _StatementReader:
                 _fail("Policy document should not specify a principal.", self._element(name))
         return None
 
-    def _judge_actions(self, actions: Sequence[str]) -> None:
+    def _check_actions(self, actions: Sequence[str]) -> None:
         for action in actions:
             if _ACTION.fullmatch(action) is None:
                 _fail(_UNKNOWN_ACTION, f"{self._element('Action')}: {action}")
 
-    def _judge_resources(self, resources: Sequence[str]) -> None:
+    def _check_resources(self, resources: Sequence[str]) -> None:
         for resource in resources:
             if resource != "*" and not resource.startswith("arn:"):
                 _fail(_UNKNOWN_RESOURCE, f"{self._element('Resource')}: {resource}")
 
-    def _judge_together(self, actions: Sequence[str], resources: Sequence[str]) -> None:
+    def _check_combination(self, actions: Sequence[str], resources: Sequence[str]) -> None:
         """Check that the actions apply to the resources. Identity policies may cover any service, so they skip this."""
 
 
@@ -318,12 +318,12 @@ class _BucketStatement(_StatementReader):
     def _principals(self) -> frozenset[str]:
         return self._named_principals()
 
-    def _judge_actions(self, actions: Sequence[str]) -> None:
+    def _check_actions(self, actions: Sequence[str]) -> None:
         for action in actions:
             if actions_matching(action).isdisjoint(BUCKET_ACTIONS | OBJECT_ACTIONS):
                 _fail(_UNKNOWN_ACTION, f"{self._element('Action')}: {action[:200]}")
 
-    def _judge_resources(self, resources: Sequence[str]) -> None:
+    def _check_resources(self, resources: Sequence[str]) -> None:
         for resource in resources:
             name = resource.partition("/")[0]
             is_here = name.startswith(BUCKET_ARN) and Patterns([name]).matches(
@@ -332,7 +332,7 @@ class _BucketStatement(_StatementReader):
             if not is_here:
                 _fail(_UNKNOWN_RESOURCE, f"{self._element('Resource')}: {resource[:200]}")
 
-    def _judge_together(self, actions: Sequence[str], resources: Sequence[str]) -> None:
+    def _check_combination(self, actions: Sequence[str], resources: Sequence[str]) -> None:
         """Require a resource of the right kind, bucket or object, for every action."""
         for action in actions:
             if not fits(action, resources):

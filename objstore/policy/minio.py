@@ -14,7 +14,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from objstore.policy.enforceability import actions_matching
+from objstore.policy.enforceability import actions_matching, listed
 from objstore.policy.vocabulary import BUCKET_ACTIONS
 
 __all__ = ["buckets_without_allow", "from_minio", "is_admin_action", "with_admin_resources"]
@@ -60,7 +60,7 @@ def buckets_without_allow(text: str) -> list[str]:
     """Return the ARNs of buckets that a valid policy lets a user list on MinIO only, because it names just `BUCKET/*`."""
     resources = [
         resource
-        for statement in _listed(json.loads(text)["Statement"])
+        for statement in listed(json.loads(text)["Statement"])
         if statement["Effect"] == "Allow" and "s3:listbucket" in _actions(statement, "Action")
         for resource in _texts(statement, "Resource")
     ]
@@ -71,7 +71,7 @@ def _parsed(text: str) -> dict[str, Any] | None:
     """Parse a policy document, or return None if it is malformed. The compiler reports the error later."""
     try:
         document: dict[str, Any] = json.loads(text, object_pairs_hook=_unique_members)
-        written = _listed(document["Statement"])
+        written = listed(document["Statement"])
     except (ValueError, RecursionError, LookupError, TypeError):
         return None
     return document if all(isinstance(statement, dict) for statement in written) else None
@@ -81,7 +81,7 @@ def _rewritten(text: str, convert: Callable[[dict[str, Any]], list[Any]]) -> str
     document = _parsed(text)
     if document is None:
         return text
-    written = _listed(document["Statement"])
+    written = listed(document["Statement"])
     statements = [part for statement in written for part in convert(statement)]
     if statements == written:
         return text
@@ -120,7 +120,7 @@ def _with_wider_restrictions(statement: dict[str, Any]) -> list[Any]:
     }
     if "NotAction" in statement or _actions(statement, "Action") & _ON_BUCKETS:
         added[resource] = _missing_buckets(_texts(statement, resource))
-    changes = {name: [*_listed(statement[name]), *more] for name, more in added.items() if more}
+    changes = {name: [*listed(statement[name]), *more] for name, more in added.items() if more}
     return [statement | changes]
 
 
@@ -136,15 +136,15 @@ def _actions(statement: dict[str, Any], name: str) -> frozenset[str]:
 
 
 def _texts(statement: dict[str, Any], name: str) -> list[str]:
-    return [one for one in _listed(statement.get(name, [])) if isinstance(one, str)]
+    return [one for one in listed(statement.get(name, [])) if isinstance(one, str)]
 
 
 def _with_resource(statement: dict[str, Any]) -> list[Any]:
     if "NotResource" in statement:
         return [statement]
-    actions = _listed(statement.get("Action", []))
+    actions = listed(statement.get("Action", []))
     admin = [one for one in actions if _takes_no_resource(one)]
-    resources = _listed(statement.get("Resource", []))
+    resources = listed(statement.get("Resource", []))
     # MinIO ignores the resource of an admin action. An Allow that names particular buckets is not widened.
     is_global = not resources or _ALL_BUCKETS in resources or statement.get("Effect") == "Deny"
     is_kms_key = bool(resources) and not any(map(is_admin_action, admin))
@@ -160,10 +160,6 @@ def _with_resource(statement: dict[str, Any]) -> list[Any]:
 
 def _takes_no_resource(action: object) -> bool:
     return isinstance(action, str) and action.lower().startswith(_WITHOUT_RESOURCE)
-
-
-def _listed(value: Any) -> list[Any]:
-    return value if isinstance(value, list) else [value]
 
 
 def _unique_members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -105,9 +105,9 @@ class Patterns:
         """The patterns without wildcards and variables."""
         return self._equal
 
-    def beginnings(self, lookup: Lookup) -> list[str]:
+    def allowed_prefixes(self, lookup: Lookup) -> list[str]:
         """Return the prefix of each `PREFIX*` pattern. Variables are substituted; patterns with unknown ones are skipped."""
-        found = [template.beginning(lookup) for template in self._templates]
+        found = [template.prefix(lookup) for template in self._templates]
         return [*self._prefixes, *(text for text in found if text is not None)]
 
 
@@ -123,7 +123,7 @@ class _Template:
         self._tokens = literal if self._is_plain else tokens
         self._folds_case = folds_case
 
-    def beginning(self, lookup: Lookup) -> str | None:
+    def prefix(self, lookup: Lookup) -> str | None:
         """Return the substituted prefix of a `PREFIX*` pattern; None for other patterns, or if a variable is unknown."""
         names = [token.name for token in self._tokens if type(token) is _Variable]
         if not (self._is_plain and self._is_open) or any(lookup(name) is None for name in names):

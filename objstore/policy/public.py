@@ -14,7 +14,7 @@ from objstore.policy.statement import ANYBODY
 
 __all__ = ["is_public"]
 
-_TYING_KEYS: Final = {
+_RESTRICTING_KEYS: Final = {
     "aws:sourcearn",
     "aws:sourcevpc",
     "aws:sourcevpce",
@@ -27,7 +27,7 @@ _TYING_KEYS: Final = {
     "s3:dataaccesspointarn",
     "s3:dataaccesspointaccount",
 }
-_TYING_OPERATORS: Final = frozenset(
+_RESTRICTING_OPERATORS: Final = frozenset(
     {"stringequals", "stringequalsignorecase", "stringlike", "arnequals", "arnlike"}
 )
 _PREFIX_BITS_MIN: Final = {4: 8, 6: 32}
@@ -38,32 +38,32 @@ def is_public(statements: Iterable[Mapping[str, Any]]) -> bool:
     """Return whether the JSON statements of a valid bucket policy grant public access."""
     return any(
         statement["Effect"] == "Allow"
-        and ("NotPrincipal" in statement or _means_everybody(statement["Principal"]))
-        and not _is_tied(statement.get("Condition", {}))
+        and ("NotPrincipal" in statement or _is_wildcard(statement["Principal"]))
+        and not _is_restricted(statement.get("Condition", {}))
         for statement in statements
     )
 
 
-def _means_everybody(principal: Any) -> bool:
+def _is_wildcard(principal: Any) -> bool:
     if principal == ANYBODY:
         return True
     named = principal.get("AWS", ())
     return named == ANYBODY or (isinstance(named, list) and ANYBODY in named)
 
 
-def _is_tied(conditions: Mapping[str, Mapping[str, Any]]) -> bool:
+def _is_restricted(conditions: Mapping[str, Mapping[str, Any]]) -> bool:
     """Return whether any condition restricts a statement to specific principals, sources or networks."""
     return any(
-        _ties(operator.lower(), key.lower(), value if isinstance(value, list) else [value])
+        _restricts(operator.lower(), key.lower(), value if isinstance(value, list) else [value])
         for operator, keys in conditions.items()
         for key, value in keys.items()
     )
 
 
-def _ties(operator: str, key: str, values: list[Any]) -> bool:
+def _restricts(operator: str, key: str, values: list[Any]) -> bool:
     if operator == "ipaddress" and key == "aws:sourceip":
         return all(map(_is_narrow, values))
-    if operator in _TYING_OPERATORS and key in _TYING_KEYS:
+    if operator in _RESTRICTING_OPERATORS and key in _RESTRICTING_KEYS:
         texts = [str(value) for value in values]
         return not any(text.lower() == "anonymous" or set(text) & set("*?$") for text in texts)
     return False

@@ -97,14 +97,14 @@ class Statement(Struct, frozen=True, kw_only=True):
             return True
         return self.actions.matches(action, no_values) != self.excludes_actions
 
-    def reach(self, question: Question) -> Reach:
+    def reach(self, request: Question) -> Reach:
         """Match the principal, resource and conditions. Return how directly the principal is named, or `NOT` for no match."""
-        lookup = question.lookup
-        reach = _ITSELF if self.principals is None else self._means(question.principal)
+        lookup = request.lookup
+        reach = _ITSELF if self.principals is None else self._match_principal(request.principal)
         if not reach:
             return reach
         try:
-            if self.resources.matches(question.resource, lookup) == self.excludes_resources:
+            if self.resources.matches(request.resource, lookup) == self.excludes_resources:
                 return _NOT
             for condition in self.conditions:
                 if not condition.holds(lookup):
@@ -113,7 +113,7 @@ class Statement(Struct, frozen=True, kw_only=True):
             return _NOT if self.is_allow else reach
         return reach
 
-    def _means(self, principal: Principal) -> Reach:
+    def _match_principal(self, principal: Principal) -> Reach:
         reach = _NOT
         for name in self.principals or ():
             found = principal.names.get(name)

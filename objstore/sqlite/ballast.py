@@ -27,11 +27,11 @@ T = TypeVar("T")
 
 KEPT_BYTES: Final = 8 * MIB
 
-ENDING: Final = "-room"
+SUFFIX: Final = "-room"
 """Suffix that is appended to the database's file name."""
 SMALL_DRIVE_SHARE: Final = 32
 """The ballast takes at most 1/32 of the drive."""
-RETAKE_EVERY_S: Final = 5.0
+RETRY_INTERVAL_S: Final = 5.0
 
 
 class BallastFile:
@@ -41,12 +41,12 @@ class BallastFile:
         """Open the file and allocate its space. A size of 0 disables the ballast."""
         self._file = -1
         self._size_bytes = size_bytes
-        self._taken_at = -RETAKE_EVERY_S
+        self._attempted_at = -RETRY_INTERVAL_S
         self.is_kept = False
         if not size_bytes:
             return
         try:
-            path = f"{database}{ENDING}"
+            path = f"{database}{SUFFIX}"
             self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
             status = os.fstatvfs(self._file)
             drive_bytes = status.f_blocks * status.f_frsize
@@ -61,13 +61,13 @@ class BallastFile:
         """Seconds until the next allocation attempt; None if the space is allocated or the file is not open."""
         if self.is_kept or self._file < 0:
             return None
-        return max(0.0, self._taken_at + RETAKE_EVERY_S - monotonic())
+        return max(0.0, self._attempted_at + RETRY_INTERVAL_S - monotonic())
 
     def take_if_due(self) -> None:
         """Allocate the space if the retry interval has passed and twice its size is free."""
         if self.wait_s != 0.0:
             return
-        self._taken_at = monotonic()
+        self._attempted_at = monotonic()
         try:
             status = os.fstatvfs(self._file)
             if status.f_bavail * status.f_frsize >= 2 * self._size_bytes:
@@ -75,15 +75,15 @@ class BallastFile:
                     os.pwrite(self._file, bytes(self._size_bytes), 0)
                 self.is_kept = True
         except OSError:
-            self._let_go()
+            self._deallocate()
 
     def give_up(self) -> bool:
         """Free the space and sync, so that other files can use it. Return whether it was allocated."""
-        was_kept, self.is_kept = self.is_kept, False
-        if was_kept:
-            self._taken_at = monotonic()
-            self._let_go()
-        return was_kept
+        was_allocated, self.is_kept = self.is_kept, False
+        if was_allocated:
+            self._attempted_at = monotonic()
+            self._deallocate()
+        return was_allocated
 
     def close(self) -> None:
         """Close the file. Its space stays allocated."""
@@ -91,7 +91,7 @@ class BallastFile:
         if file >= 0:
             os.close(file)
 
-    def _let_go(self) -> None:
+    def _deallocate(self) -> None:
         try:
             os.ftruncate(self._file, 0)
             os.fsync(self._file)
@@ -99,11 +99,11 @@ class BallastFile:
             return
 
 
-def open_with(room: BallastFile, open_database: Callable[[], T]) -> T:
+def open_with(ballast: BallastFile, open_database: Callable[[], T]) -> T:
     """Open a database. If the drive is full, release the ballast and try once more."""
     try:
         return open_database()
     except apsw.FullError:
-        if not room.give_up():
+        if not ballast.give_up():
             raise
         return open_database()

@@ -45,10 +45,10 @@ _OWNER_ONLY: Final = stat.S_IRUSR | stat.S_IWUSR
 PAGE_BYTES: Final = 4096
 INDEX_BYTES: Final = 128 * 1024
 """Size of the index of a 64 MiB WAL. The WAL stays smaller unless a reader blocks checkpoints."""
-STATEMENTS_KEPT: Final = 256
+STATEMENT_CACHE_SIZE: Final = 256
 """Size of the writer's prepared statement cache. Multi-row statements need an entry for each row count."""
 NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT)
-_OF_SYNCS: Final = (apsw.SQLITE_IOERR_FSYNC, apsw.SQLITE_IOERR_DIR_FSYNC)
+_SYNC_ERRORS: Final = (apsw.SQLITE_IOERR_FSYNC, apsw.SQLITE_IOERR_DIR_FSYNC)
 READER_BUSY_MS: Final = 2_000
 """Busy timeout of readers. They wait only while the WAL is being recovered or initialized."""
 _OPENED: Final[set[Path]] = set()
@@ -75,14 +75,14 @@ def open_writer(
     index.
     """
     check_library()
-    if not _has_room(path):
+    if not _has_space(path):
         raise apsw.FullError("not enough free space to open a database")
     flags = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE
     is_new = _make_private(path)
     forget_cached(path)
     _OPENED.add(path)
     connection = apsw.Connection(
-        str(path), flags=flags, vfs=vfs, statementcachesize=STATEMENTS_KEPT
+        str(path), flags=flags, vfs=vfs, statementcachesize=STATEMENT_CACHE_SIZE
     )
     try:
         with FullAsSuch(connection):
@@ -99,7 +99,7 @@ def open_writer(
 def _prepare(
     connection: apsw.Connection, path: Path, *, application_id: int, cache_kib: int
 ) -> None:
-    _keep_plans(connection)
+    _stabilize_plans(connection)
     _set(
         connection,
         page_size=PAGE_BYTES,
@@ -134,8 +134,8 @@ def _make_private(path: Path) -> bool:
         mode = path.stat().st_mode
         for end in ("-wal", "-shm"):
             with suppress(OSError):  # missing, or owned by another user
-                beside = path.with_name(path.name + end)
-                beside.chmod(stat.S_IMODE(beside.stat().st_mode & mode))
+                sidecar = path.with_name(path.name + end)
+                sidecar.chmod(stat.S_IMODE(sidecar.stat().st_mode & mode))
         return False
     except OSError as error:
         if error.errno in NO_ROOM:
@@ -169,10 +169,10 @@ def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:
     for the index, no other connection can be open, so this one locks exclusively and keeps the index in private memory.
     """
     check_library()
-    is_shared = Path(f"{path}-shm").exists() or _has_room(path)
+    is_shared = Path(f"{path}-shm").exists() or _has_space(path)
     _OPENED.add(path)
     connection = apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE)
-    _keep_plans(connection)
+    _stabilize_plans(connection)
     _set(
         connection,
         locking_mode="NORMAL" if is_shared else "EXCLUSIVE",
@@ -206,39 +206,39 @@ class FullAsSuch:
         error: BaseException | None,
         _trace: TracebackType | None,
     ) -> None:
-        if isinstance(error, apsw.IOError | apsw.CantOpenError) and self._is_for_room(error):
+        if isinstance(error, apsw.IOError | apsw.CantOpenError) and self._is_out_of_space(error):
             raise apsw.FullError(f"not enough free space: {error}") from error
 
-    def _is_for_room(self, error: apsw.Error) -> bool:
+    def _is_out_of_space(self, error: apsw.Error) -> bool:
         kind = getattr(error, "extendedresult", 0)
-        if kind in _OF_SYNCS:
+        if kind in _SYNC_ERRORS:
             return False  # a failed sync may have lost earlier writes, so recovery must run
         return kind == apsw.SQLITE_IOERR_SHMSIZE or self._connection.system_errno in NO_ROOM
 
 
-def _has_room(path: Path) -> bool:
+def _has_space(path: Path) -> bool:
     """Return whether there is space for the WAL index. The blocks of an existing index count as free."""
     try:
         status = os.statvfs(path.parent)
-        room_bytes = status.f_bavail * status.f_frsize
+        free_bytes = status.f_bavail * status.f_frsize
         with suppress(FileNotFoundError):
-            room_bytes += Path(f"{path}-shm").stat().st_blocks * 512
+            free_bytes += Path(f"{path}-shm").stat().st_blocks * 512
     except OSError:
         return True  # opening the file will report the error
-    return room_bytes >= INDEX_BYTES
+    return free_bytes >= INDEX_BYTES
 
 
 def descriptors_of(path: Path) -> list[int]:
     """Return this process's open descriptors of a file. Reuse them: opening and closing another would drop SQLite's locks."""
     target = os.path.realpath(path)
-    return [number for number in machine.descriptors() or () if _leads_to(number, target)]
+    return [number for number in machine.descriptors() or () if _refers_to(number, target)]
 
 
 def _may_be_open(path: Path) -> bool:
     return path in _OPENED if machine.descriptors() is None else bool(descriptors_of(path))
 
 
-def _leads_to(descriptor: int, target: str) -> bool:
+def _refers_to(descriptor: int, target: str) -> bool:
     try:
         return os.readlink(f"/proc/self/fd/{descriptor}") == target  # noqa: PTH115 - runs for every open file
     except OSError:
@@ -259,7 +259,7 @@ def _allocate(descriptor: int) -> None:
             raise apsw.FullError("not enough free space for the WAL index") from error
 
 
-def _keep_plans(connection: apsw.Connection) -> None:
+def _stabilize_plans(connection: apsw.Connection) -> None:
     """Enable SQLite's query planner stability guarantee, so that each statement is planned once.
 
     Otherwise SQLite plans a join again for each bound value, which costs four times as much as the lookup. Without table

@@ -54,24 +54,24 @@ class FileFormat(Struct, frozen=True):
         return max((self.version, *self.extensions))
 
 
-def bring_up(connection: apsw.Connection, path: Path, wanted: FileFormat) -> None:
+def bring_up(connection: apsw.Connection, path: Path, target: FileFormat) -> None:
     """Create the schema of a new database, or migrate an older one to the current format version.
 
     Raises `UnknownFormat` for a newer format, and `apsw.FullError` if there is no space for the pre-migration copy.
     """
     found: int = connection.pragma("user_version")
-    if found > wanted.newest:
-        raise UnknownFormat(f"{wanted.noun} was written by a newer version", version=found)
-    if found >= wanted.version:
+    if found > target.newest:
+        raise UnknownFormat(f"{target.noun} was written by a newer version", version=found)
+    if found >= target.version:
         _remove_copies(path)
         return
     if found == 0:
-        _change(connection, wanted.version, lambda new: _run(new, wanted.create()))
+        _commit_step(connection, target.version, lambda new: _run(new, target.create()))
         return
-    _keep_copy(connection, path, found)
-    for version in range(found, wanted.version):
+    _back_up(connection, path, found)
+    for version in range(found, target.version):
         _log.info("format_changes", file=str(path), to=version + 1)
-        _change(connection, version + 1, wanted.steps[version])
+        _commit_step(connection, version + 1, target.steps[version])
         connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
 
 
@@ -81,15 +81,15 @@ def format_of(connection: apsw.Connection) -> int:
     return found
 
 
-def extend(connection: apsw.Connection, wanted: FileFormat, version: int) -> None:
+def extend(connection: apsw.Connection, target: FileFormat, version: int) -> None:
     """Apply the missing extensions up to a format. They are committed or rolled back with the caller's open transaction."""
     check(connection.in_transaction, "a format is extended outside a transaction")
     for missing in range(format_of(connection) + 1, version + 1):
-        _run(connection, wanted.extensions[missing]())
+        _run(connection, target.extensions[missing]())
         connection.execute(f"PRAGMA user_version={missing}", can_cache=False)
 
 
-def _change(connection: apsw.Connection, version: int, step: Step) -> None:
+def _commit_step(connection: apsw.Connection, version: int, step: Step) -> None:
     connection.execute("BEGIN IMMEDIATE")
     try:
         step(connection)
@@ -114,7 +114,7 @@ def _remove_copies(path: Path) -> None:
         copy.unlink(missing_ok=True)
 
 
-def _keep_copy(connection: apsw.Connection, path: Path, found: int) -> None:
+def _back_up(connection: apsw.Connection, path: Path, found: int) -> None:
     """Make a durable pre-migration copy of the database, unless an interrupted startup already made one."""
     if all(copy.name.endswith(_PART) for copy in _copies(path)):
         _log.info("format_copied", file=str(path), format=found)

@@ -29,7 +29,7 @@ from objstore.sqlite.file import descriptors_of
 
 __all__ = ["FreePages"]
 
-WORTH_BYTES: Final = MIB
+RECLAIM_BYTES_MIN: Final = MIB
 """Minimum reclaimable space for which the freelist is scanned."""
 HEADER_BYTES: Final = 100
 
@@ -54,14 +54,14 @@ class FreePages:
         self._descriptor = descriptors[0] if len(descriptors) == 1 else -1
         self._seen: set[int] = set()
         """Freelist trunk pages that the current scan has processed."""
-        self._left_bytes = 0
+        self._unreclaimable_bytes = 0
         """Space that the last scan could not reclaim."""
-        self.room_bytes = 0
+        self.reclaimable_bytes = 0
         """Space still allocated to free pages at the last measurement."""
         self.is_due = self._descriptor >= 0
         """Whether a scan is needed because pages may have been freed."""
 
-    def give_back(self, is_wanted: Callable[[], bool]) -> None:
+    def reclaim(self, has_writes: Callable[[], bool]) -> None:
         """Punch holes until done or until `has_writes` returns true. The WAL must be fully checkpointed. Raises `apsw.Error`."""
         if self._descriptor < 0:
             return
@@ -70,20 +70,20 @@ class FreePages:
         except apsw.BusyError:
             return  # an unexpected connection holds the write lock
         try:
-            self.is_due = not self._round(is_wanted)
+            self.is_due = not self._scan(has_writes)
         except OSError:
             self.is_due = False  # SQLite will report the same error
         finally:
             self._connection.execute("ROLLBACK")
 
-    def _round(self, is_wanted: Callable[[], bool]) -> bool:
+    def _scan(self, has_writes: Callable[[], bool]) -> bool:
         """Start or resume a scan of the freelist. Return False if pending writes interrupted it."""
         header = self._header()
         if header is None:
             return True
         self._measure(header)
-        self._left_bytes = min(self._left_bytes, self.room_bytes)
-        if self.room_bytes - self._left_bytes < WORTH_BYTES:
+        self._unreclaimable_bytes = min(self._unreclaimable_bytes, self.reclaimable_bytes)
+        if self.reclaimable_bytes - self._unreclaimable_bytes < RECLAIM_BYTES_MIN:
             return True
         for trunk, leaves in self._freelist(header):
             if trunk == header.first_trunk or trunk in self._seen:
@@ -91,18 +91,18 @@ class FreePages:
             if not self._release(leaves):
                 break
             self._seen.add(trunk)
-            if is_wanted():
+            if has_writes():
                 self._measure(header)
                 return False
         self._seen.clear()
         self._measure(header)
-        self._left_bytes = self.room_bytes
+        self._unreclaimable_bytes = self.reclaimable_bytes
         return True
 
     def _measure(self, header: _Header) -> None:
         """Compute the reclaimable space: the allocated size of the file minus the pages in use."""
         used_bytes = (header.pages_count - header.free_count) * self._page_bytes
-        self.room_bytes = max(0, os.fstat(self._descriptor).st_blocks * 512 - used_bytes)
+        self.reclaimable_bytes = max(0, os.fstat(self._descriptor).st_blocks * 512 - used_bytes)
 
     def _header(self) -> _Header | None:
         """Read the header from the database file. Return None if the WAL holds a newer one."""

@@ -33,8 +33,8 @@ from objstore.storage.publish import create_directory, create_file, replace_file
 from objstore.storage.system import SYSTEM, System
 
 __all__ = [
+    "BOOTSTRAP_NAME",
     "CLUSTER_SECRET_NAME",
-    "FOUNDING_NAME",
     "IDENTITY_NAME",
     "MARK_NAME",
     "NODE_NAME",
@@ -55,7 +55,7 @@ __all__ = [
 IDENTITY_NAME: Final = "objstore-drive.json"
 MARK_NAME: Final = "objstore-store.json"
 NODE_NAME: Final = "objstore-node.json"
-FOUNDING_NAME: Final = "objstore-founding"
+BOOTSTRAP_NAME: Final = "objstore-founding"
 CLUSTER_SECRET_NAME: Final = "cluster-secret"  # noqa: S105 - a file name
 SHARDS_NAME: Final = "shards"
 TMP_NAME: Final = "tmp"
@@ -66,7 +66,7 @@ _FORMAT_VERSION: Final = 1
 _FAN_OUT: Final = tuple(f"{number:02x}" for number in range(DIRECTORIES_COUNT))
 _OWN_DIRECTORIES: Final = (SHARDS_NAME, TMP_NAME, TRASH_NAME, QUARANTINE_NAME)
 # A running node may write the two mark files into a directory that was just wiped.
-_FILES_WITHOUT_DATA: Final = (IDENTITY_NAME, FOUNDING_NAME, MARK_NAME, NODE_NAME)
+_FILES_WITHOUT_DATA: Final = (IDENTITY_NAME, BOOTSTRAP_NAME, MARK_NAME, NODE_NAME)
 _PLACEHOLDERS: Final = (".gitkeep", ".keep", ".gitignore", ".DS_Store")
 """Placeholder files of version control systems and file managers."""
 _IGNORED_NAMES: Final = (
@@ -132,7 +132,7 @@ def format_drive(
             create_directory(path, system)
         _check_blank(directory)
         if is_founding:
-            replace_file(directory / FOUNDING_NAME, b"", system)
+            replace_file(directory / BOOTSTRAP_NAME, b"", system)
         _create_directories(directory, system)
         create_file(directory / IDENTITY_NAME, _encode_identity(identity), system)
     except OSError as error:
@@ -168,10 +168,10 @@ def set_aside(directory: Path, names: Iterable[str], *, mark: str, system: Syste
 def remove_files(directory: Path, names: Iterable[str], system: System = SYSTEM) -> None:
     """Remove files from a drive, in order and durably. Missing files are skipped. Raises `DriveUnavailable`."""
     try:
-        there = [name for name in names if (directory / name).exists()]
-        for name in there:
+        present = [name for name in names if (directory / name).exists()]
+        for name in present:
             system.unlink(directory / name)
-        if there:
+        if present:
             sync_directory(directory, system)
     except OSError as error:
         raise _unavailable("files cannot be removed", directory, error) from error
@@ -189,9 +189,9 @@ def _create_directories(directory: Path, system: System) -> None:
     for name in _OWN_DIRECTORIES:
         create_directory(directory / name, system)
     shards = directory / SHARDS_NAME
-    there = {path.name for path in shards.iterdir()}
+    present = {path.name for path in shards.iterdir()}
     for name in _FAN_OUT:
-        if name not in there:
+        if name not in present:
             system.make_directory(shards / name)
     sync_directory(shards, system)
 
@@ -199,8 +199,8 @@ def _create_directories(directory: Path, system: System) -> None:
 def _has_directories(directory: Path) -> bool:
     if not all((directory / name).is_dir() for name in _OWN_DIRECTORIES):
         return False
-    there = {path.name for path in (directory / SHARDS_NAME).iterdir()}
-    return there.issuperset(_FAN_OUT)
+    present = {path.name for path in (directory / SHARDS_NAME).iterdir()}
+    return present.issuperset(_FAN_OUT)
 
 
 def _check_blank(directory: Path) -> None:

@@ -46,5 +46,5 @@ def write_node(directory: Path, cluster_id: str, node_id: NodeId, system: System
 
 
 def _record(cluster_id: str, node_id: NodeId) -> _NodeFile:
-    said = f"{_FORMAT_VERSION}\n{cluster_id}\n{node_id}\n"
-    return _NodeFile(_FORMAT_VERSION, cluster_id, node_id, xxhash.xxh3_64_hexdigest(said.encode()))
+    text = f"{_FORMAT_VERSION}\n{cluster_id}\n{node_id}\n"
+    return _NodeFile(_FORMAT_VERSION, cluster_id, node_id, xxhash.xxh3_64_hexdigest(text.encode()))

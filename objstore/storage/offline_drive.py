@@ -21,37 +21,37 @@ class OfflineDrive:
         self._cause = cause
 
     async def ping(self) -> None:
-        raise self._refusal()
+        raise self._error()
 
     async def usage(self) -> DriveUsage:
-        raise self._refusal()
+        raise self._error()
 
     async def write(self, shards: Sequence[NewShard]) -> None:  # noqa: ARG002 - required by the interface
-        raise self._refusal()
+        raise self._error()
 
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:  # noqa: ARG002
-        raise self._refusal()
+        raise self._error()
 
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:  # noqa: ARG002
         return None
 
     async def stat(self, shard_id: ShardId) -> ShardHeader:  # noqa: ARG002 - required by the interface
-        raise self._refusal()
+        raise self._error()
 
     async def verify(self, shard_id: ShardId) -> ShardHeader:  # noqa: ARG002
-        raise self._refusal()
+        raise self._error()
 
     async def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool = False) -> int:  # noqa: ARG002
-        raise self._refusal()
+        raise self._error()
 
     async def purge_trash(self, deleted_before: Instant) -> TrashReport:  # noqa: ARG002
-        raise self._refusal()
+        raise self._error()
 
     async def trash_bytes(self) -> int:
-        raise self._refusal()
+        raise self._error()
 
     async def list_names(self, directory: int) -> tuple[str, ...]:  # noqa: ARG002
-        raise self._refusal()
+        raise self._error()
 
-    def _refusal(self) -> DriveUnavailable:
+    def _error(self) -> DriveUnavailable:
         return DriveUnavailable(self._cause, drive=self.drive_id)

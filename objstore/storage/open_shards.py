@@ -151,14 +151,14 @@ class OpenShards:
         self.drop((shard_id,))
         return None
 
-    def keep(self, shard_id: ShardId, opened: OpenShard) -> None:
+    def add(self, shard_id: ShardId, opened: OpenShard) -> None:
         """Add an open file to the cache. Its header must already have been read."""
-        forgotten: dict[ShardId, OpenShard] = {}
+        evicted: dict[ShardId, OpenShard] = {}
         with self._lock:
             self._recent[shard_id] = opened
             if len(self._recent) >= self._generation_max:
-                forgotten = self._turn()
-        forgotten.clear()
+                evicted = self._rotate()
+        evicted.clear()
 
     def drop(self, shard_ids: Iterable[ShardId]) -> None:
         """Evict files that were deleted or failed a read."""
@@ -169,16 +169,16 @@ class OpenShards:
                 dropped.append(self._older.pop(shard_id, None))
         dropped.clear()  # closes the files outside the lock
 
-    def forget_idle(self) -> None:
+    def evict_idle(self) -> None:
         """Evict the older generation and start a new one. Closing its files may block."""
         with self._lock:
-            forgotten = self._turn()
-        forgotten.clear()
+            evicted = self._rotate()
+        evicted.clear()
 
-    def forget_all(self) -> None:
-        self.forget_idle()
-        self.forget_idle()
+    def evict_all(self) -> None:
+        self.evict_idle()
+        self.evict_idle()
 
-    def _turn(self) -> dict[ShardId, OpenShard]:
-        forgotten, self._older, self._recent = self._older, self._recent, {}
-        return forgotten
+    def _rotate(self) -> dict[ShardId, OpenShard]:
+        evicted, self._older, self._recent = self._older, self._recent, {}
+        return evicted

@@ -53,7 +53,7 @@ class DriveSettings(msgspec.Struct, frozen=True):
     """Maximum number of concurrent operations. More threads help only devices with deep queues."""
     reserve_bytes: int | None = None
     """The free-space reserve; None for the default of `objstore.storage.headroom`. If it is too small, deletes can fail."""
-    kept_shards: int = GENERATION_MAX
+    cache_size: int = GENERATION_MAX
     """Size of one generation of the open file cache (`objstore.storage.open_shards`)."""
 
 
@@ -81,7 +81,7 @@ class PosixDrive:
         self._waiting: dict[ThreadCall[Any], Flow] = {}
         self._read_intervals: dict[ThreadCall[Any], int] = {}
         """The number of maintenance intervals for which each pending read has waited."""
-        self._tend_timer: asyncio.TimerHandle | None = None
+        self._maintenance_timer: asyncio.TimerHandle | None = None
 
     @classmethod
     def open(
@@ -125,7 +125,7 @@ class PosixDrive:
         """
         directory = directory.absolute()
         identity = _identity_within(directory, cluster_id)
-        if not _is_locked(directory):
+        if not is_served(directory):
             raise DriveUnavailable("no server has the drive open", drive=str(directory))
         shards = _shards_of(directory, identity, settings, system)
         return cls(identity, shards, clock=clock, lock_fd=-1, threads=settings.threads)
@@ -136,8 +136,8 @@ class PosixDrive:
         With `cancels=False`, queued operations still run, so their callers get a result or an error instead of a cancellation.
         """
         self._is_closed = True
-        if self._tend_timer is not None and not self._reads.pending:
-            self._tend_timer.cancel()
+        if self._maintenance_timer is not None and not self._reads.pending:
+            self._maintenance_timer.cancel()
         self._shards.close_files()
         self._threads.close(cancels=cancels)
         lock_fd, self._lock_fd = self._lock_fd, -1
@@ -150,13 +150,13 @@ class PosixDrive:
         return self._shards.failure
 
     @property
-    def has_given_up(self) -> bool:
+    def is_disabled(self) -> bool:
         """Whether a failed fsync has disabled the drive until it is reopened."""
-        return self._shards.has_given_up
+        return self._shards.is_disabled
 
     def retire(self, cause: str) -> None:
         """Disable the drive in this process because it failed in another one."""
-        self._shards.give_up(cause)
+        self._shards.disable(cause)
 
     @property
     def stalled_s(self) -> float:
@@ -203,13 +203,13 @@ class PosixDrive:
     async def write(self, shards: Sequence[NewShard]) -> None:
         work = partial(self._write, shards, self._suspensions_count)
         with tracing.span("disk write", drive=self.drive_id):
-            await self._follow(self._writes, work)
+            await self._run_tracked(self._writes, work)
 
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
-        self._tend_later()
+        self._schedule_maintenance()
         work = partial(self._shards.read, shard_id, start=start, length=length)
         with tracing.span("disk read", drive=self.drive_id):
-            return await self._follow(self._reads, work)
+            return await self._run_tracked(self._reads, work)
 
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:
         if self._is_closed or self._suspension:
@@ -217,7 +217,7 @@ class PosixDrive:
         return self._shards.read_cached(shard_id, start=start, length=length)
 
     async def stat(self, shard_id: ShardId) -> ShardHeader:
-        return await self._follow(self._reads, partial(self._shards.stat, shard_id))
+        return await self._run_tracked(self._reads, partial(self._shards.stat, shard_id))
 
     async def verify(self, shard_id: ShardId) -> ShardHeader:
         return await self._run(partial(self._shards.verify, shard_id))
@@ -258,7 +258,7 @@ class PosixDrive:
         self._threads.submit(call)
         return call.future
 
-    def _follow(self, flow: Flow, work: Callable[[], T]) -> asyncio.Future[T]:
+    def _run_tracked(self, flow: Flow, work: Callable[[], T]) -> asyncio.Future[T]:
         """Run an operation that a healthy drive completes quickly, and watch it for a stall."""
         self._check_open()
         call = ThreadCall(work, self._on_end)
@@ -271,18 +271,18 @@ class PosixDrive:
         self._waiting.pop(call).end(monotonic())
         self._read_intervals.pop(call, None)
 
-    def _tend_later(self) -> None:
-        if self._tend_timer is None:
-            self._tend_timer = asyncio.get_running_loop().call_later(_IDLE_S, self._tend)
+    def _schedule_maintenance(self) -> None:
+        if self._maintenance_timer is None:
+            self._maintenance_timer = asyncio.get_running_loop().call_later(_IDLE_S, self._maintain)
 
-    def _tend(self) -> None:
+    def _maintain(self) -> None:
         """Fail overdue reads and close idle files. Repeats while there are reads or open files."""
-        self._tend_timer = None
+        self._maintenance_timer = None
         self._fail_overdue_reads()
         if not self._is_closed:
             self._threads.submit(ThreadCall(self._shards.close_idle))
         if self._read_intervals or (self._shards.open_files_count and not self._is_closed):
-            self._tend_later()
+            self._schedule_maintenance()
 
     def _fail_overdue_reads(self) -> None:
         self._read_intervals = {
@@ -310,7 +310,7 @@ def _shards_of(
         identity.drive_id,
         reserve_bytes=settings.reserve_bytes,
         system=system,
-        kept_shards=settings.kept_shards,
+        cache_size=settings.cache_size,
     )
 
 
@@ -325,14 +325,6 @@ def _identity_within(directory: Path, cluster_id: str) -> DriveIdentity:
             cluster=identity.cluster_id,
         )
     return identity
-
-
-def _is_locked(directory: Path) -> bool:
-    try:
-        os.close(_lock(directory))
-    except DriveUnavailable:
-        return True
-    return False
 
 
 def is_served(directory: Path) -> bool:
@@ -360,11 +352,11 @@ def _lock(directory: Path) -> int:
             ) from error
         except OSError as error:
             os.close(fd)
-            refusal = error.strerror or str(error)
+            reason = error.strerror or str(error)
         else:
             return fd
     raise DriveUnavailable(
         "the drive's filesystem does not support file locks, which prevent two servers from using one directory",
         drive=str(directory),
-        reason=refusal,
+        reason=reason,
     )

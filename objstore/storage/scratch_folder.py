@@ -25,7 +25,7 @@ class ScratchFolder:
         for left in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*"):
             with suppress(OSError):
                 if left.lstat().st_uid == os.geteuid():
-                    _remove(left, _held(left))
+                    _remove(left, _lock_folder(left))
         self.path, self._lock = _make()
 
     def close(self) -> None:
@@ -38,10 +38,10 @@ def _make() -> tuple[Path, int]:
         path = Path(tempfile.mkdtemp(prefix=_PREFIX))
         with suppress(BlockingIOError, FileNotFoundError):
             # Another process removed it as abandoned.
-            return path, _held(path)
+            return path, _lock_folder(path)
 
 
-def _held(path: Path) -> int:
+def _lock_folder(path: Path) -> int:
     """Lock a folder and return the descriptor. Raises `OSError` if it is already locked or no longer exists."""
     folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     try:

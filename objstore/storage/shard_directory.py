@@ -76,12 +76,12 @@ __all__ = ["ShardDirectory", "verify_file"]
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 _NO_UNNAMED_FILES: Final = (errno.EOPNOTSUPP, errno.EISDIR, errno.EINVAL, errno.ENOENT)
 _NO_DIRECT_IO: Final = (errno.EINVAL, errno.EOPNOTSUPP)
-_NO_READS_AT_ONCE: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
+_NO_NOWAIT_READS: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
 _NO_MORE_FILES: Final = (errno.EMFILE, errno.ENFILE)
 _VERIFY_BYTES: Final = 1 * MIB
-_AT_ONCE_BYTES_MAX: Final = 1 * MIB
+_CACHED_READ_BYTES_MAX: Final = 1 * MIB
 """Largest read served on the event loop. Copying and verifying 1 MiB takes 150 microseconds, a thread handoff 100."""
-_VOUCHED_S: Final = 0.1
+_IDENTITY_CHECK_S: Final = 0.1
 """How long reads rely on the last check of the drive's identity file."""
 _AMPLE_BYTES: Final = 8 * GIB
 _AMPLE_FILES: Final = 100_000
@@ -101,7 +101,7 @@ class ShardDirectory:
         *,
         reserve_bytes: int | None,
         system: System,
-        kept_shards: int = GENERATION_MAX,
+        cache_size: int = GENERATION_MAX,
     ) -> None:
         self._root = directory
         self._drive_id = drive_id
@@ -116,13 +116,13 @@ class ShardDirectory:
         self._reads_directly = True
         self._completing = Lock()
         self._history = ReadHistory()
-        self._open_shards = OpenShards(kept_shards)
-        self._vouched_until_s = 0.0
+        self._open_shards = OpenShards(cache_size)
+        self._identity_valid_until_s = 0.0
         self._ample_until_s = 0.0
         self._fan_out: dict[str, Path] = {}
-        self._reads_at_once = True
+        self._has_nowait_reads = True
         self._failure = ""
-        self._refusal = ""
+        self._write_error = ""
         self._errors_count = 0
 
     @property
@@ -131,14 +131,14 @@ class ShardDirectory:
 
         After a failed fsync, all operations fail. After any other write error, reads still work.
         """
-        return self._failure or self._refusal
+        return self._failure or self._write_error
 
     @property
-    def has_given_up(self) -> bool:
+    def is_disabled(self) -> bool:
         """Whether all operations fail until the directory is reopened."""
         return bool(self._failure)
 
-    def give_up(self, cause: str) -> None:
+    def disable(self, cause: str) -> None:
         """Fail all further operations, because another process saw the drive fail."""
         self._failure = self._failure or cause
 
@@ -164,7 +164,7 @@ class ShardDirectory:
         return msgspec.structs.replace(usage, errors_count=self._errors_count)
 
     def write(self, shards: Sequence[NewShard]) -> None:
-        self._check_room(sum(len(shard.payload) + PREFIX_BYTES for shard in shards))
+        self._check_space(sum(len(shard.payload) + PREFIX_BYTES for shard in shards))
         try:
             self._write(shards)
         except FileNotFoundError:
@@ -202,16 +202,16 @@ class ShardDirectory:
             for parent in changed:
                 self._sync_directory(parent)
         except (OSError, ObjstoreError) as error:
-            self._take_back(linked)
+            self._unlink_all(linked)
             if isinstance(error, OSError) and not isinstance(error, FileNotFoundError):
                 if error.errno in FAILURES:
-                    self._refusal = f"drive cannot be written: {error.strerror}"
+                    self._write_error = f"drive cannot be written: {error.strerror}"
                 raise self._translated(error) from error
             raise
 
     def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
         """Return a verified range of a shard, which may be in the trash."""
-        self._vouch()
+        self._check_identity_if_due()
         stop = start + length
         opened = self._open_shards.get(shard_id)
         if opened is not None:
@@ -231,7 +231,7 @@ class ShardDirectory:
             raise
         except (OSError, Corrupt) as error:
             raise self._damaged(shard_id, error) from error
-        self._open_shards.keep(shard_id, opened)
+        self._open_shards.add(shard_id, opened)
         return data
 
     def _read_directly(self, shard_id: ShardId, start: int, stop: int) -> Buffer | None:
@@ -255,9 +255,9 @@ class ShardDirectory:
 
         Also returns None when the identity check is due, because open files keep working after their directory is removed.
         """
-        if not self._reads_at_once or self._failure or length > _AT_ONCE_BYTES_MAX:
+        if not self._has_nowait_reads or self._failure or length > _CACHED_READ_BYTES_MAX:
             return None
-        if monotonic() > self._vouched_until_s:
+        if monotonic() > self._identity_valid_until_s:
             return None
         opened = self._open_shards.get(shard_id)
         if opened is None:
@@ -266,7 +266,7 @@ class ShardDirectory:
             return opened.read_cached(shard_id, start, start + length)
         except OSError as error:
             # Network filesystems reject non-blocking reads. Stop trying, because even `fstat` can wait for the network there.
-            self._reads_at_once = error.errno not in _NO_READS_AT_ONCE
+            self._has_nowait_reads = error.errno not in _NO_NOWAIT_READS
             return None
         except Corrupt:
             return None
@@ -278,11 +278,11 @@ class ShardDirectory:
 
     def close_idle(self) -> None:
         """Close cached files that have not been read since the previous call."""
-        self._open_shards.forget_idle()
+        self._open_shards.evict_idle()
 
     def close_files(self) -> None:
         """Empty the open file cache. A file that is being read closes when that read ends."""
-        self._open_shards.forget_all()
+        self._open_shards.evict_all()
 
     def stat(self, shard_id: ShardId) -> ShardHeader:
         fd = self._open(shard_id, with_trash=False)
@@ -402,7 +402,7 @@ class ShardDirectory:
     def _path(self, shard_id: ShardId) -> Path:
         return self._directory(shard_id) / shard_id.name
 
-    def _check_room(self, size_bytes: int) -> None:
+    def _check_space(self, size_bytes: int) -> None:
         """Raise `StorageFull` if a write would use the reserve even after the trash is emptied."""
         now_s = monotonic()
         if now_s < self._ample_until_s:
@@ -483,7 +483,7 @@ class ShardDirectory:
         try:
             self._link(fd, temporary, path)
         except FileExistsError:
-            if self._holds_already(shard):
+            if self._has_identical(shard):
                 return False
             self._system.rename(path, self._root / QUARANTINE_NAME / path.name)
             self._open_shards.drop((shard.header.shard_id,))
@@ -496,7 +496,7 @@ class ShardDirectory:
         else:
             self._system.link(temporary, path)
 
-    def _holds_already(self, shard: NewShard) -> bool:
+    def _has_identical(self, shard: NewShard) -> bool:
         """Return True if the stored shard is identical, and False if it is corrupt. Raises if it is intact but different."""
         shard_id = shard.header.shard_id
         try:
@@ -536,7 +536,7 @@ class ShardDirectory:
         self._failure = f"drive is out of service because fsync failed: {error.strerror}"
         raise DriveUnavailable(self._failure, drive=self._drive_id) from error
 
-    def _take_back(self, linked: Sequence[Path]) -> None:
+    def _unlink_all(self, linked: Sequence[Path]) -> None:
         for path in linked:
             try:
                 self._system.unlink(path)
@@ -544,11 +544,11 @@ class ShardDirectory:
                 # The drive is failing; the sweep finds the unreferenced shard when it is back.
                 return
 
-    def _vouch(self) -> None:
+    def _check_identity_if_due(self) -> None:
         """Check the drive's identity, at most every 0.1 seconds. Raises `DriveUnavailable`."""
-        if self._failure or (now_s := monotonic()) > self._vouched_until_s:
+        if self._failure or (now_s := monotonic()) > self._identity_valid_until_s:
             self.check_in_service()
-            self._vouched_until_s = now_s + _VOUCHED_S
+            self._identity_valid_until_s = now_s + _IDENTITY_CHECK_S
 
     def _open(self, shard_id: ShardId, *, with_trash: bool, direct: int = 0) -> int:
         """Open a shard for reading. Raises `OSError` only if the filesystem rejects the flag `direct`."""
@@ -579,7 +579,7 @@ class ShardDirectory:
         except OSError as error:
             if error.errno not in _NO_MORE_FILES:
                 raise
-            self._open_shards.forget_all()
+            self._open_shards.evict_all()
             return os.open(path, flags)
 
     def _damaged(self, shard_id: ShardId, error: OSError | Corrupt) -> ObjstoreError:
@@ -621,8 +621,8 @@ def _stamp(path: Path) -> tuple[int, int, int, int]:
 
 def _aligned_pieces(prefix: bytes, payload: memoryview) -> list[memoryview]:
     """Return a shard file's contents as aligned buffers. The last one is zero-padded, so the caller must truncate the file."""
-    room = BUFFERS.take(len(prefix) + ALIGNMENT_BYTES)
-    head, last = room[: len(prefix)], room[len(prefix) :]
+    buffer = BUFFERS.take(len(prefix) + ALIGNMENT_BYTES)
+    head, last = buffer[: len(prefix)], buffer[len(prefix) :]
     head[:] = prefix
     whole = len(payload) - len(payload) % ALIGNMENT_BYTES
     if whole == len(payload):
@@ -634,8 +634,8 @@ def _aligned_pieces(prefix: bytes, payload: memoryview) -> list[memoryview]:
 
 def _read_aligned(fd: int, size: int, offset: int) -> memoryview:
     """Read up to `size` bytes into an aligned buffer, as direct I/O requires."""
-    room = BUFFERS.take(-(-size // ALIGNMENT_BYTES) * ALIGNMENT_BYTES)
-    return room[: min(size, os.preadv(fd, [room], offset))]
+    buffer = BUFFERS.take(-(-size // ALIGNMENT_BYTES) * ALIGNMENT_BYTES)
+    return buffer[: min(size, os.preadv(fd, [buffer], offset))]
 
 
 def _read_prefix(fd: int, shard_id: ShardId) -> ShardPrefix:

@@ -145,7 +145,7 @@ def test_discarded_versions_never_return(store, monkeypatch, seconds):
     """The request runs out of time after one version, and the server restarts before it has deleted the rest."""
     monkeypatch.setattr(window, "_PAGE_ROWS", 1)
     monkeypatch.setattr(window, "RELEASE_S", 0)
-    monkeypatch.setattr(retired, "_RELEASED_AT_ONCE", 1)
+    monkeypatch.setattr(retired, "_RELEASED_MAX", 1)
 
     async def idle(_):
         return JobState.IDLE

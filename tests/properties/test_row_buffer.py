@@ -109,7 +109,7 @@ def test_what_is_forgotten_is_neither_written_nor_read():
         buffer = RowBuffer(connection)
         buffer.put_current(1, row_of(b"a", 1))
         buffer.add_inline(1, b"x")
-        buffer.forget()
+        buffer.clear()
         assert buffer.current(1, b"a") is None
         buffer.write()
         assert rows_in(connection) == ({}, {})

@@ -90,7 +90,7 @@ class Coordinator:
         self._balance = LeaderBalance()
         self._moves: dict[PartitionId, ReplicaId] = {}
         """Leadership transfers that have yet to be requested."""
-        self._handed_over: dict[PartitionId, ReplicaId] = {}
+        self._ready_transfers: dict[PartitionId, ReplicaId] = {}
 
     def change_layout(self, layout: Layout) -> None:
         """Switch to a new ring or electorate."""
@@ -108,7 +108,7 @@ class Coordinator:
         self._reports[node] = (now, report)
         for partition, epoch in report.promised.items():
             self.promised[partition] = max(epoch, self.promised.get(partition, Epoch(0)))
-        self._handed_over.update(report.handed_over)
+        self._ready_transfers.update(report.handed_over)
         if self._knows_ring(report):
             for partition in report.serving:
                 self._members[partition] = _membership(report, partition, self.layout)
@@ -121,7 +121,7 @@ class Coordinator:
             for partition, wanted in self.layout.wanted.items()
         )
 
-    def missing(self, names: Assignments, now: float) -> dict[PartitionId, ReplicaId]:
+    def missing(self, assignments: Assignments, now: float) -> dict[PartitionId, ReplicaId]:
         """Return a new leader for each partition that needs one. Call this about twice per second."""
         fresh = {
             node: report for node, (at, report) in self._reports.items() if now - at <= FRESH_S
@@ -130,28 +130,32 @@ class Coordinator:
             return {}
         links = Connectivity({node: report.down for node, report in fresh.items()})
         candidates = _Candidates(
-            self.layout, fresh, links, self._cuts(links, now), self._behind(fresh, names, now)
+            self.layout, fresh, links, self._cuts(links, now), self._behind(fresh, assignments, now)
         )
-        serving = {p for p, name in names.items() if candidates.is_serving(p, name)}
-        self._note_unserved(serving, names, now)
+        serving = {
+            p for p, assignment in assignments.items() if candidates.is_serving(p, assignment)
+        }
+        self._track_unserved(serving, assignments, now)
         eligible = {
-            partition: candidates.eligible(partition, name, is_serving=partition in serving)
-            for partition, name in names.items()
+            partition: candidates.eligible(partition, assignment, is_serving=partition in serving)
+            for partition, assignment in assignments.items()
         }
         picture = Picture(
-            leader_of=lambda partition: names[partition].leader,
+            leader_of=lambda partition: assignments[partition].leader,
             members={partition: Membership(each) for partition, each in eligible.items()},
             wanted=self.layout.wanted,
             serving=serving,
             eligible=lambda partition, _voters: eligible[partition],
         )
-        if missing := missing_leaders(picture, is_late=lambda p: self._is_late(p, names[p], now)):
+        if missing := missing_leaders(
+            picture, is_late=lambda p: self._is_late(p, assignments[p], now)
+        ):
             return missing
         healthy = candidates.healthy()
         self._balance.observe(healthy, now)
-        return self._unwanted(picture, healthy) or self._level(picture, healthy, now)
+        return self._replace_removed(picture, healthy) or self._rebalance(picture, healthy, now)
 
-    def note_named(self, partitions: Collection[PartitionId], now: float) -> None:
+    def record_assigned(self, partitions: Collection[PartitionId], now: float) -> None:
         """Start the takeover timeout of newly assigned leaders."""
         for partition in partitions:
             if self._has_timed_out(partition, now):
@@ -202,10 +206,10 @@ class Coordinator:
         return cuts
 
     def _behind(
-        self, fresh: Mapping[NodeId, NodeReport], names: Assignments, now: float
+        self, fresh: Mapping[NodeId, NodeReport], assignments: Assignments, now: float
     ) -> Collection[NodeId]:
         """Return the nodes that do not learn of assignments or rings, for example because they cannot reach etcd."""
-        newest = sum(name.epoch for name in names.values())
+        newest = sum(assignment.epoch for assignment in assignments.values())
         lagging = {}
         for node, report in fresh.items():
             if report.epochs_sum is not None and report.epochs_sum < newest:
@@ -217,19 +221,19 @@ class Coordinator:
 
     # --- takeovers
 
-    def _note_unserved(
-        self, serving: Collection[PartitionId], names: Assignments, now: float
+    def _track_unserved(
+        self, serving: Collection[PartitionId], assignments: Assignments, now: float
     ) -> None:
-        for partition in names:
+        for partition in assignments:
             if partition in serving:
                 self._unserved_since.pop(partition, None)
                 self._takeover_s.pop(partition, None)
             else:
                 self._unserved_since.setdefault(partition, now)
 
-    def _is_late(self, partition: PartitionId, name: LeaderAssignment, now: float) -> bool:
+    def _is_late(self, partition: PartitionId, assignment: LeaderAssignment, now: float) -> bool:
         """Return whether the assigned leader can no longer use its epoch, or its takeover has timed out."""
-        is_spent = self.promised.get(partition, 0) >= name.epoch > 0
+        is_spent = self.promised.get(partition, 0) >= assignment.epoch > 0
         return is_spent or self._has_timed_out(partition, now)
 
     def _has_timed_out(self, partition: PartitionId, now: float) -> bool:
@@ -238,7 +242,7 @@ class Coordinator:
 
     # --- planned leadership transfers
 
-    def _unwanted(
+    def _replace_removed(
         self, picture: Picture, healthy: Collection[ReplicaId]
     ) -> dict[PartitionId, ReplicaId]:
         """Return successors for leaders that the ring no longer lists, once all target replicas are voters."""
@@ -248,11 +252,11 @@ class Coordinator:
         reported = replace(picture, members=self._members)
         return next_steps(reported, unwanted, usable=healthy, kept=self.layout.homes).moves
 
-    def _level(
+    def _rebalance(
         self, picture: Picture, healthy: Collection[ReplicaId], now: float
     ) -> dict[PartitionId, ReplicaId]:
         """Plan transfers that balance the leader counts, and return those whose target has caught up."""
-        handed_over, self._handed_over = self._handed_over, {}
+        handed_over, self._ready_transfers = self._ready_transfers, {}
         if self._balance.is_due(now) and all(p in picture.serving for p in picture.wanted):
             leaders = {partition: picture.leader_of(partition) for partition in self._members}
             voters = {
@@ -285,21 +289,21 @@ class _Candidates:
             replica: node for node, report in fresh.items() for replica in report.usable
         }
 
-    def is_serving(self, partition: PartitionId, name: LeaderAssignment) -> bool:
-        node = self._usable.get(name.leader)
-        return node is not None and self._fresh[node].serving.get(partition) == name.epoch
+    def is_serving(self, partition: PartitionId, assignment: LeaderAssignment) -> bool:
+        node = self._usable.get(assignment.leader)
+        return node is not None and self._fresh[node].serving.get(partition) == assignment.epoch
 
     def eligible(
-        self, partition: PartitionId, name: LeaderAssignment, *, is_serving: bool
+        self, partition: PartitionId, assignment: LeaderAssignment, *, is_serving: bool
     ) -> tuple[ReplicaId, ...]:
         """Return the best replicas to lead a partition. A serving leader without broken links is the only choice."""
-        if is_serving and not self._links.cut_from(self._usable[name.leader]):
-            return (name.leader,)
+        if is_serving and not self._links.cut_from(self._usable[assignment.leader]):
+            return (assignment.leader,)
         ranks = {
             replica: rank
             for replica in self._possible_voters(partition)
             if (node := self._usable.get(replica)) is not None
-            and (node not in self._behind or (is_serving and replica == name.leader))
+            and (node not in self._behind or (is_serving and replica == assignment.leader))
             and (rank := self._rank(replica, partition)) is not None
         }
         best = min(ranks.values(), default=None)

@@ -45,7 +45,7 @@ class CoordinatorDriver:
     def __init__(
         self,
         control: ElectionControl,
-        own: NodeId,
+        node: NodeId,
         *,
         layout: Callable[[], Layout | None],
         has_failed: HasFailed,
@@ -53,16 +53,16 @@ class CoordinatorDriver:
     ) -> None:
         """`layout` returns None until the partitions exist. `clock` returns monotonic seconds."""
         self._control = control
-        self._own = own
+        self._node = node
         self._layout = layout
         self._clock = clock
-        self._election = Election(control, own, has_failed)
+        self._election = Election(control, node, has_failed)
         self._term: Precondition | None = None
         self._core: Coordinator | None = None
-        self._names: LeaderAssignments | None = None
+        self._assignments: LeaderAssignments | None = None
         self._problems: dict[str, str] = {}
         """The error of each activity whose last attempt failed."""
-        self._news = asyncio.Event()
+        self._wake_step = asyncio.Event()
 
     @property
     def is_coordinator(self) -> bool:
@@ -80,21 +80,21 @@ class CoordinatorDriver:
 
         Raises `NotLeader` if this node is not the coordinator or cannot use etcd.
         """
-        core, names = self._current_core(), self._names
+        core, assignments = self._current_core(), self._assignments
         if core is not None:
             core.hear(report, self._clock())
         if self._term is None or "step" in self._problems or "probe" in self._problems:
             raise NotLeader("this node is not the coordinator, or cannot use etcd")
-        if core is None or names is None:
+        if core is None or assignments is None:
             return {}
         if report.handed_over:
-            self._news.set()
-        return core.moves_from(report.node_id, lambda partition: names[partition].leader)
+            self._wake_step.set()
+        return core.moves_from(report.node_id, lambda partition: assignments[partition].leader)
 
     async def run(self, duties: Sequence[Duty] = ()) -> None:
         """Run until cancelled. Each activity has its own task, so that none of them delays a failover."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._repeat("step", self.step, WRITE_S, self._news))
+            group.create_task(self._repeat("step", self.step, WRITE_S, self._wake_step))
             group.create_task(self._repeat("probe", self.probe, PROBE_S, asyncio.Event()))
             jobs = partial(self.run_duties, duties)
             group.create_task(self._repeat("duties", jobs, None, asyncio.Event()))
@@ -116,9 +116,9 @@ class CoordinatorDriver:
         term = await self._election.term()
         if term != self._term:
             self._term = term
-            self._core = self._names = None
+            self._core = self._assignments = None
             if term is not None:
-                _log.info("steward_begins", node=self._own)
+                _log.info("steward_begins", node=self._node)
         if term is not None:
             await self._assign_leaders(term)
 
@@ -162,12 +162,12 @@ class CoordinatorDriver:
         core = self._current_core()
         if core is None:
             return
-        if self._names is None:
+        if self._assignments is None:
             loaded = LeaderAssignments(TermStore(self._control, term))
             await loaded.load()
-            self._names = loaded
-        names = {partition: self._names[partition] for partition in core.layout.wanted}
-        if leaders := core.missing(names, self._clock()):
-            await self._names.name(leaders, above=core.promised)
-            core.note_named(leaders, self._clock())
+            self._assignments = loaded
+        assignments = {partition: self._assignments[partition] for partition in core.layout.wanted}
+        if leaders := core.missing(assignments, self._clock()):
+            await self._assignments.name(leaders, above=core.promised)
+            core.record_assigned(leaders, self._clock())
             _log.info("leaders_named", partitions=len(leaders))

@@ -123,9 +123,9 @@ class TermStore:
 class Election:
     """One node's side of the coordinator election."""
 
-    def __init__(self, control: ElectionControl, own: NodeId, has_failed: HasFailed) -> None:
+    def __init__(self, control: ElectionControl, node: NodeId, has_failed: HasFailed) -> None:
         self._control = control
-        self._own = own
+        self._node = node
         self._has_failed = has_failed
         self._held: Precondition | None = None
         """The term that this process has won, as the revision of the coordinator record."""
@@ -137,10 +137,10 @@ class Election:
         if self._held is not None and self._held.revision == revision:
             return self._held
         self._held = None
-        holder = self._own if item is None else coordinator_in(item.value)
-        if holder != self._own and not await self._has_failed(holder):
+        holder = self._node if item is None else coordinator_in(item.value)
+        if holder != self._node and not await self._has_failed(holder):
             return None
-        data = _CODEC.encode(CoordinatorRecord(self._own))
+        data = _CODEC.encode(CoordinatorRecord(self._node))
         taken = await self._control.put(COORDINATOR_KEY, data, expected_revision=revision)
         if taken is not None:
             self._held = Precondition(COORDINATOR_KEY, taken)

@@ -69,16 +69,16 @@ class Applier:
                 keys.setdefault(command.bucket_id, []).append(command.version.key)
             elif type(command) is DeleteKey:
                 keys.setdefault(command.bucket_id, []).append(command.key)
-        for bucket_id, wanted in keys.items():
-            shard = self.state.shard(bucket_id)
-            if shard is not None:
-                self.state.read_ahead(shard, wanted)
+        for bucket_id, bucket_keys in keys.items():
+            bucket = self.state.shard(bucket_id)
+            if bucket is not None:
+                self.state.read_ahead(bucket, bucket_keys)
 
     def answer(self, command: Command) -> Answer:
         """Apply a command, or return its stored result if it is a duplicate."""
         known = self._results.find(command.op_id)
         if known is not None:
-            return _answer_of(known)
+            return _result_of(known)
         before = self.state.change_count
         try:
             result = apply(self.state, command, is_cluster_entry=self.is_cluster_entry)
@@ -104,7 +104,7 @@ class Applier:
         state.state_hash = xxhash.xxh3_64_digest(state.state_hash + record)
 
 
-def _answer_of(outcome: Outcome) -> Answer:
+def _result_of(outcome: Outcome) -> Answer:
     if isinstance(outcome, Refused):
         return error_from_parts(outcome.name, outcome.message, outcome.detail)
     return outcome

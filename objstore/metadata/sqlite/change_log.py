@@ -33,15 +33,15 @@ _LOGS: Final = (
 )
 
 
-def load_log(connection: apsw.Connection, shard: int) -> ChangeLog | None:
+def load_log(connection: apsw.Connection, number: int) -> ChangeLog | None:
     """Load the change log of a bucket partition, or return None if it never had one."""
     if format_of(connection) < CHANGES_FORMAT:
         return None
-    record = connection.execute(_STATE, (shard,)).get
+    record = connection.execute(_STATE, (number,)).get
     if record is None:
         return None
     state = LOG_CODEC.decode(record)
-    newest = connection.execute(_NEWEST, (shard,)).get
+    newest = connection.execute(_NEWEST, (number,)).get
     return ChangeLog(state, *(newest or (state.trimmed, state.trimmed_bytes)))
 
 
@@ -50,22 +50,22 @@ def active_logs(connection: apsw.Connection) -> list[LogPage]:
     if format_of(connection) < CHANGES_FORMAT:
         return []
     rows: list[Any] = connection.execute(_LOGS).fetchall()
-    pages = (read_page(connection, shard, place, FROM_END, 0) for shard, *place in rows)
+    pages = (read_page(connection, number, location, FROM_END, 0) for number, *location in rows)
     return [page for page in pages if page.state.epoch or page.size_bytes]
 
 
 def read_page(
-    connection: apsw.Connection, shard: int, place: Any, after: int, limit: int
+    connection: apsw.Connection, number: int, location: Any, after: int, limit: int
 ) -> LogPage:
-    """Return the changes after a position, or from the oldest one if it was trimmed. `place` is (bucket ID, partition)."""
+    """Return the changes after a position, or from the oldest one if it was trimmed. `location` is (bucket ID, partition)."""
     with connection:  # read from one snapshot
-        log = load_log(connection, shard) or ChangeLog(LogState())
+        log = load_log(connection, number) or ChangeLog(LogState())
         state = log.state
         has_rows = log.end > state.trimmed
-        oldest = connection.execute(_OLDEST, (shard,)).get if has_rows else 0
+        oldest = connection.execute(_OLDEST, (number,)).get if has_rows else 0
         after = log.end if after == FROM_END else after
         start = min(max(after, state.trimmed), log.end)
-        span = (shard, start, min(start + limit, log.end))
+        span = (number, start, min(start + limit, log.end))
         rows: list[Any] = connection.execute(_RECORDS, span).fetchall() if has_rows else []
     records = [record for (record,) in rows]
     checksums = [record[1:ENVELOPE_BYTES] for record in records]
@@ -78,8 +78,8 @@ def read_page(
         raise CorruptRecord("the change log lacks a row", number=start + 1)
     marks = [xxhash.xxh32_intdigest(checksum, state.epoch) for checksum in checksums]
     return LogPage(
-        BucketId(place[0]),
-        PartitionId(place[1]),
+        BucketId(location[0]),
+        PartitionId(location[1]),
         state,
         log.end,
         log.total_bytes - state.trimmed_bytes,

@@ -57,7 +57,7 @@ def _owners_in(
     uploads: dict[str, list[DataId]] = {}
     for row in connection.execute(_PARTS, (partition,)):
         with suppress(Corrupt):
-            for data_id in _wanted(PART_CODEC.decode(row[1]).body, data_ids):
+            for data_id in _matching_ids(PART_CODEC.decode(row[1]).body, data_ids):
                 uploads.setdefault(row[0], []).append(data_id)
     for statement in _VERSIONS:
         for row in connection.execute(statement, (partition,)):
@@ -67,14 +67,14 @@ def _owners_in(
                 found = (
                     uploads.get(body.upload_id, [])
                     if isinstance(body, PartsBody)
-                    else _wanted(body, data_ids)
+                    else _matching_ids(body, data_ids)
                 )
                 yield from ((owner, data_id) for data_id in found)
     for row in connection.execute(_UPLOADS, (partition,)):
         yield from ((Owner(row[0], row[1], ""), data_id) for data_id in uploads.get(row[2], ()))
 
 
-def _wanted(body: Body | None, data_ids: Collection[DataId]) -> list[DataId]:
+def _matching_ids(body: Body | None, data_ids: Collection[DataId]) -> list[DataId]:
     return (
         [body.extent.data_id]
         if isinstance(body, ExtentBody) and body.extent.data_id in data_ids

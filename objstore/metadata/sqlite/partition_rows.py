@@ -88,7 +88,7 @@ _TABLES: Final = {
         Path(__file__).with_name("tables.json").read_bytes(), type=list[_Table]
     )
 }
-_OF_SHARD: Final = sorted(
+_OF_BUCKET: Final = sorted(
     (table for table in _TABLES.values() if "shard" in table.columns),
     key=lambda table: not table.has_inline,
 )
@@ -127,12 +127,12 @@ def read_slices(connection: apsw.Connection, partition: int) -> Iterator[Slice]:
     """Yield all rows of a partition in a deterministic order. The caller must hold a read transaction."""
     execute = connection.execute
     columns = ", ".join(_TABLES["shards"].copied)
-    shards: list[Any] = execute(
+    buckets: list[Any] = execute(
         f"SELECT number, bucket_id, {columns} FROM shards WHERE partition=? ORDER BY bucket_id",  # noqa: S608 - constants
         (partition,),
     ).fetchall()
-    queries = {table.name: table.select("shard") for table in _present(connection, _OF_SHARD)}
-    for number, bucket_id, *rest in shards:
+    queries = {table.name: table.select("shard") for table in _present(connection, _OF_BUCKET)}
+    for number, bucket_id, *rest in buckets:
         yield Slice("shards", bucket_id, [tuple(rest)])
         for name, query in queries.items():
             yield from _sliced(name, bucket_id, execute(query, (number,)))
@@ -190,7 +190,7 @@ class SnapshotStage:
         self._connection = connection
         self._execute = connection.execute
         self._inline_ids = inline_ids
-        self._shards: dict[tuple[int, bytes], int] = {}
+        self._buckets: dict[tuple[int, bytes], int] = {}
         self._copies: dict[int, CopyId] = {}
         """The active transfer for each staging partition number."""
 
@@ -219,7 +219,7 @@ class SnapshotStage:
         elif table.name == "partitions":
             local["epoch"] = 0
         elif "shard" in table.columns:
-            local["shard"] = self._shards[target, piece.bucket_id]
+            local["shard"] = self._buckets[target, piece.bucket_id]
         if table.has_inline:
             at = table.copied.index("inline_id")
             rows = [
@@ -232,7 +232,7 @@ class SnapshotStage:
             [(*local.values(), *row) for row in rows],
         )
         if table.name == "shards":
-            self._shards[target, piece.bucket_id] = self._connection.last_insert_rowid()
+            self._buckets[target, piece.bucket_id] = self._connection.last_insert_rowid()
 
     def install(self, partition: int) -> None:
         """Replace a partition's rows with the staged ones. Call this in the transaction that replaces the log."""
@@ -268,9 +268,9 @@ class SnapshotStage:
 
     def purge(self, number: int) -> bool:
         """Delete one batch of the rows under a partition number. Return False once none are left."""
-        shard = self._execute("SELECT number FROM shards WHERE partition=? LIMIT 1", (number,)).get
-        if shard is not None:
-            return self._purge_shard(shard)
+        bucket = self._execute("SELECT number FROM shards WHERE partition=? LIMIT 1", (number,)).get
+        if bucket is not None:
+            return self._purge_bucket(bucket)
         for table in _present(self._connection, _OF_PARTITION):
             self._execute(
                 f"DELETE FROM {table.name} AS t WHERE partition=?1 AND ({table.key}) IN "  # noqa: S608 - constants
@@ -285,25 +285,25 @@ class SnapshotStage:
 
     def _forget(self, number: int) -> None:
         self._copies.pop(number, None)
-        self._shards = {key: value for key, value in self._shards.items() if key[0] != number}
+        self._buckets = {key: value for key, value in self._buckets.items() if key[0] != number}
 
-    def _purge_shard(self, shard: int) -> bool:
-        for table in _present(self._connection, _OF_SHARD):
+    def _purge_bucket(self, bucket: int) -> bool:
+        for table in _present(self._connection, _OF_BUCKET):
             key = table.key or "t.shard"
             chosen = f"FROM {table.name} t WHERE shard=?1 ORDER BY {key} LIMIT {PURGED_ROWS}"
             if table.has_inline:
                 self._execute(
                     f"DELETE FROM inline WHERE id IN (SELECT inline_id {chosen})",  # noqa: S608 - constants
-                    (shard,),
+                    (bucket,),
                 )
             self._execute(
                 f"DELETE FROM {table.name} AS t WHERE shard=?1 AND ({key}) IN "  # noqa: S608 - constants
                 f"(SELECT {key} {chosen})",
-                (shard,),
+                (bucket,),
             )
             if self._connection.changes():
                 return True
-        self._execute("DELETE FROM shards WHERE number=?", (shard,))
+        self._execute("DELETE FROM shards WHERE number=?", (bucket,))
         return True
 
     def _store_inline(self, digest: bytes | None, data: bytes | None) -> int | None:

@@ -91,7 +91,7 @@ class CatalogReader:
 
     def shard(self, bucket_id: BucketId, partition: PartitionId) -> BucketPartitionView:
         """Return a bucket partition. Raises `NoSuchBucket` if it is missing or closed."""
-        row = self._execute(sql.READ_SHARD, (bucket_id, partition)).get
+        row = self._execute(sql.SELECT_BUCKET, (bucket_id, partition)).get
         if row is None or not row[1]:
             raise NoSuchBucket
         return BucketPartitionView(row[0], *versioning_in(row[2]), Usage(*row[3:]))
@@ -101,7 +101,7 @@ class CatalogReader:
     ) -> list[BucketPartitionView]:
         """Return several partitions of a bucket from one snapshot. Raises `NoSuchBucket` if one is missing or closed."""
         found: dict[Any, Any] = {
-            row[0]: row for row in self._execute(sql.READ_SHARDS, (bucket_id,))
+            row[0]: row for row in self._execute(sql.READ_BUCKETS, (bucket_id,))
         }
         return [
             BucketPartitionView(row[1], *versioning_in(row[2]), Usage(*row[3:]))
@@ -110,7 +110,7 @@ class CatalogReader:
 
     def shard_numbers(self, bucket_id: BucketId, partitions: Sequence[PartitionId]) -> list[int]:
         """Return only the row numbers of several partitions of a bucket. Raises `NoSuchBucket` if one is missing or closed."""
-        rows: list[Any] = self._execute(sql.READ_SHARD_NUMBERS, (bucket_id,)).fetchall()
+        rows: list[Any] = self._execute(sql.READ_BUCKET_NUMBERS, (bucket_id,)).fetchall()
         return _each_of(dict(rows), partitions)
 
     # --- versions
@@ -134,7 +134,7 @@ class CatalogReader:
             return versioning, _version(key, row)
         if versioning is Versioning.UNSET and not (version_id and key.startswith(RETIRED)):
             return versioning, None
-        return self._find_elsewhere(bucket_id, partition, key, version_id)
+        return self._find_in_both_tables(bucket_id, partition, key, version_id)
 
     def find_all(
         self,
@@ -157,7 +157,7 @@ class CatalogReader:
             for (key, version_id), row in zip(names, rows, strict=True)
         ]
 
-    def _find_elsewhere(
+    def _find_in_both_tables(
         self,
         bucket_id: BucketId,
         partition: PartitionId,
@@ -186,17 +186,17 @@ class CatalogReader:
     # --- ordered scans, for `listing.walk`
 
     def scan_current(
-        self, shards: Sequence[int], start: Position, upper: bytes, limit: int
+        self, buckets: Sequence[int], start: Position, upper: bytes, limit: int
     ) -> list[Row]:
         """Return rows of current objects, shaped as `ListRow`."""
         # Keys are unique in `objects`, so continuing after a row means continuing after its key.
         key = start.key if start.sub is None else start.key + b"\x00"
-        terms = (key, None, upper, limit, *shards)
-        return self._execute(sql.list_current(len(shards)), terms).fetchall()
+        terms = (key, None, upper, limit, *buckets)
+        return self._execute(sql.list_current(len(buckets)), terms).fetchall()
 
     def scan_versions(
         self,
-        shards: Sequence[int],
+        buckets: Sequence[int],
         start: Position,
         upper: bytes,
         limit: int,
@@ -206,27 +206,27 @@ class CatalogReader:
         key = start.key
         rows: list[Row] = []
         if start.sub is not None:
-            inside = (key, start.sub, upper, limit, *shards)
-            rows = self._execute(sql.list_versions_of_key(len(shards), columns), inside).fetchall()
+            inside = (key, start.sub, upper, limit, *buckets)
+            rows = self._execute(sql.list_versions_of_key(len(buckets), columns), inside).fetchall()
             key += b"\x00"
         if len(rows) < limit:
-            rest = (key, None, upper, limit - len(rows), *shards)
-            rows += self._execute(sql.list_versions(len(shards), columns), rest).fetchall()
+            rest = (key, None, upper, limit - len(rows), *buckets)
+            rows += self._execute(sql.list_versions(len(buckets), columns), rest).fetchall()
         return rows
 
     def scan_arrivals(
-        self, shards: Sequence[int], start: Position, upper: bytes, limit: int
+        self, buckets: Sequence[int], start: Position, upper: bytes, limit: int
     ) -> list[Row]:
         """Like `scan_versions`, but with each version's arrival time in place of its size."""
-        rows = self.scan_versions(shards, start, upper, limit, sql.RECORD_COLUMNS)
+        rows = self.scan_versions(buckets, start, upper, limit, sql.RECORD_COLUMNS)
         return [(*row[:3], _arrival(row[3]), *row[4:]) for row in rows]
 
     def scan_uploads(
-        self, shards: Sequence[int], start: Position, upper: bytes, limit: int
+        self, buckets: Sequence[int], start: Position, upper: bytes, limit: int
     ) -> list[Row]:
         """Return (key, record, upload id) of open uploads."""
-        terms = (start.key, start.sub or "", upper, limit, *shards)
-        rows: list[Any] = self._execute(sql.list_uploads(len(shards)), terms).fetchall()
+        terms = (start.key, start.sub or "", upper, limit, *buckets)
+        rows: list[Any] = self._execute(sql.list_uploads(len(buckets)), terms).fetchall()
         return [self._listed_upload(*row) for row in rows]
 
     def _listed_upload(self, key: ObjectKey, record: bytes, upload_id: UploadId) -> Row:
@@ -238,25 +238,27 @@ class CatalogReader:
             record = UPLOAD_CODEC.encode(Upload(upload_id, key, Instant(0), unknown, unknown))
         return key, record, upload_id
 
-    def sequence_of(self, shard: int, key: bytes, version_id: VersionId) -> int | None:
+    def sequence_of(self, bucket: int, key: bytes, version_id: VersionId) -> int | None:
         """Return the sequence number of a version, or None if it does not exist."""
-        found: int | None = self._execute(sql.SEQUENCE_OF, (shard, key, version_id)).get
+        found: int | None = self._execute(sql.SEQUENCE_OF, (bucket, key, version_id)).get
         return found
 
     # --- uploads and parts
 
-    def upload(self, shard: int, key: ObjectKey, upload_id: UploadId) -> Upload | None:
-        record = self._execute(sql.READ_UPLOAD, (shard, key, upload_id)).get
+    def upload(self, bucket: int, key: ObjectKey, upload_id: UploadId) -> Upload | None:
+        record = self._execute(sql.READ_UPLOAD, (bucket, key, upload_id)).get
         return None if record is None else UPLOAD_CODEC.decode(record)
 
-    def parts(self, shard: int, upload_id: UploadId, after: int, limit: int) -> list[Part]:
+    def parts(self, bucket: int, upload_id: UploadId, after: int, limit: int) -> list[Part]:
         """Return an upload's parts after a part number, in order and without inline data."""
-        rows: list[Any] = self._execute(sql.READ_PARTS, (shard, upload_id, after, limit)).fetchall()
+        rows: list[Any] = self._execute(
+            sql.READ_PARTS, (bucket, upload_id, after, limit)
+        ).fetchall()
         return [PART_CODEC.decode(record) for (record,) in rows]
 
-    def part(self, shard: int, upload_id: UploadId, number: int) -> Part | None:
+    def part(self, bucket: int, upload_id: UploadId, number: int) -> Part | None:
         """Return one part with its inline data."""
-        row = self._execute(sql.READ_PART, (shard, upload_id, number)).get
+        row = self._execute(sql.READ_PART, (bucket, upload_id, number)).get
         if row is None:
             return None
         record, inline_id, digest, data = row
@@ -308,14 +310,14 @@ class CatalogReader:
         """Return the number and ID of each open bucket partition with a lifecycle entry that is due, by partition."""
         found: dict[PartitionId, list[tuple[int, BucketId]]] = {}
         if format_of(self._connection) >= SETTINGS_FORMAT:
-            rows: list[Any] = self._execute(sql.READ_DUE_SHARDS, (lane, until)).fetchall()
+            rows: list[Any] = self._execute(sql.READ_DUE_BUCKETS, (lane, until)).fetchall()
             for partition, number, bucket_id in rows:
                 found.setdefault(partition, []).append((number, bucket_id))
         return found
 
-    def due(self, shard: int, lane: int, until: Instant, limit: int) -> list[DueEntry]:
+    def due(self, bucket: int, lane: int, until: Instant, limit: int) -> list[DueEntry]:
         """Return a bucket partition's lifecycle entries that are due by `until`, earliest first."""
-        rows = self._execute(sql.READ_DUE, (lane, shard, until, limit))
+        rows = self._execute(sql.READ_DUE, (lane, bucket, until, limit))
         return [DueEntry._make(row) for row in rows]
 
     def extents(

@@ -104,17 +104,17 @@ def _of_versions(
 
     When resuming within a key, its current object is read again, because an unvisited version may have become current.
     """
-    row = execute(sql.WALK_NEXT_SHARD, (partition, position.bucket_id)).fetchone()
+    row = execute(sql.WALK_NEXT_BUCKET, (partition, position.bucket_id)).fetchone()
     if row is None:
         return [], 0, ReferencePosition(_GARBAGE, sub=-1)
-    shard, bucket_id = row
+    number, bucket_id = row
     key, sub = (position.key, position.sub) if bucket_id == position.bucket_id else (b"", _LAST)
-    objects = execute(sql.WALK_CURRENT_FROM, (shard, key, limit)).fetchall()
+    objects = execute(sql.WALK_CURRENT_FROM, (number, key, limit)).fetchall()
     is_cut = len(objects) == limit
     last_key = objects[-1][0] if is_cut else _KEYS_END
-    versions = execute(sql.WALK_VERSIONS_OF_KEY, (shard, key, sub, limit)).fetchall()
+    versions = execute(sql.WALK_VERSIONS_OF_KEY, (number, key, sub, limit)).fetchall()
     if len(versions) < limit:
-        rest = (shard, key, last_key, limit - len(versions))
+        rest = (number, key, last_key, limit - len(versions))
         versions += execute(sql.WALK_VERSIONS_BETWEEN, rest).fetchall()
     found = [
         Reference(extent, bucket_id, row[0], row[3])
@@ -141,7 +141,7 @@ def _of_parts(
 ) -> _Step:
     _, bucket_id, upload_id, number = position
     terms = (bucket_id, partition, upload_id, number, limit)
-    rows = execute(sql.WALK_PARTS_OF_SHARD, terms).fetchall()
+    rows = execute(sql.WALK_PARTS_OF_BUCKET, terms).fetchall()
     found = [
         Reference(extent, BucketId(bucket_id), upload_id=row[0])
         for row in rows

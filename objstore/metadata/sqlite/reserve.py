@@ -12,8 +12,8 @@ from objstore.storage.headroom import usage_of
 
 __all__ = ["Reserve"]
 
-LOOK_EVERY_S: Final = 0.5
-LOOK_EVERY_BYTES: Final = MIB
+CHECK_INTERVAL_S: Final = 0.5
+CHECK_INTERVAL_BYTES: Final = MIB
 """Also measure free space after this many bytes, because a small filesystem can fill within one interval."""
 
 
@@ -25,7 +25,7 @@ class Reserve:
         self._directory = directory
         self._reserve_bytes = reserve_bytes
         self._wal = wal
-        self._look_at_s = 0.0
+        self._check_at_s = 0.0
         self._unseen_bytes = 0
         self._is_reached = False
 
@@ -33,13 +33,13 @@ class Reserve:
         """Return whether the reserve is reached. Call this with the size of each command that needs space."""
         now = monotonic()
         self._unseen_bytes += weight_bytes
-        if now >= self._look_at_s or self._unseen_bytes >= LOOK_EVERY_BYTES:
-            self._look_at_s = now + LOOK_EVERY_S
+        if now >= self._check_at_s or self._unseen_bytes >= CHECK_INTERVAL_BYTES:
+            self._check_at_s = now + CHECK_INTERVAL_S
             self._unseen_bytes = 0
-            self._is_reached = self._look()
+            self._is_reached = self._measure()
         return self._is_reached
 
-    def _look(self) -> bool:
+    def _measure(self) -> bool:
         try:
             usage = usage_of(self._directory, self._reserve_bytes)
         except OSError:

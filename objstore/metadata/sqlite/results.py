@@ -1,10 +1,10 @@
 """Command deduplication: the results of one partition by operation ID, returned when a command is retried (trap T7).
 
 A row holds the packed results of one log entry. An in-memory index, rebuilt on the first use of the partition, maps operation
-IDs to entries. The last `RECENT_COUNT` results are retained, and older ones up to an age of `KEPT_MS`. A call is retried for
+IDs to entries. The last `RECENT_COUNT` results are retained, and older ones up to an age of `RETENTION_MS`. A call is retried for
 15 s; if its result were dropped meanwhile, it would run twice and could bring back old data. Age is measured between entry
-timestamps, so every replica drops the same results. `KEPT_COUNT` bounds memory if the clock is set back; it is three times
-the highest count measured in that period.
+timestamps, so every replica drops the same results. `RETAINED_COUNT_MAX` bounds memory if the clock is set back; it is three
+times the highest count measured in that period.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from objstore.metadata.state_machine.records import RESULTS_CODEC, Outcome
 from objstore.model.instant import Instant
 from objstore.model.names import PartitionId
 
-__all__ = ["KEPT_COUNT", "KEPT_MS", "RECENT_COUNT", "OpResults"]
+__all__ = ["RECENT_COUNT", "RETAINED_COUNT_MAX", "RETENTION_MS", "OpResults"]
 
 RECENT_COUNT: Final = 1_024
-KEPT_COUNT: Final = 500_000
-KEPT_MS: Final = 20_000
+RETAINED_COUNT_MAX: Final = 500_000
+RETENTION_MS: Final = 20_000
 
 
 class OpResults:
@@ -38,7 +38,7 @@ class OpResults:
         rows: list[Any] = self._execute(sql.SELECT_RESULTS, (partition,)).fetchall()
         for index, at, record in rows:
             ids = tuple(op_id for op_id, _ in RESULTS_CODEC.decode(record))
-            self._remember(index, Instant(at), ids)
+            self._index(index, Instant(at), ids)
 
     def find(self, op_id: bytes) -> Outcome | None:
         """Return the stored result of an operation, or None if it is new."""
@@ -59,12 +59,12 @@ class OpResults:
         """Store the staged results under a log index, prune expired ones, and return the encoded record."""
         record = RESULTS_CODEC.encode(tuple(self._staged.items()))
         self._execute(sql.ADD_RESULTS, (self._partition, index, at, record))
-        self._remember(index, at, tuple(self._staged))
+        self._index(index, at, tuple(self._staged))
         self._staged.clear()
         self._prune(at)
         return record
 
-    def _remember(self, index: int, at: Instant, ids: tuple[bytes, ...]) -> None:
+    def _index(self, index: int, at: Instant, ids: tuple[bytes, ...]) -> None:
         self._entries.append((index, at, ids))
         self._entry_of.update(dict.fromkeys(ids, index))
 
@@ -76,8 +76,8 @@ class OpResults:
             left_count = len(entry_of) - len(ids)
             # A slow upload is stamped with its start time, so the next entry's time is a better estimate of its commit.
             at = max(at, entries[1][1])
-            is_recent = left_count < RECENT_COUNT or now - at <= KEPT_MS
-            if is_recent and left_count < KEPT_COUNT:
+            is_recent = left_count < RECENT_COUNT or now - at <= RETENTION_MS
+            if is_recent and left_count < RETAINED_COUNT_MAX:
                 break
             entries.popleft()
             for op_id in ids:

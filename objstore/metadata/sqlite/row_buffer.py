@@ -23,7 +23,7 @@ from objstore.metadata.state_machine.records import ChangeRow, VersionRow
 
 __all__ = ["RowBuffer"]
 
-_Place = tuple[int, bytes]
+_RowKey = tuple[int, bytes]
 """A row's primary key: the bucket partition's number and the object key."""
 _UNREAD: Final = object()
 _T = TypeVar("_T")
@@ -36,13 +36,13 @@ class RowBuffer:
 
     def __init__(self, connection: apsw.Connection) -> None:
         self._execute = connection.execute
-        self._known: dict[_Place, VersionRow | None] = {}
-        self._changed: dict[_Place, VersionRow | None] = {}
+        self._known: dict[_RowKey, VersionRow | None] = {}
+        self._changed: dict[_RowKey, VersionRow | None] = {}
         self._added: dict[int, bytes] = {}
         self._removed: list[int] = []
         self._changes: list[tuple[Any, ...]] = []
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """Empty the buffer, discarding unwritten changes."""
         self._known.clear()
         self._changed.clear()
@@ -60,31 +60,31 @@ class RowBuffer:
 
     # --- `objects`
 
-    def read_ahead(self, shard: int, keys: Iterable[bytes]) -> None:
+    def read_ahead(self, bucket: int, keys: Iterable[bytes]) -> None:
         """Prefetch the current rows of many keys with few statements."""
         known = self._known
-        wanted = [key for key in dict.fromkeys(keys) if (shard, key) not in known]
-        for chunk in _chunks(wanted):
+        missing = [key for key in dict.fromkeys(keys) if (bucket, key) not in known]
+        for chunk in _chunks(missing):
             for key in chunk:
-                known[shard, key] = None
-            for row in self.select(sql.SELECT_CURRENT_ROWS[len(chunk)], (shard, *chunk)):
-                known[shard, row.key] = row
+                known[bucket, key] = None
+            for row in self.select(sql.SELECT_CURRENT_ROWS[len(chunk)], (bucket, *chunk)):
+                known[bucket, row.key] = row
 
-    def current(self, shard: int, key: bytes) -> VersionRow | None:
-        place = (shard, key)
-        known: Any = self._known.get(place, _UNREAD)
+    def current(self, bucket: int, key: bytes) -> VersionRow | None:
+        row_key = (bucket, key)
+        known: Any = self._known.get(row_key, _UNREAD)
         if known is not _UNREAD:
             row: VersionRow | None = known
             return row
-        found = self.select(sql.SELECT_CURRENT, place)
-        row = self._known[place] = found[0] if found else None
+        found = self.select(sql.SELECT_CURRENT, row_key)
+        row = self._known[row_key] = found[0] if found else None
         return row
 
-    def put_current(self, shard: int, row: VersionRow) -> None:
-        self._known[shard, row.key] = self._changed[shard, row.key] = row
+    def put_current(self, bucket: int, row: VersionRow) -> None:
+        self._known[bucket, row.key] = self._changed[bucket, row.key] = row
 
-    def remove_current(self, shard: int, key: bytes) -> None:
-        self._known[shard, key] = self._changed[shard, key] = None
+    def remove_current(self, bucket: int, key: bytes) -> None:
+        self._known[bucket, key] = self._changed[bucket, key] = None
 
     # --- `inline`
 
@@ -98,8 +98,8 @@ class RowBuffer:
 
     # --- `changes`
 
-    def add_change(self, shard: int, row: ChangeRow) -> None:
-        self._changes.append((shard, *row))
+    def add_change(self, bucket: int, row: ChangeRow) -> None:
+        self._changes.append((bucket, *row))
 
     def write_changes(self) -> None:
         """Flush only the buffered change log rows."""
@@ -120,18 +120,18 @@ class RowBuffer:
             self._write_current(self._changed)
         if self._changes:
             self.write_changes()
-        self.forget()
+        self.clear()
 
-    def _write_current(self, changed: Mapping[_Place, VersionRow | None]) -> None:
+    def _write_current(self, changed: Mapping[_RowKey, VersionRow | None]) -> None:
         removed: dict[int, list[tuple[bytes]]] = {}
         rows = []
-        for (shard, key), row in changed.items():
+        for (bucket, key), row in changed.items():
             if row is None:
-                removed.setdefault(shard, []).append((key,))
+                removed.setdefault(bucket, []).append((key,))
             else:
-                rows.append((shard, *row))
-        for shard, keys in removed.items():
-            self._run(sql.REMOVE_CURRENT_ROWS, (shard,), keys)
+                rows.append((bucket, *row))
+        for bucket, keys in removed.items():
+            self._run(sql.REMOVE_CURRENT_ROWS, (bucket,), keys)
         self._run(sql.PUT_CURRENT_ROWS, (), rows)
 
     def _run(

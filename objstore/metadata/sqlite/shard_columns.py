@@ -17,11 +17,11 @@ from objstore.model.objects import Versioning
 __all__ = ["deletion_in", "state_columns", "versioning_in"]
 
 
-def state_columns(shard: BucketPartition) -> tuple[int, str]:
-    text = shard.versioning.value
+def state_columns(bucket: BucketPartition) -> tuple[int, str]:
+    text = bucket.versioning.value
     return (
-        -shard.deletion if shard.deletion else int(shard.is_open),
-        f"{text}/{shard.generation}" if shard.generation else text,
+        -bucket.deletion if bucket.deletion else int(bucket.is_open),
+        f"{text}/{bucket.generation}" if bucket.generation else text,
     )
 
 

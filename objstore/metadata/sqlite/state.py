@@ -85,15 +85,15 @@ class SqlState:
         self.fence = Instant(0)
         self._sequence = 0
         self._format = 0
-        self._shards: dict[BucketId, BucketPartition] = {}
+        self._buckets: dict[BucketId, BucketPartition] = {}
         self._dirty: dict[BucketId, BucketPartition] = {}
         self.load()
 
     def load(self) -> None:
         """Load the partition's cursors from the database, and discard all uncommitted changes in memory."""
-        self._shards.clear()
+        self._buckets.clear()
         self._dirty.clear()
-        self._rows.forget()
+        self._rows.clear()
         self._format = 0
         row = self._execute(sql.SELECT_PARTITION, (self.partition,)).get
         if row is None:
@@ -104,19 +104,19 @@ class SqlState:
     def flush(self) -> None:
         """Write buffered rows, changed bucket partitions and cursors. This is the last step before COMMIT."""
         self._rows.write()
-        for shard in self._dirty.values():
-            usage = shard.usage
+        for bucket in self._dirty.values():
+            usage = bucket.usage
             self._execute(
-                sql.SAVE_SHARD,
+                sql.SAVE_BUCKET,
                 (
-                    *state_columns(shard),
+                    *state_columns(bucket),
                     usage.objects,
                     usage.versions,
                     usage.delete_markers,
                     usage.size_bytes,
                     usage.uploads,
                     usage.part_bytes,
-                    shard.number,
+                    bucket.number,
                 ),
             )
         self._dirty.clear()
@@ -145,14 +145,14 @@ class SqlState:
     # --- bucket partitions
 
     def shard(self, bucket_id: BucketId) -> BucketPartition | None:
-        shard = self._shards.get(bucket_id)
-        if shard is None:
-            row = self._execute(sql.SELECT_SHARD, (bucket_id, self.partition)).get
+        bucket = self._buckets.get(bucket_id)
+        if bucket is None:
+            row = self._execute(sql.SELECT_BUCKET, (bucket_id, self.partition)).get
             if row is None:
                 return None
             number, is_open, text, *usage = row
             versioning, generation = versioning_in(text)
-            shard = BucketPartition(
+            bucket = BucketPartition(
                 number,
                 bucket_id,
                 bool(is_open),
@@ -164,8 +164,8 @@ class SqlState:
                 load_log(self._connection, number),
                 self._is_replicated,
             )
-            self._shards[bucket_id] = shard
-        return shard
+            self._buckets[bucket_id] = bucket
+        return bucket
 
     def _settings(self, number: int) -> BucketSettings | None:
         record = (
@@ -187,157 +187,157 @@ class SqlState:
 
     def add_shard(self, bucket_id: BucketId) -> None:
         self.change_count += 1
-        self._execute(sql.ADD_SHARD, (bucket_id, self.partition))
+        self._execute(sql.ADD_BUCKET, (bucket_id, self.partition))
 
-    def save_shard(self, shard: BucketPartition) -> None:
+    def save_shard(self, bucket: BucketPartition) -> None:
         self.change_count += 1
-        self._dirty[shard.bucket_id] = shard
+        self._dirty[bucket.bucket_id] = bucket
 
-    def drop_shard(self, shard: BucketPartition) -> None:
+    def drop_shard(self, bucket: BucketPartition) -> None:
         self.change_count += 1
         if self._has_format(SETTINGS_FORMAT):
-            self._execute(sql.DROP_DUE, (shard.number,))
-            self._execute(sql.DROP_SETTINGS, (shard.number,))
-        if shard.log is not None:
+            self._execute(sql.DROP_DUE, (bucket.number,))
+            self._execute(sql.DROP_SETTINGS, (bucket.number,))
+        if bucket.log is not None:
             self._rows.write_changes()
-            self._execute(sql.REMOVE_CHANGES, (shard.number, shard.log.end))
-            self._execute(sql.DROP_LOG, (shard.number,))
+            self._execute(sql.REMOVE_CHANGES, (bucket.number, bucket.log.end))
+            self._execute(sql.DROP_LOG, (bucket.number,))
         # Parts can outlive a damaged record. The next bucket partition with this number must not inherit them.
-        self._execute(sql.DROP_INLINE_OF_PARTS, (shard.number,))
-        self._execute(sql.DROP_PARTS, (shard.number,))
-        self._execute(sql.DROP_FINISHED, (shard.number,))
-        self._execute(sql.DROP_SHARD, (shard.number,))
-        self._shards.pop(shard.bucket_id, None)
-        self._dirty.pop(shard.bucket_id, None)
+        self._execute(sql.DROP_INLINE_OF_PARTS, (bucket.number,))
+        self._execute(sql.DROP_PARTS, (bucket.number,))
+        self._execute(sql.DROP_FINISHED, (bucket.number,))
+        self._execute(sql.DROP_BUCKET, (bucket.number,))
+        self._buckets.pop(bucket.bucket_id, None)
+        self._dirty.pop(bucket.bucket_id, None)
 
-    def save_settings(self, shard: BucketPartition) -> None:
+    def save_settings(self, bucket: BucketPartition) -> None:
         self.change_count += 1
-        if shard.settings is None:
+        if bucket.settings is None:
             raise InvariantError("the bucket partition has no settings")
         self._extend(SETTINGS_FORMAT)
-        record = SETTINGS_CODEC.encode(shard.settings)
-        self._execute(sql.PUT_SETTINGS, (shard.number, record))
+        record = SETTINGS_CODEC.encode(bucket.settings)
+        self._execute(sql.PUT_SETTINGS, (bucket.number, record))
 
     # --- change log
 
-    def save_log(self, shard: BucketPartition) -> None:
+    def save_log(self, bucket: BucketPartition) -> None:
         self.change_count += 1
-        if shard.log is None:
+        if bucket.log is None:
             raise InvariantError("the bucket partition has no change log")
         self._extend(CHANGES_FORMAT)
-        self._execute(sql.PUT_LOG, (shard.number, LOG_CODEC.encode(shard.log.state)))
+        self._execute(sql.PUT_LOG, (bucket.number, LOG_CODEC.encode(bucket.log.state)))
 
-    def add_change(self, shard: BucketPartition, row: ChangeRow) -> None:
+    def add_change(self, bucket: BucketPartition, row: ChangeRow) -> None:
         self.change_count += 1
-        self._rows.add_change(shard.number, row)
+        self._rows.add_change(bucket.number, row)
 
     def first_change(
-        self, shard: BucketPartition, *, since: Instant, above_bytes: int, last: int
+        self, bucket: BucketPartition, *, since: Instant, above_bytes: int, last: int
     ) -> int | None:
         self._rows.write_changes()
-        terms = (shard.number, last, since, above_bytes)
+        terms = (bucket.number, last, since, above_bytes)
         number: int | None = self._execute(sql.FIRST_CHANGE, terms).get
         return number
 
-    def remove_changes(self, shard: BucketPartition, through: int) -> ChangeRow:
+    def remove_changes(self, bucket: BucketPartition, through: int) -> ChangeRow:
         self.change_count += 1
         self._rows.write_changes()
-        last = self._execute(sql.SELECT_CHANGE, (shard.number, through)).get
+        last = self._execute(sql.SELECT_CHANGE, (bucket.number, through)).get
         if last is None:
             raise CorruptRecord("the change log lacks a row", number=through)
-        self._execute(sql.REMOVE_CHANGES, (shard.number, through))
+        self._execute(sql.REMOVE_CHANGES, (bucket.number, through))
         return ChangeRow._make(last)
 
     # --- lifecycle due index
 
     def due(
-        self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str
+        self, bucket: BucketPartition, key: ObjectKey, kind: int, entry_id: str
     ) -> DueEntry | None:
         if not self._has_format(SETTINGS_FORMAT):
             return None
-        row = self._execute(sql.SELECT_DUE, (shard.number, key, kind, entry_id)).get
+        row = self._execute(sql.SELECT_DUE, (bucket.number, key, kind, entry_id)).get
         return None if row is None else DueEntry._make(row)
 
-    def put_due(self, shard: BucketPartition, entry: DueEntry) -> None:
+    def put_due(self, bucket: BucketPartition, entry: DueEntry) -> None:
         self.change_count += 1
         self._extend(SETTINGS_FORMAT)
-        self._execute(sql.PUT_DUE, (shard.number, *entry))
+        self._execute(sql.PUT_DUE, (bucket.number, *entry))
 
-    def remove_due(self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str) -> None:
+    def remove_due(self, bucket: BucketPartition, key: ObjectKey, kind: int, entry_id: str) -> None:
         self.change_count += 1
         if self._has_format(SETTINGS_FORMAT):
-            self._execute(sql.REMOVE_DUE, (shard.number, key, kind, entry_id))
+            self._execute(sql.REMOVE_DUE, (bucket.number, key, kind, entry_id))
 
     # --- versions
 
-    def current(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
-        return self._rows.current(shard.number, key)
+    def current(self, bucket: BucketPartition, key: ObjectKey) -> VersionRow | None:
+        return self._rows.current(bucket.number, key)
 
-    def read_ahead(self, shard: BucketPartition, keys: Iterable[ObjectKey]) -> None:
+    def read_ahead(self, bucket: BucketPartition, keys: Iterable[ObjectKey]) -> None:
         """Prefetch the current versions of keys that upcoming commands will read."""
-        self._rows.read_ahead(shard.number, keys)
+        self._rows.read_ahead(bucket.number, keys)
 
-    def newest_noncurrent(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
-        rows = self._rows.select(sql.SELECT_NEWEST, (shard.number, key))
+    def newest_noncurrent(self, bucket: BucketPartition, key: ObjectKey) -> VersionRow | None:
+        rows = self._rows.select(sql.SELECT_NEWEST, (bucket.number, key))
         return rows[0] if rows else None
 
     def noncurrent(
-        self, shard: BucketPartition, key: ObjectKey, version_id: VersionId
+        self, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
     ) -> VersionRow | None:
-        rows = self._rows.select(sql.SELECT_NONCURRENT, (shard.number, key, version_id))
+        rows = self._rows.select(sql.SELECT_NONCURRENT, (bucket.number, key, version_id))
         return rows[0] if rows else None
 
     def newest_noncurrents(
-        self, shard: BucketPartition, key: ObjectKey, limit: int
+        self, bucket: BucketPartition, key: ObjectKey, limit: int
     ) -> Sequence[VersionRow]:
-        return self._versions(sql.SELECT_NEWEST_ROWS, shard.number, key, limit)
+        return self._versions(sql.SELECT_NEWEST_ROWS, bucket.number, key, limit)
 
     def newer_times(
-        self, shard: BucketPartition, key: ObjectKey, sequence: int, limit: int
+        self, bucket: BucketPartition, key: ObjectKey, sequence: int, limit: int
     ) -> Sequence[int]:
-        terms = (shard.number, key, sequence, limit)
+        terms = (bucket.number, key, sequence, limit)
         rows: Iterable[Any] = self._execute(sql.SELECT_NEWER_TIMES, terms)
         return [at for (at,) in rows]
 
     def scan_current(
-        self, shard: BucketPartition, after: bytes, limit: int
+        self, bucket: BucketPartition, after: bytes, limit: int
     ) -> Sequence[VersionRow]:
         self._rows.write()  # the query bypasses the buffer
-        return self._versions(sql.SCAN_CURRENT, shard.number, after, limit)
+        return self._versions(sql.SCAN_CURRENT, bucket.number, after, limit)
 
     def scan_noncurrent(
-        self, shard: BucketPartition, after: tuple[bytes, int] | None, limit: int
+        self, bucket: BucketPartition, after: tuple[bytes, int] | None, limit: int
     ) -> Sequence[VersionRow]:
         rows = (
             []
             if after is None
-            else self._versions(sql.SELECT_NEWER_ROWS, shard.number, *after, limit)
+            else self._versions(sql.SELECT_NEWER_ROWS, bucket.number, *after, limit)
         )
         below = _ABOVE_ALL_KEYS if after is None else after[0]
-        return rows + self._versions(sql.SCAN_NONCURRENT, shard.number, below, limit - len(rows))
+        return rows + self._versions(sql.SCAN_NONCURRENT, bucket.number, below, limit - len(rows))
 
     def _versions(self, query: str, *terms: int | bytes) -> list[VersionRow]:
         return self._rows.select(query, terms)
 
-    def versions_of_size(self, shard: BucketPartition, size: int) -> Iterable[VersionRow]:
+    def versions_of_size(self, bucket: BucketPartition, size: int) -> Iterable[VersionRow]:
         self._rows.write()  # the query bypasses the buffer
-        return map(VersionRow._make, self._execute(sql.SELECT_OF_SIZE, (shard.number, size)))
+        return map(VersionRow._make, self._execute(sql.SELECT_OF_SIZE, (bucket.number, size)))
 
-    def put_current(self, shard: BucketPartition, row: VersionRow) -> None:
+    def put_current(self, bucket: BucketPartition, row: VersionRow) -> None:
         self.change_count += 1
-        self._rows.put_current(shard.number, row)
+        self._rows.put_current(bucket.number, row)
 
-    def put_noncurrent(self, shard: BucketPartition, row: VersionRow) -> None:
+    def put_noncurrent(self, bucket: BucketPartition, row: VersionRow) -> None:
         self.change_count += 1
-        self._execute(sql.PUT_NONCURRENT, (shard.number, *row))
+        self._execute(sql.PUT_NONCURRENT, (bucket.number, *row))
 
-    def remove_current(self, shard: BucketPartition, key: ObjectKey) -> None:
+    def remove_current(self, bucket: BucketPartition, key: ObjectKey) -> None:
         self.change_count += 1
-        self._rows.remove_current(shard.number, key)
+        self._rows.remove_current(bucket.number, key)
 
-    def remove_noncurrent(self, shard: BucketPartition, row: VersionRow) -> None:
+    def remove_noncurrent(self, bucket: BucketPartition, row: VersionRow) -> None:
         self.change_count += 1
-        self._execute(sql.REMOVE_NONCURRENT, (shard.number, row.key, row.sequence))
+        self._execute(sql.REMOVE_NONCURRENT, (bucket.number, row.key, row.sequence))
 
     def add_inline(self, data: bytes) -> int:
         self.change_count += 1
@@ -352,68 +352,69 @@ class SqlState:
     # --- uploads and parts
 
     def upload(
-        self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId
+        self, bucket: BucketPartition, key: ObjectKey, upload_id: UploadId
     ) -> UploadRow | None:
-        row = self._execute(sql.SELECT_UPLOAD, (shard.number, key, upload_id)).get
+        row = self._execute(sql.SELECT_UPLOAD, (bucket.number, key, upload_id)).get
         return None if row is None else UploadRow(UPLOAD_CODEC.decode(row[0]), bool(row[1]))
 
-    def has_upload(self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId) -> bool:
-        return bool(self._execute(sql.HAS_UPLOAD, (shard.number, key, upload_id)).get)
+    def has_upload(self, bucket: BucketPartition, key: ObjectKey, upload_id: UploadId) -> bool:
+        return bool(self._execute(sql.HAS_UPLOAD, (bucket.number, key, upload_id)).get)
 
-    def completed_uploads(self, shard: BucketPartition, size: int) -> Sequence[UploadId]:
-        rows: Iterable[Any] = self._execute(sql.COMPLETED_OF_SIZE, (shard.number, size))
+    def completed_uploads(self, bucket: BucketPartition, size: int) -> Sequence[UploadId]:
+        rows: Iterable[Any] = self._execute(sql.COMPLETED_OF_SIZE, (bucket.number, size))
         return [upload_id for (upload_id,) in rows]
 
     def scan_uploads(
-        self, shard: BucketPartition, after: tuple[bytes, str], limit: int
+        self, bucket: BucketPartition, after: tuple[bytes, str], limit: int
     ) -> Sequence[tuple[ObjectKey, UploadId]]:
-        rows: list[Any] = self._execute(sql.SCAN_UPLOADS, (shard.number, *after, limit)).fetchall()
+        rows: list[Any] = self._execute(sql.SCAN_UPLOADS, (bucket.number, *after, limit)).fetchall()
         return rows
 
-    def part_rows(self, shard: BucketPartition, upload_id: UploadId) -> Sequence[PartRow]:
+    def part_rows(self, bucket: BucketPartition, upload_id: UploadId) -> Sequence[PartRow]:
         return [
-            PartRow._make(row) for row in self._execute(sql.SELECT_PARTS, (shard.number, upload_id))
+            PartRow._make(row)
+            for row in self._execute(sql.SELECT_PARTS, (bucket.number, upload_id))
         ]
 
-    def add_upload(self, shard: BucketPartition, upload: Upload) -> None:
+    def add_upload(self, bucket: BucketPartition, upload: Upload) -> None:
         self.change_count += 1
         record = UPLOAD_CODEC.encode(upload)
-        self._execute(sql.ADD_UPLOAD, (shard.number, upload.key, upload.upload_id, record))
+        self._execute(sql.ADD_UPLOAD, (bucket.number, upload.key, upload.upload_id, record))
 
-    def save_upload(self, shard: BucketPartition, upload: Upload) -> None:
+    def save_upload(self, bucket: BucketPartition, upload: Upload) -> None:
         self.change_count += 1
         record = UPLOAD_CODEC.encode(upload)
-        self._execute(sql.SAVE_UPLOAD, (record, shard.number, upload.key, upload.upload_id))
+        self._execute(sql.SAVE_UPLOAD, (record, bucket.number, upload.key, upload.upload_id))
 
-    def touch_uploads(self, shard: BucketPartition, key: ObjectKey) -> None:
+    def touch_uploads(self, bucket: BucketPartition, key: ObjectKey) -> None:
         self.change_count += 1
-        self._execute(sql.TOUCH_UPLOADS, (shard.number, key))
+        self._execute(sql.TOUCH_UPLOADS, (bucket.number, key))
 
-    def remove_upload(self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId) -> None:
+    def remove_upload(self, bucket: BucketPartition, key: ObjectKey, upload_id: UploadId) -> None:
         self.change_count += 1
-        self._execute(sql.REMOVE_UPLOAD, (shard.number, key, upload_id))
+        self._execute(sql.REMOVE_UPLOAD, (bucket.number, key, upload_id))
 
-    def remove_uploads(self, shard: BucketPartition, since: Instant) -> None:
-        rows: list[Any] = self._execute(sql.SELECT_SHARD_UPLOADS, (shard.number,)).fetchall()
+    def remove_uploads(self, bucket: BucketPartition, since: Instant) -> None:
+        rows: list[Any] = self._execute(sql.SELECT_BUCKET_UPLOADS, (bucket.number,)).fetchall()
         for key, upload_id in rows:
-            self.remove_parts(shard, upload_id, numbers=None, since=since)
-            self._execute(sql.REMOVE_UPLOAD, (shard.number, key, upload_id))
+            self.remove_parts(bucket, upload_id, numbers=None, since=since)
+            self._execute(sql.REMOVE_UPLOAD, (bucket.number, key, upload_id))
 
-    def part(self, shard: BucketPartition, upload_id: UploadId, number: int) -> PartRow | None:
-        row = self._execute(sql.SELECT_PART, (shard.number, upload_id, number)).get
+    def part(self, bucket: BucketPartition, upload_id: UploadId, number: int) -> PartRow | None:
+        row = self._execute(sql.SELECT_PART, (bucket.number, upload_id, number)).get
         return None if row is None else PartRow._make(row)
 
-    def put_part(self, shard: BucketPartition, upload_id: UploadId, row: PartRow) -> None:
+    def put_part(self, bucket: BucketPartition, upload_id: UploadId, row: PartRow) -> None:
         self.change_count += 1
-        self._execute(sql.PUT_PART, (shard.number, upload_id, *row))
+        self._execute(sql.PUT_PART, (bucket.number, upload_id, *row))
 
-    def part_heads(self, shard: BucketPartition, upload_id: UploadId) -> Sequence[PartHead]:
-        rows = self._execute(sql.SELECT_PART_HEADS, (shard.number, upload_id))
+    def part_heads(self, bucket: BucketPartition, upload_id: UploadId) -> Sequence[PartHead]:
+        rows = self._execute(sql.SELECT_PART_HEADS, (bucket.number, upload_id))
         return [PartHead._make(row) for row in rows]
 
     def remove_parts(
         self,
-        shard: BucketPartition,
+        bucket: BucketPartition,
         upload_id: UploadId,
         *,
         numbers: Sequence[int] | None,
@@ -424,23 +425,23 @@ class SqlState:
         for first, last in (
             [(0, PARTS_MAX)] if numbers is None else zip(numbers, numbers, strict=True)
         ):
-            span = (shard.number, upload_id, first, last)
+            span = (bucket.number, upload_id, first, last)
             self._execute(sql.GARBAGE_OF_PARTS, (self.partition, self._sequence - 1, since, *span))
             self._sequence += self._connection.changes()
             self._execute(sql.INLINE_OF_PARTS, span)
             self._execute(sql.REMOVE_PARTS, span)
             self._execute(sql.REMOVE_REPAIR_OF_PARTS, (self.partition, upload_id, first, last))
 
-    def finished(self, shard: BucketPartition, upload_id: UploadId) -> Finished | None:
-        record = self._execute(sql.SELECT_FINISHED, (shard.number, upload_id)).get
+    def finished(self, bucket: BucketPartition, upload_id: UploadId) -> Finished | None:
+        record = self._execute(sql.SELECT_FINISHED, (bucket.number, upload_id)).get
         return None if record is None else COMPLETED_CODEC.decode(record)
 
     def add_finished(
-        self, shard: BucketPartition, upload_id: UploadId, finished: Finished, at: Instant
+        self, bucket: BucketPartition, upload_id: UploadId, finished: Finished, at: Instant
     ) -> None:
         self.change_count += 1
         record = COMPLETED_CODEC.encode(finished)
-        self._execute(sql.ADD_FINISHED, (shard.number, upload_id, self.partition, at, record))
+        self._execute(sql.ADD_FINISHED, (bucket.number, upload_id, self.partition, at, record))
 
     def forget_finished(self, before: Instant) -> None:
         self._execute(sql.FORGET_FINISHED, (self.partition, before, FORGET_ROWS_MAX))
@@ -459,9 +460,9 @@ class SqlState:
         for sequence in sequences:
             self._execute(sql.REMOVE_GARBAGE, (self.partition, sequence))
 
-    def put_repair(self, shard: BucketPartition, item: RepairItem) -> None:
+    def put_repair(self, bucket: BucketPartition, item: RepairItem) -> None:
         self.change_count += 1
-        check(item.bucket_id == shard.bucket_id, "a repair belongs to its shard")
+        check(item.bucket_id == bucket.bucket_id, "a repair belongs to its shard")
         extent = item.extent
         self._execute(
             sql.PUT_REPAIR,
@@ -479,11 +480,11 @@ class SqlState:
         )
 
     def remove_repairs_of(
-        self, shard: BucketPartition, key: ObjectKey, version_id: VersionId
+        self, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
     ) -> None:
         self.change_count += 1
         self._execute(
-            sql.REMOVE_REPAIR_OF_VERSION, (self.partition, shard.bucket_id, key, version_id)
+            sql.REMOVE_REPAIR_OF_VERSION, (self.partition, bucket.bucket_id, key, version_id)
         )
 
     def remove_repair(self, data_id: DataId, part: int) -> None:

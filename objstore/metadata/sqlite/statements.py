@@ -1,6 +1,6 @@
 """The SQL statements of the hot paths. APSW's statement cache prepares each once per connection.
 
-The table `shards` and the columns named `shard` refer to bucket partitions, not to data shards.
+The table `count` and the columns named `shard` refer to bucket partitions, not to data shards.
 """
 
 # ruff: noqa: S608 - text is put together from constants of this module only
@@ -32,18 +32,18 @@ SELECT_PARTITION: Final = (
 )
 SELECT_PARTITIONS: Final = "SELECT partition, applied FROM partitions ORDER BY partition"
 PUT_PARTITION: Final = "INSERT OR REPLACE INTO partitions VALUES (?,?,?,?,?,?)"
-SELECT_SHARD: Final = (
+SELECT_BUCKET: Final = (
     f"SELECT number, is_open, versioning, {_USAGE} FROM shards WHERE bucket_id=? AND partition=?"
 )
-ADD_SHARD: Final = (
+ADD_BUCKET: Final = (
     "INSERT INTO shards (bucket_id, partition, is_open, versioning, objects, versions, "
     "delete_markers, size_bytes, uploads, part_bytes) VALUES (?,?,1,'',0,0,0,0,0,0)"
 )
-SAVE_SHARD: Final = (
+SAVE_BUCKET: Final = (
     "UPDATE shards SET is_open=?, versioning=?, objects=?, versions=?, delete_markers=?, "
     "size_bytes=?, uploads=?, part_bytes=? WHERE number=?"
 )
-DROP_SHARD: Final = "DELETE FROM shards WHERE number=?"
+DROP_BUCKET: Final = "DELETE FROM shards WHERE number=?"
 DROP_INLINE_OF_PARTS: Final = (
     "DELETE FROM inline WHERE id IN (SELECT inline_id FROM parts WHERE shard=?)"
 )
@@ -61,7 +61,7 @@ SELECT_DUE: Final = f"SELECT {_DUE} FROM due WHERE shard=? AND key=? AND kind=? 
 PUT_DUE: Final = "INSERT OR REPLACE INTO due VALUES (?,?,?,?,?,?,?,?)"
 REMOVE_DUE: Final = "DELETE FROM due WHERE shard=? AND key=? AND kind=? AND id=?"
 # Skips through the index from one bucket partition to the next, so buckets without entries cost nothing.
-READ_DUE_SHARDS: Final = (
+READ_DUE_BUCKETS: Final = (
     "WITH RECURSIVE scheduled(shard) AS (SELECT min(shard) FROM due WHERE lane=?1 UNION ALL "
     "SELECT (SELECT min(shard) FROM due WHERE lane=?1 AND shard>t.shard) FROM scheduled t "
     "WHERE t.shard IS NOT NULL) "
@@ -77,7 +77,7 @@ READ_DUE: Final = (
 
 ROWS_FEW: Final = 16
 ROWS_MANY: Final = 64
-ROWS_AT_ONCE: Final = (ROWS_MANY, *range(ROWS_FEW, 0, -1))
+BATCH_SIZES: Final = (ROWS_MANY, *range(ROWS_FEW, 0, -1))
 """The row counts for which multi-row statements exist. Other counts are split into these, largest first."""
 
 
@@ -88,7 +88,7 @@ def _marks(rows: int, each: str) -> str:
 SELECT_CURRENT: Final = f"SELECT {_VERSION} FROM objects WHERE shard=? AND key=?"
 SELECT_CURRENT_ROWS: Final = {
     rows: f"SELECT {_VERSION} FROM objects WHERE shard=? AND key IN ({_marks(rows, '?')})"
-    for rows in ROWS_AT_ONCE
+    for rows in BATCH_SIZES
 }
 SELECT_NEWEST: Final = (
     f"SELECT {_VERSION} FROM versions WHERE shard=? AND key=? ORDER BY sequence DESC LIMIT 1"
@@ -112,20 +112,20 @@ SELECT_OF_SIZE: Final = " UNION ALL ".join(
 )
 PUT_CURRENT_ROWS: Final = {
     rows: f"INSERT OR REPLACE INTO objects VALUES {_marks(rows, f'({_VERSION_MARKS})')}"
-    for rows in ROWS_AT_ONCE
+    for rows in BATCH_SIZES
 }
 PUT_NONCURRENT: Final = f"INSERT OR REPLACE INTO versions VALUES ({_VERSION_MARKS})"
 REMOVE_CURRENT_ROWS: Final = {
     rows: f"DELETE FROM objects WHERE shard=? AND key IN ({_marks(rows, '?')})"
-    for rows in ROWS_AT_ONCE
+    for rows in BATCH_SIZES
 }
 REMOVE_NONCURRENT: Final = "DELETE FROM versions WHERE shard=? AND key=? AND sequence=?"
 MAX_INLINE: Final = "SELECT coalesce(max(id), 0) FROM inline"
 ADD_INLINE_ROWS: Final = {
-    rows: f"INSERT INTO inline VALUES {_marks(rows, '(?,?,?)')}" for rows in ROWS_AT_ONCE
+    rows: f"INSERT INTO inline VALUES {_marks(rows, '(?,?,?)')}" for rows in BATCH_SIZES
 }
 REMOVE_INLINE_ROWS: Final = {
-    rows: f"DELETE FROM inline WHERE id IN ({_marks(rows, '?')})" for rows in ROWS_AT_ONCE
+    rows: f"DELETE FROM inline WHERE id IN ({_marks(rows, '?')})" for rows in BATCH_SIZES
 }
 
 
@@ -142,7 +142,7 @@ def with_text_as_bytes(query: str) -> str:
 PUT_LOG: Final = "INSERT OR REPLACE INTO change_logs VALUES (?,?)"
 DROP_LOG: Final = "DELETE FROM change_logs WHERE shard=?"
 ADD_CHANGE_ROWS: Final = {
-    rows: f"INSERT INTO changes VALUES {_marks(rows, '(?,?,?,?,?)')}" for rows in ROWS_AT_ONCE
+    rows: f"INSERT INTO changes VALUES {_marks(rows, '(?,?,?,?,?)')}" for rows in BATCH_SIZES
 }
 FIRST_CHANGE: Final = (
     "SELECT number FROM changes WHERE shard=? AND number<=? AND at>=? AND total_bytes>? "
@@ -171,7 +171,7 @@ ADD_UPLOAD: Final = "INSERT INTO uploads VALUES (?,?,?,0,?)"
 SAVE_UPLOAD: Final = "UPDATE uploads SET record=? WHERE shard=? AND key=? AND upload_id=?"
 TOUCH_UPLOADS: Final = "UPDATE uploads SET is_touched=1 WHERE shard=? AND key=? AND is_touched=0"
 REMOVE_UPLOAD: Final = "DELETE FROM uploads WHERE shard=? AND key=? AND upload_id=?"
-SELECT_SHARD_UPLOADS: Final = (
+SELECT_BUCKET_UPLOADS: Final = (
     "SELECT key, upload_id FROM uploads WHERE shard=? ORDER BY key, upload_id"
 )
 _PART: Final = "number, size, etag, checksum, crc64nvme, inline_id, record"
@@ -225,12 +225,12 @@ SELECT_RESULTS: Final = 'SELECT "index", at, record FROM results WHERE partition
 
 _FOUND: Final = "s.is_open, s.versioning, o.sequence, o.version_id, o.record"
 _CURRENT_JOIN: Final = "FROM shards s LEFT JOIN objects o ON o.shard=s.number AND o.key=?"
-_OF_SHARD: Final = "WHERE s.bucket_id=? AND s.partition=?"
+_OF_BUCKET: Final = "WHERE s.bucket_id=? AND s.partition=?"
 FIND_CURRENT: Final = (
     f"SELECT {_FOUND}, o.inline_id, i.digest, i.data {_CURRENT_JOIN} "
-    f"LEFT JOIN inline i ON i.id=o.inline_id {_OF_SHARD}"
+    f"LEFT JOIN inline i ON i.id=o.inline_id {_OF_BUCKET}"
 )
-FIND_CURRENT_HEAD: Final = f"SELECT {_FOUND}, NULL, NULL, NULL {_CURRENT_JOIN} {_OF_SHARD}"
+FIND_CURRENT_HEAD: Final = f"SELECT {_FOUND}, NULL, NULL, NULL {_CURRENT_JOIN} {_OF_BUCKET}"
 FIND_NEWEST: Final = (
     "SELECT record FROM versions WHERE shard="
     "(SELECT number FROM shards WHERE bucket_id=? AND partition=?) AND key=? "
@@ -240,13 +240,10 @@ FIND_VERSION: Final = FIND_CURRENT.replace(
     "objects o ON o.shard=s.number AND o.key=?",
     "versions o ON o.shard=s.number AND o.key=? AND o.version_id=?",
 )
-READ_SHARD: Final = (
-    f"SELECT number, is_open, versioning, {_USAGE} FROM shards WHERE bucket_id=? AND partition=?"
-)
-READ_SHARDS: Final = (
+READ_BUCKETS: Final = (
     f"SELECT partition, number, versioning, {_USAGE} FROM shards WHERE bucket_id=? AND is_open"
 )
-READ_SHARD_NUMBERS: Final = "SELECT partition, number FROM shards WHERE bucket_id=? AND is_open"
+READ_BUCKET_NUMBERS: Final = "SELECT partition, number FROM shards WHERE bucket_id=? AND is_open"
 SEQUENCE_OF: Final = (
     "SELECT sequence FROM objects WHERE shard=?1 AND key=?2 AND version_id=?3 UNION ALL "
     "SELECT sequence FROM versions WHERE shard=?1 AND key=?2 AND version_id=?3"
@@ -282,42 +279,42 @@ VERSION_COLUMNS: Final = f"{_LIST}, version_id, is_delete_marker, sequence"
 RECORD_COLUMNS: Final = VERSION_COLUMNS.replace("size", "record")
 
 
-def _merged(shards: int, columns: str, tables: str, where: str, order: str) -> str:
+def _merged(count: int, columns: str, tables: str, where: str, order: str) -> str:
     terms = (
         f"SELECT {columns} FROM {table} WHERE shard=?{5 + number} AND {where}"
-        for number in range(shards)
+        for number in range(count)
         for table in tables.split()
     )
     return f"{' UNION ALL '.join(terms)} ORDER BY {order} LIMIT ?4"
 
 
 @cache
-def list_current(shards: int) -> str:
-    return _merged(shards, _LIST, "objects", "key>=?1 AND key<?3", "key")
+def list_current(count: int) -> str:
+    return _merged(count, _LIST, "objects", "key>=?1 AND key<?3", "key")
 
 
 @cache
-def list_versions(shards: int, columns: str = VERSION_COLUMNS) -> str:
+def list_versions(count: int, columns: str = VERSION_COLUMNS) -> str:
     where = "key>=?1 AND key<?3"
-    return _merged(shards, columns, "objects versions", where, "key, sequence DESC")
+    return _merged(count, columns, "objects versions", where, "key, sequence DESC")
 
 
 @cache
-def list_versions_of_key(shards: int, columns: str = VERSION_COLUMNS) -> str:
+def list_versions_of_key(count: int, columns: str = VERSION_COLUMNS) -> str:
     where = "key=?1 AND sequence<?2"
-    return _merged(shards, columns, "objects versions", where, "sequence DESC")
+    return _merged(count, columns, "objects versions", where, "sequence DESC")
 
 
 @cache
-def list_uploads(shards: int) -> str:
+def list_uploads(count: int) -> str:
     where = "(key, upload_id)>(?1,?2) AND key<?3"
-    return _merged(shards, "key, record, upload_id", "uploads", where, "key, upload_id")
+    return _merged(count, "key, record, upload_id", "uploads", where, "key, upload_id")
 
 
 # --- the scan of all references to shard data (`objstore.metadata.sqlite.reference_walk`)
 
 _WALK_RECORD: Final = "CASE WHEN inline_id IS NULL THEN record END"
-WALK_NEXT_SHARD: Final = (
+WALK_NEXT_BUCKET: Final = (
     "SELECT number, bucket_id FROM shards WHERE partition=? AND bucket_id>=? "
     "ORDER BY bucket_id LIMIT 1"
 )
@@ -333,7 +330,7 @@ WALK_VERSIONS_BETWEEN: Final = (
     f"SELECT key, sequence, {_WALK_RECORD}, version_id FROM versions WHERE shard=? AND key>? AND key<=? "
     "ORDER BY key, sequence DESC LIMIT ?"
 )
-WALK_PARTS_OF_SHARD: Final = (
+WALK_PARTS_OF_BUCKET: Final = (
     f"SELECT upload_id, number, {_WALK_RECORD} FROM parts "
     "WHERE shard=(SELECT number FROM shards WHERE bucket_id=? AND partition=?) "
     "AND (upload_id, number)>(?,?) ORDER BY upload_id, number LIMIT ?"

@@ -41,18 +41,18 @@ class WalLimiter:
         self,
         connection: apsw.Connection,
         stats: CatalogStats,
-        kept_room: BallastFile,
+        ballast: BallastFile,
         free_pages: FreePages,
     ) -> None:
         self._connection = connection
         self._full_as_such = FullAsSuch(connection)
         self._stats = stats
-        self._ballast = kept_room
+        self._ballast = ballast
         self._free_pages = free_pages
         self._pages = 0
         self._page_bytes: int = connection.pragma("page_size")
         self._due_bytes = CHECKPOINT_BYTES
-        self.begins_anew = True
+        self.is_checkpointed = True
         """Whether the WAL is fully checkpointed, so that the next commit restarts it from the beginning."""
         connection.set_wal_hook(self._on_wal)
 
@@ -69,7 +69,7 @@ class WalLimiter:
     def note_brought_in(self, pages_count: int) -> None:
         """Record how many WAL frames another connection has checkpointed."""
         if pages_count == self._pages:
-            self.begins_anew = True
+            self.is_checkpointed = True
 
     @property
     def is_flooded(self) -> bool:
@@ -94,23 +94,23 @@ class WalLimiter:
     @property
     def growth_bytes(self) -> int:
         """Upper bound of the space that a checkpoint will allocate; negative if the database has enough reusable pages."""
-        return self._pages * self._page_bytes - self._free_pages.room_bytes
+        return self._pages * self._page_bytes - self._free_pages.reclaimable_bytes
 
-    def tidy(self, is_wanted: Callable[[], bool]) -> None:
+    def tidy(self, has_writes: Callable[[], bool]) -> None:
         """Run idle maintenance: checkpoint, reclaim free pages until a write arrives, restore the ballast. Raises
         `apsw.Error`.
         """
-        self.bring_in()
-        self.give_back(is_wanted)
+        self.restart()
+        self.reclaim(has_writes)
         self._ballast.take_if_due()
 
-    def give_back(self, is_wanted: Callable[[], bool]) -> None:
+    def reclaim(self, has_writes: Callable[[], bool]) -> None:
         """Return free pages to the filesystem, if the WAL is fully checkpointed. Raises `apsw.Error`."""
-        is_in = self.is_empty or self.begins_anew
-        if is_in and self._bring_in(apsw.SQLITE_CHECKPOINT_RESTART) and self.begins_anew:
-            self._free_pages.give_back(is_wanted)
+        is_complete = self.is_empty or self.is_checkpointed
+        if is_complete and self._reset(apsw.SQLITE_CHECKPOINT_RESTART) and self.is_checkpointed:
+            self._free_pages.reclaim(has_writes)
 
-    def checkpoint_if_due(self, is_wanted: Callable[[], bool]) -> None:
+    def checkpoint_if_due(self, has_writes: Callable[[], bool]) -> None:
         """Run a checkpoint if the WAL has grown enough, then reclaim free pages. Raises `apsw.Error`."""
         wal_bytes = self._pages * self._page_bytes
         if not self.is_due:
@@ -120,31 +120,31 @@ class WalLimiter:
         else:
             self._checkpoint(apsw.SQLITE_CHECKPOINT_PASSIVE)
             self._due_bytes = wal_bytes + CHECKPOINT_STEP_BYTES
-        self.give_back(is_wanted)
+        self.reclaim(has_writes)
 
     def truncate(self) -> None:
         """Checkpoint the whole WAL and truncate it, unless a reader blocks that. Raises `apsw.Error`."""
-        self._bring_in(apsw.SQLITE_CHECKPOINT_TRUNCATE)
+        self._reset(apsw.SQLITE_CHECKPOINT_TRUNCATE)
 
-    def bring_in(self) -> bool:
+    def restart(self) -> bool:
         """Checkpoint the whole WAL but keep its blocks, so that the next commit reuses them.
 
         Return whether that freed space in the WAL. Raises `apsw.Error`.
         """
-        return not self.is_empty and self._bring_in(apsw.SQLITE_CHECKPOINT_RESTART)
+        return not self.is_empty and self._reset(apsw.SQLITE_CHECKPOINT_RESTART)
 
     def make_room(self) -> bool:
         """On a full drive, free space by a checkpoint or by releasing the ballast. Return whether to retry. Raises
         `apsw.Error`.
         """
-        if self.bring_in():
+        if self.restart():
             return True
         if not self._ballast.give_up():
             return False
-        self.bring_in()
+        self.restart()
         return True
 
-    def _bring_in(self, mode: int) -> bool:
+    def _reset(self, mode: int) -> bool:
         if not self._checkpoint(mode):
             return False
         self._pages = 0
@@ -157,7 +157,7 @@ class WalLimiter:
         try:
             with self._full_as_such:
                 pages_count, pages_done = self._connection.wal_checkpoint(mode=mode)
-            self.begins_anew = pages_count == pages_done
+            self.is_checkpointed = pages_count == pages_done
         except (apsw.BusyError, apsw.FullError):
             return False
         finally:
@@ -167,6 +167,6 @@ class WalLimiter:
 
     def _on_wal(self, _connection: apsw.Connection, _database: str, pages_count: int) -> int:
         self._pages = pages_count
-        self.begins_anew = False
+        self.is_checkpointed = False
         self._stats.wal_bytes = pages_count * self._page_bytes
         return apsw.SQLITE_OK

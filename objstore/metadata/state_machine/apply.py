@@ -14,14 +14,14 @@ from typing import Any, Final
 
 from objstore.metadata.state_machine.bucket_partitions import (
     advance_versioning,
-    close_shard,
-    drop_fenced_shard,
+    close_bucket,
+    drop_fenced_bucket,
     drop_shard,
-    fence_shard,
-    open_shard,
-    reopen_shard,
+    fence_bucket,
+    open_bucket,
+    reopen_bucket,
     set_versioning,
-    unfence_shard,
+    unfence_bucket,
 )
 from objstore.metadata.state_machine.bucket_replication import mark_replication
 from objstore.metadata.state_machine.changes import advance_log
@@ -103,11 +103,11 @@ __all__ = ["apply"]
 
 # Handlers by command type. Those in the second table need an open bucket partition.
 _ON_STATE: Final[dict[type[Command], Callable[[CatalogState, Any], CommandResult]]] = {
-    OpenShard: open_shard,
-    CloseShard: close_shard,
-    ReopenShard: reopen_shard,
+    OpenShard: open_bucket,
+    CloseShard: close_bucket,
+    ReopenShard: reopen_bucket,
     DropShard: drop_shard,
-    DropFencedShard: drop_fenced_shard,
+    DropFencedShard: drop_fenced_bucket,
     ForgetGarbage: forget_garbage,
     RaiseFence: raise_fence,
     AdvanceLog: advance_log,
@@ -116,14 +116,14 @@ _ON_STATE: Final[dict[type[Command], Callable[[CatalogState, Any], CommandResult
     WalkBucket: walk_bucket,
     PostponeDue: postpone_due,
 }
-_ON_SHARD: Final[
+_ON_BUCKET: Final[
     dict[type[Command], Callable[[CatalogState, BucketPartition, Any], CommandResult]]
 ] = {
     SetVersioning: set_versioning,
     AdvanceVersioning: advance_versioning,
     ApplySettings: apply_settings,
-    FenceShard: fence_shard,
-    UnfenceShard: unfence_shard,
+    FenceShard: fence_bucket,
+    UnfenceShard: unfence_bucket,
     PutVersion: put_version,
     MergeVersion: merge_version,
     MarkReplication: mark_replication,
@@ -148,25 +148,25 @@ def apply(
     state: CatalogState, command: Command, *, is_cluster_entry: bool = False
 ) -> CommandResult:
     """Apply a command and return its result. A rejected command raises its S3 error before anything is written."""
-    on_shard = _ON_SHARD.get(type(command))
-    if on_shard is None:
+    on_bucket = _ON_BUCKET.get(type(command))
+    if on_bucket is None:
         return _ON_STATE[type(command)](state, command)
-    shard = state.shard(command.bucket_id)
-    if shard is None or not shard.is_open:
+    bucket = state.shard(command.bucket_id)
+    if bucket is None or not bucket.is_open:
         raise NoSuchBucket
-    earlier = replayed_result(state, shard, command, is_cluster_entry=is_cluster_entry)
+    earlier = replayed_result(state, bucket, command, is_cluster_entry=is_cluster_entry)
     if earlier is not None:
         return earlier
-    if shard.deletion and _adds_content(shard, command):
-        raise OperationAborted(deletion=shard.deletion)
-    settings = shard.settings
-    result = on_shard(state, shard, command)
-    if shard.settings is not None:
-        update_due_index(state, shard, settings, command, result)
+    if bucket.deletion and _adds_content(bucket, command):
+        raise OperationAborted(deletion=bucket.deletion)
+    settings = bucket.settings
+    result = on_bucket(state, bucket, command)
+    if bucket.settings is not None:
+        update_due_index(state, bucket, settings, command, result)
     return result
 
 
-def _adds_content(shard: BucketPartition, command: Command) -> bool:
+def _adds_content(bucket: BucketPartition, command: Command) -> bool:
     if type(command) is DeleteKey:
-        return shard.versioning is not Versioning.UNSET
+        return bucket.versioning is not Versioning.UNSET
     return type(command) in {PutVersion, MergeVersion, CreateUpload, CompleteUpload}

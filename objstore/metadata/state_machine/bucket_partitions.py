@@ -33,110 +33,110 @@ from objstore.model.objects import Versioning
 
 __all__ = [
     "advance_versioning",
-    "close_shard",
-    "drop_fenced_shard",
+    "close_bucket",
+    "drop_fenced_bucket",
     "drop_shard",
-    "fence_shard",
-    "open_shard",
-    "reopen_shard",
+    "fence_bucket",
+    "open_bucket",
+    "reopen_bucket",
     "set_versioning",
-    "unfence_shard",
+    "unfence_bucket",
     "versioning_rank",
 ]
 
 DONE = Done()
 
 
-def open_shard(state: CatalogState, command: OpenShard) -> Done:
+def open_bucket(state: CatalogState, command: OpenShard) -> Done:
     """Create a bucket partition. An existing one is left unchanged, even if it is closed."""
     if state.shard(command.bucket_id) is None:
         state.add_shard(command.bucket_id)
     return DONE
 
 
-def close_shard(state: CatalogState, command: CloseShard) -> Done:
+def close_bucket(state: CatalogState, command: CloseShard) -> Done:
     """Close an empty bucket partition to writes, and abort its open uploads."""
-    shard = state.shard(command.bucket_id)
-    if shard is None:
+    bucket = state.shard(command.bucket_id)
+    if bucket is None:
         raise NoSuchBucket
-    usage = shard.usage
+    usage = bucket.usage
     if usage.versions or usage.delete_markers or (usage.uploads and command.spares_uploads):
         raise BucketNotEmpty
-    check_delivered(shard)
-    release_all(state, shard, command.at)
+    check_delivered(bucket)
+    release_all(state, bucket, command.at)
     if usage.uploads:
-        state.remove_uploads(shard, command.at)
+        state.remove_uploads(bucket, command.at)
         usage.uploads = 0
         usage.part_bytes = 0
-    shard.is_open = False
-    state.save_shard(shard)
+    bucket.is_open = False
+    state.save_shard(bucket)
     return DONE
 
 
-def reopen_shard(state: CatalogState, command: ReopenShard) -> Done:
+def reopen_bucket(state: CatalogState, command: ReopenShard) -> Done:
     """Reopen a closed bucket partition. Does nothing if it is open or does not exist."""
-    shard = state.shard(command.bucket_id)
-    if shard is not None and not shard.is_open:
-        shard.is_open = True
-        state.save_shard(shard)
+    bucket = state.shard(command.bucket_id)
+    if bucket is not None and not bucket.is_open:
+        bucket.is_open = True
+        state.save_shard(bucket)
     return DONE
 
 
 def drop_shard(state: CatalogState, command: DropShard) -> Done:
     """Remove a closed bucket partition. Does nothing if it does not exist."""
-    shard = state.shard(command.bucket_id)
-    if shard is not None:
-        if shard.is_open:
+    bucket = state.shard(command.bucket_id)
+    if bucket is not None:
+        if bucket.is_open:
             raise OperationAborted("the shard is not closed")
-        drop_totals(state, shard)
-        state.drop_shard(shard)
+        drop_totals(state, bucket)
+        state.drop_shard(bucket)
     return DONE
 
 
-def set_versioning(state: CatalogState, shard: BucketPartition, command: SetVersioning) -> Done:
+def set_versioning(state: CatalogState, bucket: BucketPartition, command: SetVersioning) -> Done:
     """Enable or suspend versioning. A bucket can never return to the unversioned state (s3 rule 4.15.1)."""
-    if command.versioning is Versioning.UNSET and shard.versioning is not Versioning.UNSET:
+    if command.versioning is Versioning.UNSET and bucket.versioning is not Versioning.UNSET:
         raise IllegalVersioningConfiguration
-    if command.versioning is not Versioning.ENABLED and has_object_lock(shard):
+    if command.versioning is not Versioning.ENABLED and has_object_lock(bucket):
         raise InvalidBucketState
-    shard.versioning = command.versioning
-    state.save_shard(shard)
+    bucket.versioning = command.versioning
+    state.save_shard(bucket)
     return DONE
 
 
-def fence_shard(state: CatalogState, shard: BucketPartition, command: FenceShard) -> Done:
+def fence_bucket(state: CatalogState, bucket: BucketPartition, command: FenceShard) -> Done:
     """Fence an empty bucket partition for one DeleteBucket attempt."""
-    usage = shard.usage
+    usage = bucket.usage
     if usage.versions or usage.delete_markers or (usage.uploads and command.spares_uploads):
         raise BucketNotEmpty
-    check_delivered(shard)
-    if shard.deletion not in {0, command.deletion}:
-        raise OperationAborted(deletion=shard.deletion)
-    release_all(state, shard, command.at)
-    shard.deletion = command.deletion
-    state.save_shard(shard)
+    check_delivered(bucket)
+    if bucket.deletion not in {0, command.deletion}:
+        raise OperationAborted(deletion=bucket.deletion)
+    release_all(state, bucket, command.at)
+    bucket.deletion = command.deletion
+    state.save_shard(bucket)
     return DONE
 
 
-def unfence_shard(state: CatalogState, shard: BucketPartition, command: UnfenceShard) -> Done:
+def unfence_bucket(state: CatalogState, bucket: BucketPartition, command: UnfenceShard) -> Done:
     """Remove the fence of one DeleteBucket attempt. Another attempt's fence stays."""
-    if shard.deletion == command.deletion:
-        shard.deletion = 0
-        state.save_shard(shard)
+    if bucket.deletion == command.deletion:
+        bucket.deletion = 0
+        state.save_shard(bucket)
     return DONE
 
 
-def drop_fenced_shard(state: CatalogState, command: DropFencedShard) -> Done:
+def drop_fenced_bucket(state: CatalogState, command: DropFencedShard) -> Done:
     """Remove a fenced bucket partition. Repeating this changes nothing."""
-    shard = state.shard(command.bucket_id)
-    if shard is None:
+    bucket = state.shard(command.bucket_id)
+    if bucket is None:
         return DONE
-    if not shard.deletion or command.deletion not in {None, shard.deletion}:
+    if not bucket.deletion or command.deletion not in {None, bucket.deletion}:
         raise OperationAborted
-    if shard.usage.uploads:
-        state.remove_uploads(shard, command.at)
-    drop_totals(state, shard)
-    state.drop_shard(shard)
+    if bucket.usage.uploads:
+        state.remove_uploads(bucket, command.at)
+    drop_totals(state, bucket)
+    state.drop_shard(bucket)
     return DONE
 
 
@@ -146,15 +146,15 @@ def versioning_rank(generation: int, versioning: Versioning) -> tuple[int, bool]
 
 
 def advance_versioning(
-    state: CatalogState, shard: BucketPartition, command: AdvanceVersioning
+    state: CatalogState, bucket: BucketPartition, command: AdvanceVersioning
 ) -> Done:
     """Keep the later of two versioning states, so that all partitions converge whatever the order of arrival.
 
     Under object lock, versioning stays enabled. That state then outranks the suspension in the other partitions.
     """
-    versioning = Versioning.ENABLED if has_object_lock(shard) else command.versioning
-    wanted = versioning_rank(command.generation, versioning)
-    if wanted > versioning_rank(shard.generation, shard.versioning):
-        shard.generation, shard.versioning = command.generation, versioning
-        state.save_shard(shard)
+    versioning = Versioning.ENABLED if has_object_lock(bucket) else command.versioning
+    rank = versioning_rank(command.generation, versioning)
+    if rank > versioning_rank(bucket.generation, bucket.versioning):
+        bucket.generation, bucket.versioning = command.generation, versioning
+        state.save_shard(bucket)
     return DONE

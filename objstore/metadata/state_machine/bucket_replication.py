@@ -17,11 +17,13 @@ from objstore.model.merge import NO_ORIGIN
 __all__ = ["awaits_replication", "mark_replication"]
 
 
-def mark_replication(state: CatalogState, shard: BucketPartition, command: MarkReplication) -> Done:
+def mark_replication(
+    state: CatalogState, bucket: BucketPartition, command: MarkReplication
+) -> Done:
     """Record the result for one destination in each version. Missing and damaged versions are skipped."""
-    name, revision = command.destination, 0 if shard.settings is None else shard.settings.revision
+    name, revision = command.destination, 0 if bucket.settings is None else bucket.settings.revision
     for key, version_id, is_failed in command.versions:
-        row = find_row(state, shard, key, version_id)
+        row = find_row(state, bucket, key, version_id)
         if row is None:
             continue
         with suppress(Corrupt):
@@ -33,15 +35,15 @@ def mark_replication(state: CatalogState, shard: BucketPartition, command: MarkR
                 destinations=_with(origin.destinations, name, is_member=is_failed is not None),
                 failed=_with(origin.failed, name, is_member=bool(is_failed)),
             )
-            store_row(state, shard, version_row(replace(version, origin=origin), row.inline_id))
+            store_row(state, bucket, version_row(replace(version, origin=origin), row.inline_id))
     return Done()
 
 
-def awaits_replication(shard: BucketPartition, row: VersionRow) -> bool:
+def awaits_replication(bucket: BucketPartition, row: VersionRow) -> bool:
     """Return whether a version's replication is pending or has failed. As in S3, lifecycle rules then do not delete it."""
-    if shard.settings is None or shard.settings.replication is None or shard.log is None:
+    if bucket.settings is None or bucket.settings.replication is None or bucket.log is None:
         return False
-    status = status_of(version_of(row), shard.settings.replication, shard.log.state.cursors)
+    status = status_of(version_of(row), bucket.settings.replication, bucket.log.state.cursors)
     return status in {ReplicationStatus.PENDING, ReplicationStatus.FAILED}
 
 

@@ -37,7 +37,7 @@ class _Attributed(Protocol):
 
 def record_change(  # noqa: PLR0913 - `written` is only an optimization
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     command: _Attributed,
     cause: Cause,
     row: VersionRow,
@@ -50,7 +50,7 @@ def record_change(  # noqa: PLR0913 - `written` is only an optimization
     `Actor.cause` takes precedence over `cause`. A caller that has the row's version passes it as `written`, to save decoding
     it.
     """
-    log = shard.log
+    log = bucket.log
     if log is None or not log.state.epoch:
         return
     actor = command.actor or _SERVER
@@ -69,7 +69,7 @@ def record_change(  # noqa: PLR0913 - `written` is only an optimization
         row.etag,
         is_current,
         bool(row.is_delete_marker),
-        shard.versioning is not Versioning.UNSET,
+        bucket.versioning is not Versioning.UNSET,
         actor.requester,
         actor.source_ip,
         actor.request_id,
@@ -80,15 +80,15 @@ def record_change(  # noqa: PLR0913 - `written` is only an optimization
     record = CHANGE_CODEC.encode(change)
     log.end = change.number
     log.total_bytes += len(record)
-    state.add_change(shard, ChangeRow(log.end, change.at, log.total_bytes, record))
+    state.add_change(bucket, ChangeRow(log.end, change.at, log.total_bytes, record))
 
 
-def follow_settings(state: CatalogState, shard: BucketPartition, settings: BucketSettings) -> None:
+def follow_settings(state: CatalogState, bucket: BucketPartition, settings: BucketSettings) -> None:
     """Update the change log for new settings: new consumers start at its end, and removed ones lose their cursors."""
     is_enabled = bool(settings.consumers or settings.feed)
-    if shard.log is None and not is_enabled:
+    if bucket.log is None and not is_enabled:
         return
-    log = shard.log = shard.log or ChangeLog(LogState())
+    log = bucket.log = bucket.log or ChangeLog(LogState())
     stored, revision = log.state, settings.revision
     stored.revision = revision
     stored.epoch = (stored.epoch or revision) if is_enabled else 0
@@ -96,30 +96,30 @@ def follow_settings(state: CatalogState, shard: BucketPartition, settings: Bucke
     stored.cursors = {
         name: stored.cursors.get(name) or Cursor(log.end, revision) for name in settings.consumers
     }
-    state.save_log(shard)
+    state.save_log(bucket)
 
 
 def advance_log(state: CatalogState, command: AdvanceLog) -> Done:
     """Save cursors, then remove the changes that no reader needs or that exceed the limits."""
-    shard = state.shard(command.bucket_id)
-    if shard is None or shard.log is None:
+    bucket = state.shard(command.bucket_id)
+    if bucket is None or bucket.log is None:
         return Done()
-    log, cursors = shard.log, shard.log.state.cursors
+    log, cursors = bucket.log, bucket.log.state.cursors
     for name, new in command.cursors.items():
         old = cursors.get(name)
         if old and old.revision == new.revision and old.position <= new.position <= log.end:
             cursors[name] = new
-    through = _trim_point(state, shard, log, command)
+    through = _trim_point(state, bucket, log, command)
     if through > log.state.trimmed:
-        last = state.remove_changes(shard, through)
+        last = state.remove_changes(bucket, through)
         log.state.trimmed, log.state.trimmed_bytes = through, last.total_bytes
         log.state.trimmed_checksum = last.record[1:ENVELOPE_BYTES]
-    state.save_log(shard)
+    state.save_log(bucket)
     return Done()
 
 
 def _trim_point(
-    state: CatalogState, shard: BucketPartition, log: ChangeLog, command: AdvanceLog
+    state: CatalogState, bucket: BucketPartition, log: ChangeLog, command: AdvanceLog
 ) -> int:
     """Return the number of the last change to remove."""
     stored = log.state
@@ -127,7 +127,7 @@ def _trim_point(
 
     def last_outside(age_s: int, total_bytes: int) -> int:
         since = Instant(command.now - age_s * MS_PER_SECOND)
-        first = state.first_change(shard, since=since, above_bytes=total_bytes, last=last)
+        first = state.first_change(bucket, since=since, above_bytes=total_bytes, last=last)
         return last if first is None else first - 1
 
     unneeded = min([last, *(cursor.position for cursor in stored.cursors.values())])
@@ -138,9 +138,9 @@ def _trim_point(
     return max(unneeded, last_outside(age_s, log.total_bytes - command.bytes_max))
 
 
-def check_delivered(shard: BucketPartition) -> None:
+def check_delivered(bucket: BucketPartition) -> None:
     """Reject the deletion of a bucket while a consumer has undelivered changes."""
-    if shard.log is not None:
-        for name, cursor in shard.log.state.cursors.items():
-            if cursor.position < shard.log.end:
+    if bucket.log is not None:
+        for name, cursor in bucket.log.state.cursors.items():
+            if cursor.position < bucket.log.end:
                 raise BucketNotEmpty(consumer=name)

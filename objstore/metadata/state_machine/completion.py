@@ -45,11 +45,11 @@ def judge_completion(
 ) -> Completion:
     """Validate a CompleteMultipartUpload request and compute its object. Raises the error of the first failed check."""
     listed = _listed(command, {head.number: head for head in heads})
-    _judge_sizes(listed)
+    _check_sizes(listed)
     if upload.encryption is None:
-        _judge_part_checksums(upload, listed, command.parts)
+        _check_part_checksums(upload, listed, command.parts)
         checksum = _checksum(upload, listed)
-        _judge_whole(upload, checksum, command)
+        _check_object_checksum(upload, checksum, command)
     else:  # Checksums are encrypted. The gateway has verified and combined them (`objstore.service.completing`).
         checksum = command.checksum
     size = sum(head.size for head in listed)
@@ -82,7 +82,7 @@ def _listed(command: CompleteUpload, heads: dict[int, PartHead]) -> list[PartHea
     return listed
 
 
-def _judge_sizes(listed: Sequence[PartHead]) -> None:
+def _check_sizes(listed: Sequence[PartHead]) -> None:
     for head in listed[:-1]:
         if head.size < PART_BYTES_MIN:
             raise EntityTooSmall(
@@ -93,7 +93,7 @@ def _judge_sizes(listed: Sequence[PartHead]) -> None:
             )
 
 
-def _judge_part_checksums(
+def _check_part_checksums(
     upload: Upload, listed: Sequence[PartHead], parts: Sequence[CompletePart]
 ) -> None:
     algorithm = upload.checksum_algorithm
@@ -105,7 +105,7 @@ def _judge_part_checksums(
         known = [head.checksum or b"" for head in listed]
     for part, value in zip(parts, known, strict=True):
         if part.checksums:
-            _judge_part(upload, algorithm, part, value)
+            _check_part(upload, algorithm, part, value)
         elif is_required:
             raise BadRequestError(
                 f"The upload was created using a {algorithm.value} checksum. The complete request "
@@ -114,7 +114,7 @@ def _judge_part_checksums(
             )
 
 
-def _judge_part(
+def _check_part(
     upload: Upload, algorithm: ChecksumAlgorithm, part: CompletePart, value: bytes
 ) -> None:
     for given, digest in part.checksums:
@@ -146,7 +146,9 @@ def _checksum(upload: Upload, listed: Sequence[PartHead]) -> Checksum | None:
     return Checksum(algorithm, ChecksumType.FULL_OBJECT, whole)
 
 
-def _judge_whole(upload: Upload, checksum: Checksum | None, command: CompleteUpload) -> None:
+def _check_object_checksum(
+    upload: Upload, checksum: Checksum | None, command: CompleteUpload
+) -> None:
     created = upload.checksum_type.value if upload.checksum_type else "null"
     if command.checksum_type is not None and command.checksum_type is not upload.checksum_type:
         raise BadRequestError(
@@ -187,5 +189,5 @@ def _runs(listed: Sequence[PartHead]) -> tuple[PartRun, ...]:
 def _unlisted(heads: Sequence[PartHead], listed: Sequence[PartHead]) -> tuple[int, ...]:
     if len(heads) == len(listed):
         return ()
-    kept = {head.number for head in listed}
-    return tuple(head.number for head in heads if head.number not in kept)
+    numbers = {head.number for head in listed}
+    return tuple(head.number for head in heads if head.number not in numbers)

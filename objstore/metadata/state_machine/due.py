@@ -63,27 +63,27 @@ WALK_START: Final = DueEntry(ObjectKey(b""), WALK, "", METADATA_LANE, _NO_TIME, 
 
 def update_due_index(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     before: BucketSettings | None,
     command: Any,
     result: CommandResult,
 ) -> None:
     """Update the due index after a successful command. `before` are the bucket settings from before the command."""
-    lifecycle = _lifecycle(shard.settings)
-    if shard.settings is not before:
-        if lifecycle != _lifecycle(before) or window_ms(shard.settings) < window_ms(before):
-            state.put_due(shard, WALK_START)
+    lifecycle = _lifecycle(bucket.settings)
+    if bucket.settings is not before:
+        if lifecycle != _lifecycle(before) or window_ms(bucket.settings) < window_ms(before):
+            state.put_due(bucket, WALK_START)
         return
     if lifecycle is None:
         return
     kind = type(command)
     if kind is CreateUpload:
-        KeySchedule(state, shard, command.upload.key).schedule_upload(command.upload.upload_id)
+        KeySchedule(state, bucket, command.upload.key).schedule_upload(command.upload.upload_id)
     elif kind is AbortUpload or kind is CompleteUpload:
-        state.remove_due(shard, command.key, UPLOAD, command.upload_id)
+        state.remove_due(bucket, command.key, UPLOAD, command.upload_id)
     if isinstance(result, Written | Deleted | CompletedUpload):
         key = command.version.key if isinstance(command, PutVersion) else command.key
-        schedule = KeySchedule(state, shard, key)
+        schedule = KeySchedule(state, bucket, key)
         if schedule.rules is not None:
             schedule.schedule_changed(result.version_id or NULL_VERSION)
 
@@ -101,49 +101,49 @@ def needs_rewrite(row: VersionRow, storage_class: str) -> bool:
 class KeySchedule:
     """Evaluates the lifecycle rules for one key, and maintains the key's entries in the due index."""
 
-    __slots__ = ("_key", "_now", "_shard", "_state", "rules")
+    __slots__ = ("_bucket", "_key", "_now", "_state", "rules")
 
     def __init__(
-        self, state: CatalogState, shard: BucketPartition, key: ObjectKey, now: Instant = _NO_TIME
+        self, state: CatalogState, bucket: BucketPartition, key: ObjectKey, now: Instant = _NO_TIME
     ) -> None:
         """`now` is the trusted time. Client commands have none, so they schedule the earliest action."""
         self._state = state
-        self._shard = shard
+        self._bucket = bucket
         self._key = key
         self._now = now
-        lifecycle = _lifecycle(shard.settings)
+        lifecycle = _lifecycle(bucket.settings)
         self.rules: KeyRules | None = None if lifecycle is None else rules_for(lifecycle, key)
 
     def find(self, version_id: VersionId) -> VersionRow | None:
-        current = self._state.current(self._shard, self._key)
+        current = self._state.current(self._bucket, self._key)
         if current is not None and current.version_id == version_id:
             return current
-        if self._shard.versioning is Versioning.UNSET:
+        if self._bucket.versioning is Versioning.UNSET:
             return None
-        return self._state.noncurrent(self._shard, self._key, version_id)
+        return self._state.noncurrent(self._bucket, self._key, version_id)
 
     def next_action(self, row: VersionRow) -> Due | None:
         """Return the next lifecycle action for a version of the key. Raises `Corrupt` for a damaged record."""
-        state, shard, rules = self._state, self._shard, self.rules
+        state, bucket, rules = self._state, self._bucket, self.rules
         if rules is None:
             return None
-        current = state.current(shard, self._key)
+        current = state.current(bucket, self._key)
         if current is not None and current.sequence == row.sequence:
-            return rules.current(version_of(row), shard.versioning, self._now)
+            return rules.current(version_of(row), bucket.versioning, self._now)
         if not rules.has_noncurrent_actions and not row.is_delete_marker:
             return None
         counted = max(rules.retained_counts, default=0)
-        newer = state.newer_times(shard, self._key, row.sequence, counted + 1)
+        newer = state.newer_times(bucket, self._key, row.sequence, counted + 1)
         if current is not None:
             newer = [*newer, current.last_modified]
         if newer:
             return rules.noncurrent(version_of(row), Instant(newer[0]), len(newer) - 1, self._now)
-        is_lone = len(state.newest_noncurrents(shard, self._key, 2)) == 1
+        is_lone = len(state.newest_noncurrents(bucket, self._key, 2)) == 1
         return rules.lone_marker(version_of(row)) if is_lone else None
 
     def due_expiration(self, row: VersionRow) -> Due | None:
         """Return the expiration of a current version if it is due, even if a transition takes precedence."""
-        current = self._state.current(self._shard, self._key)
+        current = self._state.current(self._bucket, self._key)
         if self.rules is None or current is None or current.sequence != row.sequence:
             return None
         due = self.rules.expiration(version_of(row))
@@ -153,22 +153,22 @@ class KeySchedule:
         """Return when lifecycle rules will abort an open upload, if ever. Raises `Corrupt` for a damaged record."""
         if self.rules is None:
             return None
-        row = self._state.upload(self._shard, self._key, upload_id)
+        row = self._state.upload(self._bucket, self._key, upload_id)
         return None if row is None else self.rules.upload(row.upload)
 
     def schedule_changed(self, version_id: VersionId) -> None:
         """Update the key's due entries after a version was added, changed or removed."""
-        state, shard = self._state, self._shard
-        current = state.current(shard, self._key)
+        state, bucket = self._state, self._bucket
+        current = state.current(bucket, self._key)
         rows = [current, self.find(version_id)]
         if rows[-1] is None:
-            state.remove_due(shard, self._key, VERSION, version_id)
-        if self.rules is not None and shard.versioning is not Versioning.UNSET:
+            state.remove_due(bucket, self._key, VERSION, version_id)
+        if self.rules is not None and bucket.versioning is not Versioning.UNSET:
             first = int(
                 current is None
             )  # Without a current object, the newest row is the current marker.
             positions = [0, first, *(first + count for count in self.rules.retained_counts)]
-            newest = state.newest_noncurrents(shard, self._key, positions[-1] + 1)
+            newest = state.newest_noncurrents(bucket, self._key, positions[-1] + 1)
             rows += [newest[position] for position in positions if position < len(newest)]
         for row in {row.sequence: row for row in rows if row is not None}.values():
             self.schedule_version(row)
@@ -178,7 +178,7 @@ class KeySchedule:
         try:
             due = self.next_action(row)
         except Corrupt:  # A damaged record must not fail a write or a walk. The lifecycle command for it reports the damage.
-            self._state.put_due(self._shard, entry)
+            self._state.put_due(self._bucket, entry)
             return
         if due and due.action is Action.TRANSITION and needs_rewrite(row, due.storage_class):
             entry = entry._replace(lane=REWRITE_LANE)
@@ -186,23 +186,23 @@ class KeySchedule:
 
     def postpone_version(self, row: VersionRow) -> None:
         """Evaluate a version again in 5 minutes, or sooner if a test setup has shortened the day."""
-        lifecycle = _lifecycle(self._shard.settings)
+        lifecycle = _lifecycle(self._bucket.settings)
         at = Instant(self._now + max(500, 0 if lifecycle is None else lifecycle.day_ms // 288))
         entry = DueEntry(self._key, VERSION, row.version_id, METADATA_LANE, at, row.sequence)
-        self._state.put_due(self._shard, entry)
+        self._state.put_due(self._bucket, entry)
 
     def schedule_upload(self, upload_id: UploadId) -> None:
         entry = DueEntry(self._key, UPLOAD, upload_id, METADATA_LANE, self._now)
         try:
             due = self.next_upload_action(upload_id)
         except Corrupt:  # The lifecycle command for it reports the damage.
-            self._state.put_due(self._shard, entry)
+            self._state.put_due(self._bucket, entry)
             return
         self._store(entry, due)
 
     def _store(self, entry: DueEntry, due: Due | None) -> None:
         if due is None:
-            self._state.remove_due(self._shard, entry.key, entry.kind, entry.id)
+            self._state.remove_due(self._bucket, entry.key, entry.kind, entry.id)
         else:
             # Overdue versions share one time, so the oldest goes first. Removing its successor first would postpone it.
-            self._state.put_due(self._shard, entry._replace(at=max(due.at, self._now)))
+            self._state.put_due(self._bucket, entry._replace(at=max(due.at, self._now)))

@@ -54,29 +54,29 @@ _TRANSITIONED: Final = LifecycleApplied(Action.TRANSITION.value)
 
 def apply_lifecycle(state: CatalogState, command: ApplyLifecycle) -> LifecycleApplied:
     """Run the lifecycle action that is due for a version or an upload, if any, and schedule the next one."""
-    shard = state.shard(command.bucket_id)
-    if shard is None:
+    bucket = state.shard(command.bucket_id)
+    if bucket is None:
         return _NOTHING
     if command.key.startswith(RETIRED):
-        expire_retired(state, shard, command.key, command.entry_id, command.now)
+        expire_retired(state, bucket, command.key, command.entry_id, command.now)
         return _NOTHING
-    return _apply_rules(state, shard, command)
+    return _apply_rules(state, bucket, command)
 
 
 def _apply_rules(
-    state: CatalogState, shard: BucketPartition, command: ApplyLifecycle
+    state: CatalogState, bucket: BucketPartition, command: ApplyLifecycle
 ) -> LifecycleApplied:
-    schedule = KeySchedule(state, shard, command.key, command.now)
+    schedule = KeySchedule(state, bucket, command.key, command.now)
     if command.entry_kind == UPLOAD:
         upload_id = UploadId(command.entry_id)
         due = schedule.next_upload_action(upload_id)
         if due is not None and due.at <= command.now:
-            return _abort(state, shard, command, upload_id)
+            return _abort(state, bucket, command, upload_id)
         schedule.schedule_upload(upload_id)
         return _NOTHING
     row = schedule.find(VersionId(command.entry_id))
     if row is None:
-        state.remove_due(shard, command.key, VERSION, command.entry_id)
+        state.remove_due(bucket, command.key, VERSION, command.entry_id)
         return _NOTHING
     due = schedule.next_action(row)
     if command.has_failed_rewrite:
@@ -84,17 +84,17 @@ def _apply_rules(
     if due is None or due.at > command.now:
         schedule.schedule_version(row)
         return _NOTHING
-    if due.action is not Action.TRANSITION and awaits_replication(shard, row):
+    if due.action is not Action.TRANSITION and awaits_replication(bucket, row):
         schedule.postpone_version(row)
         return _NOTHING
     if due.action is not Action.TRANSITION:
-        _remove(state, shard, command, row, due.action)
+        _remove(state, bucket, command, row, due.action)
     elif needs_rewrite(row, due.storage_class):
-        extents = _extents(state, shard, version_of(row))
+        extents = _extents(state, bucket, version_of(row))
         schedule.schedule_version(row)
         return LifecycleApplied(rewrite_class=due.storage_class, extents=extents)
     else:
-        _set_class(state, shard, command, row, due.storage_class)
+        _set_class(state, bucket, command, row, due.storage_class)
     schedule.schedule_changed(VersionId(command.entry_id))
     return LifecycleApplied(due.action.value)
 
@@ -105,15 +105,15 @@ def transition_version(state: CatalogState, command: TransitionVersion) -> Lifec
     The new extents never enter the GC queue here, so a repeated command cannot lose them. The job discards them if the result has
     no action.
     """
-    shard = state.shard(command.bucket_id)
-    if shard is None:
+    bucket = state.shard(command.bucket_id)
+    if bucket is None:
         return _NOTHING
-    schedule = KeySchedule(state, shard, command.key, command.now)
+    schedule = KeySchedule(state, bucket, command.key, command.now)
     row = schedule.find(command.version_id)
     if row is None or row.sequence != command.sequence:
         return _NOTHING
     version = version_of(row)
-    present = {(extent.data_id, extent.part) for extent in _extents(state, shard, version)}
+    present = {(extent.data_id, extent.part) for extent in _extents(state, bucket, version)}
     if any((new.data_id, new.part) in present for _, new in command.replacements):
         return _TRANSITIONED
     due = schedule.next_action(row)
@@ -127,7 +127,7 @@ def transition_version(state: CatalogState, command: TransitionVersion) -> Lifec
     for _, new in command.replacements:
         check_fence(state, new)
     # Writes begin here.
-    _set_class(state, shard, command, row, command.storage_class)
+    _set_class(state, bucket, command, row, command.storage_class)
     upload_id = version.body.upload_id if type(version.body) is PartsBody else None
     for old, new in command.replacements:
         replacement = ReplaceExtent(
@@ -139,40 +139,40 @@ def transition_version(state: CatalogState, command: TransitionVersion) -> Lifec
             part=new.part,
             extent=new,
         )
-        replace_extent(state, shard, replacement)
+        replace_extent(state, bucket, replacement)
     schedule.schedule_changed(command.version_id)
     return _TRANSITIONED
 
 
 def abort_idle_upload(
-    state: CatalogState, shard: BucketPartition, command: AbortIdleUpload
+    state: CatalogState, bucket: BucketPartition, command: AbortIdleUpload
 ) -> LifecycleApplied:
     """Abort an upload, unless it was created or received a part after `idle_since`."""
-    row = state.upload(shard, command.key, command.upload_id)
+    row = state.upload(bucket, command.key, command.upload_id)
     if row is None or row.upload.initiated > command.idle_since:
         return _NOTHING
-    for part in state.part_rows(shard, command.upload_id):
+    for part in state.part_rows(bucket, command.upload_id):
         if PART_CODEC.decode(part.record).last_modified > command.idle_since:
             return _NOTHING
-    return _abort(state, shard, command, command.upload_id)
+    return _abort(state, bucket, command, command.upload_id)
 
 
 def postpone_due(state: CatalogState, command: PostponeDue) -> Done:
     """Move an entry of the due index to a later time, without reading the record that it names."""
-    shard = state.shard(command.bucket_id)
+    bucket = state.shard(command.bucket_id)
     entry = (
         None
-        if shard is None
-        else state.due(shard, command.key, command.entry_kind, command.entry_id)
+        if bucket is None
+        else state.due(bucket, command.key, command.entry_kind, command.entry_id)
     )
-    if shard is not None and entry is not None and entry.sequence == command.sequence:
-        state.put_due(shard, entry._replace(at=Instant(max(entry.at, command.until))))
+    if bucket is not None and entry is not None and entry.sequence == command.sequence:
+        state.put_due(bucket, entry._replace(at=Instant(max(entry.at, command.until))))
     return Done()
 
 
 def _remove(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     command: ApplyLifecycle,
     row: VersionRow,
     action: Action,
@@ -182,45 +182,45 @@ def _remove(
     if action is not Action.EXPIRE:
         version_id = VersionId(row.version_id)
         deletion = DeleteVersion(**target, version_id=version_id, trusted_at=command.now)
-        delete_version(state, shard, deletion)
-    elif state.noncurrent(shard, command.key, command.marker_id) is None:
+        delete_version(state, bucket, deletion)
+    elif state.noncurrent(bucket, command.key, command.marker_id) is None:
         owner = version_of(row).owner
         marker = ObjectVersion(
             command.key, command.marker_id, command.at, owner, is_delete_marker=True
         )
-        delete_key(state, shard, DeleteKey(**target, marker=marker))
+        delete_key(state, bucket, DeleteKey(**target, marker=marker))
 
 
 def _abort(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     command: ApplyLifecycle | AbortIdleUpload,
     upload_id: UploadId,
 ) -> LifecycleApplied:
     abort_upload(
-        state, shard, AbortUpload(**_header(command), key=command.key, upload_id=upload_id)
+        state, bucket, AbortUpload(**_header(command), key=command.key, upload_id=upload_id)
     )
-    if shard.settings is not None:
-        state.remove_due(shard, command.key, UPLOAD, upload_id)
+    if bucket.settings is not None:
+        state.remove_due(bucket, command.key, UPLOAD, upload_id)
     return _ABORTED
 
 
 def _set_class(
-    state: CatalogState, shard: BucketPartition, command: Command, row: VersionRow, name: str
+    state: CatalogState, bucket: BucketPartition, command: Command, row: VersionRow, name: str
 ) -> None:
     key, version_id = ObjectKey(row.key), VersionId(row.version_id)
     update = UpdateAttributes(
         **_header(command), key=key, version_id=version_id, storage_class=name
     )
-    update_attributes(state, shard, update)
+    update_attributes(state, bucket, update)
 
 
 def _extents(
-    state: CatalogState, shard: BucketPartition, version: ObjectVersion
+    state: CatalogState, bucket: BucketPartition, version: ObjectVersion
 ) -> tuple[Extent, ...]:
     bodies = [version.body]
     if type(version.body) is PartsBody:
-        rows = state.part_rows(shard, version.body.upload_id)
+        rows = state.part_rows(bucket, version.body.upload_id)
         bodies = [PART_CODEC.decode(row.record).body for row in rows]
     return tuple(body.extent for body in bodies if type(body) is ExtentBody)
 

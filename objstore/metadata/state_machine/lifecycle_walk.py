@@ -40,19 +40,19 @@ _Step = Callable[[CatalogState, BucketPartition, _Position, Instant], _Position 
 
 def walk_bucket(state: CatalogState, command: WalkBucket) -> Done:
     """Advance the rebuild of the due index by one batch, if a rebuild is in progress."""
-    shard = state.shard(command.bucket_id)
-    entry = None if shard is None else state.due(shard, *WALK_START[:3])
-    if shard is None or entry is None:
+    bucket = state.shard(command.bucket_id)
+    entry = None if bucket is None else state.due(bucket, *WALK_START[:3])
+    if bucket is None or entry is None:
         return Done()
     position = _decoded(entry.position)
     for table in range(position.table, len(_STEPS)):
-        reached = _STEPS[table](state, shard, position, command.now)
+        reached = _STEPS[table](state, bucket, position, command.now)
         if reached is not None:
             encoded = msgspec.msgpack.encode(reached)
-            state.put_due(shard, entry._replace(at=command.now, position=encoded))
+            state.put_due(bucket, entry._replace(at=command.now, position=encoded))
             return Done()
         position = _Position(table + 1)
-    state.remove_due(shard, *WALK_START[:3])
+    state.remove_due(bucket, *WALK_START[:3])
     return Done()
 
 
@@ -65,32 +65,32 @@ def _decoded(position: bytes) -> _Position:
 
 
 def _noncurrent(
-    state: CatalogState, shard: BucketPartition, at: _Position, now: Instant
+    state: CatalogState, bucket: BucketPartition, at: _Position, now: Instant
 ) -> _Position | None:
-    rows = state.scan_noncurrent(shard, (at.key, at.sequence) if at.key else None, WALK_ROWS)
+    rows = state.scan_noncurrent(bucket, (at.key, at.sequence) if at.key else None, WALK_ROWS)
     for row in rows:
         if row.key.startswith(RESERVED):
-            schedule_retired(state, shard, row)
+            schedule_retired(state, bucket, row)
         else:
-            KeySchedule(state, shard, ObjectKey(row.key), now).schedule_version(row)
+            KeySchedule(state, bucket, ObjectKey(row.key), now).schedule_version(row)
     return _Position(at.table, rows[-1].key, rows[-1].sequence) if len(rows) == WALK_ROWS else None
 
 
 def _current(
-    state: CatalogState, shard: BucketPartition, at: _Position, now: Instant
+    state: CatalogState, bucket: BucketPartition, at: _Position, now: Instant
 ) -> _Position | None:
-    rows = state.scan_current(shard, at.key, WALK_ROWS)
+    rows = state.scan_current(bucket, at.key, WALK_ROWS)
     for row in rows:
-        KeySchedule(state, shard, ObjectKey(row.key), now).schedule_version(row)
+        KeySchedule(state, bucket, ObjectKey(row.key), now).schedule_version(row)
     return _Position(at.table, rows[-1].key) if len(rows) == WALK_ROWS else None
 
 
 def _uploads(
-    state: CatalogState, shard: BucketPartition, at: _Position, now: Instant
+    state: CatalogState, bucket: BucketPartition, at: _Position, now: Instant
 ) -> _Position | None:
-    rows = state.scan_uploads(shard, (at.key, at.upload_id), WALK_ROWS)
+    rows = state.scan_uploads(bucket, (at.key, at.upload_id), WALK_ROWS)
     for key, upload_id in rows:
-        KeySchedule(state, shard, key, now).schedule_upload(upload_id)
+        KeySchedule(state, bucket, key, now).schedule_upload(upload_id)
     if len(rows) < WALK_ROWS:
         return None
     return _Position(at.table, rows[-1][0], upload_id=rows[-1][1])

@@ -46,7 +46,7 @@ def raise_fence(state: CatalogState, command: RaiseFence) -> Done:
     return DONE
 
 
-def move_shards(state: CatalogState, shard: BucketPartition, command: MoveShards) -> Done:
+def move_shards(state: CatalogState, bucket: BucketPartition, command: MoveShards) -> Done:
     """Record an extent's shard locations, and remove it from the repair queue if no shard is missing."""
 
     def moved(extent: Extent) -> Extent:
@@ -57,21 +57,21 @@ def move_shards(state: CatalogState, shard: BucketPartition, command: MoveShards
         version = command.ring_version or extent.ring_version
         return replace(extent, misplaced=command.misplaced, ring_version=version)
 
-    _change(state, shard, command, moved)
+    _change(state, bucket, command, moved)
     return DONE
 
 
-def replace_extent(state: CatalogState, shard: BucketPartition, command: ReplaceExtent) -> Done:
+def replace_extent(state: CatalogState, bucket: BucketPartition, command: ReplaceExtent) -> Done:
     """Point a record to the new extent and queue the old one for GC. If the old one is unreferenced, queue the new one.
 
     A replay finds the new extent in the record, and queues nothing.
     """
     check_fence(state, command.extent)
-    if _refers_to_new_extent(state, shard, command):
+    if _refers_to_new_extent(state, bucket, command):
         # The release fadf873 uses up a sequence number here. Later results contain one, and replicas compare them.
         state.next_sequence()
         return DONE
-    old = _change(state, shard, command, lambda _extent: command.extent)
+    old = _change(state, bucket, command, lambda _extent: command.extent)
     if old is not None:
         state.remove_repair(command.data_id, command.part)
     state.add_garbage(command.extent if old is None else old, command.at)
@@ -79,37 +79,37 @@ def replace_extent(state: CatalogState, shard: BucketPartition, command: Replace
 
 
 def _refers_to_new_extent(
-    state: CatalogState, shard: BucketPartition, command: ReplaceExtent
+    state: CatalogState, bucket: BucketPartition, command: ReplaceExtent
 ) -> bool:
     row = (
-        _version_of_command(state, shard, command)[0]
+        _version_of_command(state, bucket, command)[0]
         if command.upload_id is None
-        else state.part(shard, command.upload_id, command.part)
+        else state.part(bucket, command.upload_id, command.part)
     )
     return row is not None and is_same_write(row.record, ExtentBody(command.extent))
 
 
 def _version_of_command(
-    state: CatalogState, shard: BucketPartition, command: MoveShards | ReplaceExtent
+    state: CatalogState, bucket: BucketPartition, command: MoveShards | ReplaceExtent
 ) -> tuple[VersionRow | None, bool]:
     """Return the version that a command names, and whether it is the current one."""
-    current = state.current(shard, command.key)
+    current = state.current(bucket, command.key)
     if command.version_id is None or (
         current is not None and current.version_id == command.version_id
     ):
         row, is_current = current, True
     else:
-        row, is_current = state.noncurrent(shard, command.key, command.version_id), False
+        row, is_current = state.noncurrent(bucket, command.key, command.version_id), False
     # A replay of `ReplaceExtent` finds the new extent.
     data_ids = [command.data_id]
     data_ids += [command.extent.data_id] if type(command) is ReplaceExtent else []
-    retired = retired_owner(state, shard, command.key, data_ids, row)
+    retired = retired_owner(state, bucket, command.key, data_ids, row)
     return (row, is_current) if retired is None else (retired, False)
 
 
 def _change(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     command: MoveShards | ReplaceExtent,
     change: Callable[[Extent], Extent],
 ) -> Extent | None:
@@ -118,19 +118,19 @@ def _change(
     Return the previous extent, or None if the version or part no longer refers to it.
     """
     found = (
-        _change_in_version(state, shard, command, change)
+        _change_in_version(state, bucket, command, change)
         if command.upload_id is None
-        else _change_in_part(state, shard, command, change)
+        else _change_in_part(state, bucket, command, change)
     )
     if found is None:
         return None
     old, extent = found
     if has_lost_shards(extent):
         state.put_repair(
-            shard,
+            bucket,
             RepairItem(
                 command.at,
-                shard.bucket_id,
+                bucket.bucket_id,
                 command.key,
                 command.version_id,
                 command.upload_id,
@@ -144,11 +144,11 @@ def _change(
 
 def _change_in_version(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     command: MoveShards | ReplaceExtent,
     change: Callable[[Extent], Extent],
 ) -> tuple[Extent, Extent] | None:
-    row, is_current = _version_of_command(state, shard, command)
+    row, is_current = _version_of_command(state, bucket, command)
     if row is None or row.is_delete_marker:
         return None
     version = version_of(row)
@@ -158,21 +158,21 @@ def _change_in_version(
     extent = change(old)
     changed = version_row(replace(version, body=ExtentBody(extent)), row.inline_id)
     if is_current:
-        state.put_current(shard, changed)
+        state.put_current(bucket, changed)
     else:
-        state.put_noncurrent(shard, changed)
+        state.put_noncurrent(bucket, changed)
     return old, extent
 
 
 def _change_in_part(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     command: MoveShards | ReplaceExtent,
     change: Callable[[Extent], Extent],
 ) -> tuple[Extent, Extent] | None:
     if command.upload_id is None:
         return None
-    row = state.part(shard, command.upload_id, command.part)
+    row = state.part(bucket, command.upload_id, command.part)
     if row is None:
         return None
     part = PART_CODEC.decode(row.record)
@@ -181,7 +181,7 @@ def _change_in_part(
         return None
     extent = change(old)
     body = ExtentBody(extent)
-    state.put_part(shard, command.upload_id, part_row(replace(part, body=body), row.inline_id))
+    state.put_part(bucket, command.upload_id, part_row(replace(part, body=body), row.inline_id))
     return old, extent
 
 

@@ -21,11 +21,11 @@ from objstore.metadata.state_machine.encryption import check_encryption
 from objstore.metadata.state_machine.object_lock import check_lockable, with_default_retention
 from objstore.metadata.state_machine.objects import (
     _finish,
-    _forget,
+    _release_version,
     check_fence,
+    check_quota,
     has_lost_shards,
     is_same_write,
-    judge_quota,
     key_text,
 )
 from objstore.metadata.state_machine.origin import with_destinations
@@ -54,61 +54,61 @@ _STEP: Final = 2**10
 _NO_LOCK: Final = ObjectLock()
 
 
-def merge_version(state: CatalogState, shard: BucketPartition, command: MergeVersion) -> Written:
+def merge_version(state: CatalogState, bucket: BucketPartition, command: MergeVersion) -> Written:
     """Insert a version or delete marker. If its ID is known, merge only its tags and lock, and release the command's data."""
     version = command.version
     is_null = version.version_id == NULL_VERSION
-    if shard.versioning is Versioning.UNSET and (version.is_delete_marker or not is_null):
+    if bucket.versioning is Versioning.UNSET and (version.is_delete_marker or not is_null):
         raise BadRequestError("Enable versioning on the bucket to store versions with their IDs.")
     if version.last_modified > command.at + MS_PER_DAY:
         raise BadRequestError("The version is dated more than a day ahead. Check the clocks.")
-    row = find_row(state, shard, version.key, version.version_id)
+    row = find_row(state, bucket, version.key, version.version_id)
     # Every store has its own null version of a key. The later one replaces the earlier one.
     theirs = version.last_modified, version.etag
     if row is None or (is_null and theirs > (row.last_modified, row.etag)):
         if command.is_update:
             raise NoSuchVersion(key=key_text(version.key), version_id=version.version_id)
-        return _written(shard, _insert(state, shard, command, row))
+        return _written(bucket, _insert(state, bucket, command, row))
     if not is_null or theirs == (row.last_modified, row.etag):
-        _merge_attributes(state, shard, command, row)
+        _merge_attributes(state, bucket, command, row)
     body = version.body
     if type(body) is PartsBody:
-        state.remove_parts(shard, body.upload_id, numbers=None, since=command.at)
+        state.remove_parts(bucket, body.upload_id, numbers=None, since=command.at)
     elif type(body) is ExtentBody and not is_same_write(row.record, body):
         state.add_garbage(body.extent, command.at)
-    return _written(shard, row)
+    return _written(bucket, row)
 
 
 def find_row(
-    state: CatalogState, shard: BucketPartition, key: ObjectKey, version_id: VersionId
+    state: CatalogState, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
 ) -> VersionRow | None:
     """Return a version or delete marker by its ID."""
-    current = state.current(shard, key)
+    current = state.current(bucket, key)
     if current is not None and current.version_id == version_id:
         return current
-    return state.noncurrent(shard, key, version_id) if _has_noncurrents(shard) else None
+    return state.noncurrent(bucket, key, version_id) if _has_noncurrents(bucket) else None
 
 
-def store_row(state: CatalogState, shard: BucketPartition, row: VersionRow) -> None:
+def store_row(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:
     """Replace the row of an existing version."""
-    current = state.current(shard, ObjectKey(row.key))
+    current = state.current(bucket, ObjectKey(row.key))
     if current is not None and current.version_id == row.version_id:
-        state.put_current(shard, row)
+        state.put_current(bucket, row)
     else:
-        state.put_noncurrent(shard, row)
+        state.put_noncurrent(bucket, row)
 
 
-def _has_noncurrents(shard: BucketPartition) -> bool:
-    return bool(shard.usage.delete_markers) or shard.usage.versions != shard.usage.objects
+def _has_noncurrents(bucket: BucketPartition) -> bool:
+    return bool(bucket.usage.delete_markers) or bucket.usage.versions != bucket.usage.objects
 
 
-def _written(shard: BucketPartition, row: VersionRow) -> Written:
+def _written(bucket: BucketPartition, row: VersionRow) -> Written:
     last_modified = Instant(row.last_modified)
-    return Written(VersionId(row.version_id), last_modified, shard.versioning, row.sequence)
+    return Written(VersionId(row.version_id), last_modified, bucket.versioning, row.sequence)
 
 
 def _merge_attributes(
-    state: CatalogState, shard: BucketPartition, command: MergeVersion, row: VersionRow
+    state: CatalogState, bucket: BucketPartition, command: MergeVersion, row: VersionRow
 ) -> None:
     """Merge tags, legal hold and retention by last-writer-wins. Equal timestamps are resolved by comparing the values."""
     other = command.version
@@ -136,25 +136,25 @@ def _merge_attributes(
         raise ObjectLocked
     new_lock = None if retention is None and hold is None else ObjectLock(retention, hold)
     if new_lock is not None:
-        check_lockable(shard)
+        check_lockable(bucket)
     origin = replace(origin, stamps=Stamps(tags_at, retention_at, hold_at))
     merged = replace(stored, tags=tags, lock=new_lock, origin=origin)
     if merged == stored:
         return
     if not (other.origin or NO_ORIGIN).is_replica:
-        merged = with_destinations(shard, merged)
+        merged = with_destinations(bucket, merged)
     cause = Cause.LEGAL_HOLD if hold_at != ours.legal_hold else Cause.RETENTION
     if tags != stored.tags or new_lock == stored.lock:
         cause = Cause.TAGS if tags else Cause.TAGS_DELETE
     changed = version_row(merged, row.inline_id)
-    store_row(state, shard, changed)
-    is_current = state.current(shard, other.key) == changed
-    _record(state, shard, command, cause, changed, is_current=is_current)
+    store_row(state, bucket, changed)
+    is_current = state.current(bucket, other.key) == changed
+    _record(state, bucket, command, cause, changed, is_current=is_current)
 
 
 def _record(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     command: MergeVersion,
     cause: Cause,
     row: VersionRow,
@@ -162,39 +162,39 @@ def _record(
     is_current: bool,
 ) -> None:
     """Append to the change log. A replica's change is always marked as such, so that it is never replicated back."""
-    if shard.log is None:
+    if bucket.log is None:
         return
     if (command.version.origin or NO_ORIGIN).is_replica:
         command = replace(command, actor=replace(command.actor or Actor(), origin=REPLICA_ORIGIN))
-    record_change(state, shard, command, cause, row, is_current=is_current)
+    record_change(state, bucket, command, cause, row, is_current=is_current)
 
 
 def _insert(
-    state: CatalogState, shard: BucketPartition, command: MergeVersion, replaced: VersionRow | None
+    state: CatalogState, bucket: BucketPartition, command: MergeVersion, replaced: VersionRow | None
 ) -> VersionRow:
-    version = _admitted(state, shard, command, replaced)
+    version = _admitted(state, bucket, command, replaced)
     if not (version.origin or NO_ORIGIN).is_replica:
-        version = with_destinations(shard, version)
+        version = with_destinations(bucket, version)
     key, body = version.key, version.body
-    lost = None if replaced is None else removable_version(shard, replaced, command.trusted_at)
-    newer, older = _neighbors(state, shard, version)
+    lost = None if replaced is None else removable_version(bucket, replaced, command.trusted_at)
+    newer, older = _neighbors(state, bucket, version)
     # A damaged record fails the command here, before its first write.
-    moves = _respaced(state, shard, key) if _is_tight(newer, older) else []
+    moves = _respaced(state, bucket, key) if _is_tight(newer, older) else []
     # Writes begin here.
-    current = state.current(shard, key)
+    current = state.current(bucket, key)
     if current is not None and newer is None:
-        state.remove_current(shard, key)
-        shard.usage.objects -= 1
-        state.put_noncurrent(shard, current)
+        state.remove_current(bucket, key)
+        bucket.usage.objects -= 1
+        state.put_noncurrent(bucket, current)
     for before, after in moves:
-        state.remove_noncurrent(shard, before)
-        state.put_noncurrent(shard, after)
+        state.remove_noncurrent(bucket, before)
+        state.put_noncurrent(bucket, after)
         newer, older, replaced = (
             after if row == before else row for row in (newer, older, replaced)
         )
     if replaced is not None:
-        state.remove_noncurrent(shard, replaced)
-        _forget(state, shard, replaced, lost, command.at)
+        state.remove_noncurrent(bucket, replaced)
+        _release_version(state, bucket, replaced, lost, command.at)
     inline = body.data if type(body) is InlineBody else b""
     final = replace(
         version,
@@ -203,20 +203,20 @@ def _insert(
         arrived=command.at,
     )
     row = version_row(final, state.add_inline(inline) if inline else None)
-    _add(state, shard, row, is_latest=newer is None)
-    _finish(state, shard, key)
+    _add(state, bucket, row, is_latest=newer is None)
+    _finish(state, bucket, key)
     cause = Cause.COMPLETE if type(body) is PartsBody else Cause.PUT
     cause = Cause.MARKER if row.is_delete_marker else cause
-    _record(state, shard, command, cause, row, is_current=newer is None)
+    _record(state, bucket, command, cause, row, is_current=newer is None)
     if type(body) is ExtentBody and has_lost_shards(body.extent):
-        item = RepairItem(command.at, shard.bucket_id, key, version.version_id, None, body.extent)
-        state.put_repair(shard, item)
-    _reschedule(state, shard, version, moves, older)
+        item = RepairItem(command.at, bucket.bucket_id, key, version.version_id, None, body.extent)
+        state.put_repair(bucket, item)
+    _reschedule(state, bucket, version, moves, older)
     return row
 
 
 def _admitted(
-    state: CatalogState, shard: BucketPartition, command: MergeVersion, replaced: VersionRow | None
+    state: CatalogState, bucket: BucketPartition, command: MergeVersion, replaced: VersionRow | None
 ) -> ObjectVersion:
     """Run the checks for a new object, and return it with the bucket's default retention."""
     version = command.version
@@ -227,15 +227,15 @@ def _admitted(
     # Already checked at creation; its parts count toward the quota..
     is_upload = type(version.body) is PartsBody
     if not is_upload:
-        check_encryption(shard.settings, version.encryption)
+        check_encryption(bucket.settings, version.encryption)
     if command.quota is not None:
-        judge_quota(command.quota, shard, 0 if is_upload else version.size, replaced)
-    defaulted = with_default_retention(shard, version, version.last_modified)
+        check_quota(command.quota, bucket, 0 if is_upload else version.size, replaced)
+    defaulted = with_default_retention(bucket, version, version.last_modified)
     return version if (version.origin or NO_ORIGIN).stamps.retention else defaulted
 
 
-def _add(state: CatalogState, shard: BucketPartition, row: VersionRow, *, is_latest: bool) -> None:
-    usage = shard.usage
+def _add(state: CatalogState, bucket: BucketPartition, row: VersionRow, *, is_latest: bool) -> None:
+    usage = bucket.usage
     if row.is_delete_marker:
         usage.delete_markers += 1
     else:
@@ -243,24 +243,24 @@ def _add(state: CatalogState, shard: BucketPartition, row: VersionRow, *, is_lat
         usage.size_bytes += row.size
     if is_latest and not row.is_delete_marker:
         usage.objects += 1
-        state.put_current(shard, row)
+        state.put_current(bucket, row)
     else:
-        state.put_noncurrent(shard, row)
+        state.put_noncurrent(bucket, row)
 
 
 def _neighbors(
-    state: CatalogState, shard: BucketPartition, version: ObjectVersion
+    state: CatalogState, bucket: BucketPartition, version: ObjectVersion
 ) -> tuple[VersionRow | None, VersionRow | None]:
     """Return the next newer and the next older row, relative to the version's position in the key's history."""
-    place = version.last_modified, version.version_id
-    current = state.current(shard, version.key)
-    if current is not None and (current.last_modified, current.version_id) <= place:
+    position = version.last_modified, version.version_id
+    current = state.current(bucket, version.key)
+    if current is not None and (current.last_modified, current.version_id) <= position:
         return None, current
     newer, limit = current, 4
-    while _has_noncurrents(shard):
-        rows = state.newest_noncurrents(shard, version.key, limit)
+    while _has_noncurrents(bucket):
+        rows = state.newest_noncurrents(bucket, version.key, limit)
         for row in rows:
-            if (row.last_modified, row.version_id) <= place:
+            if (row.last_modified, row.version_id) <= position:
                 return newer, row
             newer = row if newer is None or row.sequence < newer.sequence else newer
         if len(rows) < limit:
@@ -283,13 +283,13 @@ def _sequence(state: CatalogState, newer: VersionRow | None, older: VersionRow |
 
 
 def _respaced(
-    state: CatalogState, shard: BucketPartition, key: ObjectKey
+    state: CatalogState, bucket: BucketPartition, key: ObjectKey
 ) -> list[tuple[VersionRow, VersionRow]]:
     """Return the rows that must move down to leave a gap below every version, each with its replacement, oldest first."""
-    current = state.current(shard, key)
+    current = state.current(bucket, key)
     above = None if current is None else current.sequence
     moves = []
-    for row in state.newest_noncurrents(shard, key, 2**62):
+    for row in state.newest_noncurrents(bucket, key, 2**62):
         above = row.sequence if above is None else min(row.sequence, above - _SPACING)
         if above != row.sequence:
             moved = replace(version_of(row), sequence=above)
@@ -299,13 +299,13 @@ def _respaced(
 
 def _reschedule(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     version: ObjectVersion,
     moves: Sequence[tuple[VersionRow, VersionRow]],
     older: VersionRow | None,
 ) -> None:
     """Update the due entries that `update_due_index` misses: renumbered rows, and the row that has a new successor."""
-    schedule = KeySchedule(state, shard, version.key)
+    schedule = KeySchedule(state, bucket, version.key)
     if schedule.rules is not None:
         for row in (*(after for _, after in moves), older):
             if row is not None and row.version_id != version.version_id:

@@ -29,33 +29,33 @@ _NO_LOCK: Final = ObjectLock()
 _NO_TIME: Final = Instant(0)
 
 
-def has_object_lock(shard: BucketPartition) -> bool:
-    return shard.settings is not None and shard.settings.lock is not None
+def has_object_lock(bucket: BucketPartition) -> bool:
+    return bucket.settings is not None and bucket.settings.lock is not None
 
 
-def check_lockable(shard: BucketPartition) -> None:
+def check_lockable(bucket: BucketPartition) -> None:
     """Reject lock settings on an object unless the bucket has object lock enabled."""
-    if not has_object_lock(shard):
+    if not has_object_lock(bucket):
         raise BadRequestError("Bucket is missing Object Lock Configuration")
 
 
 def check_removable(
-    shard: BucketPartition, version: ObjectVersion, now: Instant | None, *, bypass_governance: bool
+    bucket: BucketPartition, version: ObjectVersion, now: Instant | None, *, bypass_governance: bool
 ) -> None:
     """Raise `ObjectLocked` for a protected version."""
-    if version.is_delete_marker or not has_object_lock(shard):
+    if version.is_delete_marker or not has_object_lock(bucket):
         return
     if is_protected(version.lock, now or _NO_TIME, bypass_governance=bypass_governance):
         raise ObjectLocked
 
 
 def with_default_retention(
-    shard: BucketPartition, version: ObjectVersion, start: Instant
+    bucket: BucketPartition, version: ObjectVersion, start: Instant
 ) -> ObjectVersion:
     """Give a new version the bucket's default unless it has a retention. A legal hold does not replace the default."""
     if version.lock is not None:
-        check_lockable(shard)
-    configuration = None if shard.settings is None else shard.settings.lock
+        check_lockable(bucket)
+    configuration = None if bucket.settings is None else bucket.settings.lock
     lock = version.lock or _NO_LOCK
     if configuration is None or configuration.mode is None or lock.retention is not None:
         return version
@@ -63,10 +63,10 @@ def with_default_retention(
 
 
 def changed_lock(
-    shard: BucketPartition, present: ObjectLock | None, command: SetRetention | SetLegalHold
+    bucket: BucketPartition, present: ObjectLock | None, command: SetRetention | SetLegalHold
 ) -> ObjectLock | None:
     """Return the lock of a version after a command. Raises `ObjectLocked` if the command would weaken its retention."""
-    check_lockable(shard)
+    check_lockable(bucket)
     lock = present or _NO_LOCK
     if isinstance(command, SetLegalHold):
         return replace(lock, legal_hold=command.is_on)

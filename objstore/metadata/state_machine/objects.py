@@ -70,14 +70,14 @@ from objstore.model.objects import (
 )
 
 __all__ = [
+    "check_conditions",
     "check_fence",
+    "check_upload_quota",
     "delete_key",
     "delete_version",
     "has_lost_shards",
     "install",
     "is_same_write",
-    "judge",
-    "judge_quota_of_upload",
     "key_text",
     "put_version",
     "set_lock",
@@ -89,24 +89,24 @@ NOTHING_DELETED: Final = Deleted(found=False, is_delete_marker=False, version_id
 replace = msgspec.structs.replace
 
 
-def put_version(state: CatalogState, shard: BucketPartition, command: PutVersion) -> Written:
+def put_version(state: CatalogState, bucket: BucketPartition, command: PutVersion) -> Written:
     """Write an object if its preconditions hold (s3 rules 4.5, 4.15)."""
     version = command.version
     if type(version.body) is ExtentBody:
         check_fence(state, version.body.extent)
-    current = state.current(shard, version.key)
+    current = state.current(bucket, version.key)
     if current is not None and is_same_write(current.record, version.body):
         last_modified = Instant(current.last_modified)
         return Written(
-            VersionId(current.version_id), last_modified, shard.versioning, current.sequence
+            VersionId(current.version_id), last_modified, bucket.versioning, current.sequence
         )
-    if shard.settings is not None:
-        check_encryption(shard.settings, version.encryption)
-    judge(command.conditions, current, version.key)
+    if bucket.settings is not None:
+        check_encryption(bucket.settings, version.encryption)
+    check_conditions(command.conditions, current, version.key)
     if command.quota is not None:
-        replaced = _replaced_null(state, shard, version.key, current)
-        judge_quota(command.quota, shard, version.size, replaced)
-    return install(state, shard, command, version, current=current)
+        replaced = _replaced_null(state, bucket, version.key, current)
+        check_quota(command.quota, bucket, version.size, replaced)
+    return install(state, bucket, command, version, current=current)
 
 
 def is_same_write(record: bytes, body: Body) -> bool:
@@ -117,7 +117,7 @@ def is_same_write(record: bytes, body: Body) -> bool:
     return type(body) is ExtentBody and bytes(body.extent.data_id) in record
 
 
-def judge(conditions: Conditions, current: VersionRow | None, key: ObjectKey) -> None:
+def check_conditions(conditions: Conditions, current: VersionRow | None, key: ObjectKey) -> None:
     """Evaluate the preconditions of a conditional write against the current version, and raise if one fails (s3 rule 4.5.3)."""
     if conditions.if_none_match and current is not None:
         raise PreconditionFailed(condition="If-None-Match")
@@ -131,11 +131,11 @@ def judge(conditions: Conditions, current: VersionRow | None, key: ObjectKey) ->
         raise PreconditionFailed(condition="If-Match")
 
 
-def judge_quota(
-    quota: Quota, shard: BucketPartition, added_bytes: int, replaced: VersionRow | None
+def check_quota(
+    quota: Quota, bucket: BucketPartition, added_bytes: int, replaced: VersionRow | None
 ) -> None:
     """Reject a write that would exceed the bucket's quota. A write that does not increase usage is always allowed."""
-    usage = shard.usage
+    usage = bucket.usage
     growth = added_bytes - (0 if replaced is None else replaced.size)
     limit = quota.bytes_max
     if limit is not None and growth > 0 and usage.size_bytes + usage.part_bytes + growth > limit:
@@ -146,18 +146,21 @@ def judge_quota(
         raise QuotaExceeded(objects_max=limit)
 
 
-def judge_quota_of_upload(
-    state: CatalogState, shard: BucketPartition, command: CompleteUpload, current: VersionRow | None
+def check_upload_quota(
+    state: CatalogState,
+    bucket: BucketPartition,
+    command: CompleteUpload,
+    current: VersionRow | None,
 ) -> None:
     """Check the quota for a completed upload. Only the object count matters, because the parts are already counted."""
     if command.quota is not None:
-        replaced = _replaced_null(state, shard, command.key, current)
-        judge_quota(command.quota, shard, 0, replaced)
+        replaced = _replaced_null(state, bucket, command.key, current)
+        check_quota(command.quota, bucket, 0, replaced)
 
 
 def install(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     command: PutVersion | CompleteUpload,
     version: ObjectVersion,
     *,
@@ -165,14 +168,14 @@ def install(
 ) -> Written:
     """Make a version the current one. Depending on the versioning state, its predecessor becomes noncurrent or is removed."""
     at = command.at
-    if shard.settings is not None or version.lock is not None:
-        version = with_default_retention(shard, version, max(at, command.trusted_at or at))
-        version = with_destinations(shard, version)
+    if bucket.settings is not None or version.lock is not None:
+        version = with_default_retention(bucket, version, max(at, command.trusted_at or at))
+        version = with_destinations(bucket, version)
     key = version.key
-    version_id = version.version_id if shard.versioning is Versioning.ENABLED else NULL_VERSION
-    latest = current or _newest_hidden(state, shard, key)
-    replaced = _replaced_null(state, shard, key, current)
-    removed = None if replaced is None else removable_version(shard, replaced)
+    version_id = version.version_id if bucket.versioning is Versioning.ENABLED else NULL_VERSION
+    latest = current or _current_marker(state, bucket, key)
+    replaced = _replaced_null(state, bucket, key, current)
+    removed = None if replaced is None else removable_version(bucket, replaced)
     # Writes begin here.
     sequence = state.next_sequence()
     last_modified = _after(latest, at)
@@ -187,59 +190,59 @@ def install(
         arrived=None if last_modified == at else arrival_after(latest, at),
     )
     if current is not None and current is not replaced:
-        state.put_noncurrent(shard, current)
+        state.put_noncurrent(bucket, current)
     if replaced is not None:
-        _forget(state, shard, replaced, removed, at)
+        _release_version(state, bucket, replaced, removed, at)
         if replaced is not current:
-            state.remove_noncurrent(shard, replaced)
+            state.remove_noncurrent(bucket, replaced)
     row = version_row(final, state.add_inline(inline) if inline else None)
-    state.put_current(shard, row)
-    if shard.log is not None:
+    state.put_current(bucket, row)
+    if bucket.log is not None:
         cause = Cause.COMPLETE if type(command) is CompleteUpload else Cause.PUT
-        record_change(state, shard, command, cause, row, is_current=True, written=final)
-    usage = shard.usage
+        record_change(state, bucket, command, cause, row, is_current=True, written=final)
+    usage = bucket.usage
     usage.objects += current is None
     usage.versions += 1
     usage.size_bytes += version.size
-    _finish(state, shard, key)
+    _finish(state, bucket, key)
     if type(body) is ExtentBody and has_lost_shards(body.extent):
-        item = RepairItem(at, shard.bucket_id, key, version_id, None, body.extent)
-        state.put_repair(shard, item)
+        item = RepairItem(at, bucket.bucket_id, key, version_id, None, body.extent)
+        state.put_repair(bucket, item)
     return Written(
         version_id=version_id,
         last_modified=last_modified,
-        versioning=shard.versioning,
+        versioning=bucket.versioning,
         sequence=sequence,
     )
 
 
-def delete_key(state: CatalogState, shard: BucketPartition, command: DeleteKey) -> Deleted:
+def delete_key(state: CatalogState, bucket: BucketPartition, command: DeleteKey) -> Deleted:
     """Delete without a version ID: remove the object, or add a delete marker (s3 rules 4.14.2, 4.15.3, 4.15.4)."""
     key = command.key
-    current = state.current(shard, key)
-    judge(command.conditions, current, key)
-    if shard.versioning is not Versioning.UNSET:
-        return _leave_marker(state, shard, command, current)
+    current = state.current(bucket, key)
+    check_conditions(command.conditions, current, key)
+    if bucket.versioning is not Versioning.UNSET:
+        return _add_marker(state, bucket, command, current)
     if current is None:
         return NOTHING_DELETED
-    removed = removable_version(shard, current)
-    state.remove_current(shard, key)
-    shard.usage.objects -= 1
-    _forget(state, shard, current, removed, command.at)
-    _finish(state, shard, key)
-    record_change(state, shard, command, Cause.DELETE, current, is_current=True)
+    removed = removable_version(bucket, current)
+    state.remove_current(bucket, key)
+    bucket.usage.objects -= 1
+    _release_version(state, bucket, current, removed, command.at)
+    _finish(state, bucket, key)
+    record_change(state, bucket, command, Cause.DELETE, current, is_current=True)
     return Deleted(found=True, is_delete_marker=False, version_id=None)
 
 
-def _leave_marker(
-    state: CatalogState, shard: BucketPartition, command: DeleteKey, current: VersionRow | None
+def _add_marker(
+    state: CatalogState, bucket: BucketPartition, command: DeleteKey, current: VersionRow | None
 ) -> Deleted:
     key = command.key
-    is_enabled = shard.versioning is Versioning.ENABLED
+    is_enabled = bucket.versioning is Versioning.ENABLED
     version_id = command.marker.version_id if is_enabled else NULL_VERSION
-    latest = current or _newest_hidden(state, shard, key)
-    replaced = _replaced_null(state, shard, key, current)
-    removed = None if replaced is None else removable_version(shard, replaced)
+    latest = current or _current_marker(state, bucket, key)
+    replaced = _replaced_null(state, bucket, key, current)
+    removed = None if replaced is None else removable_version(bucket, replaced)
     # Writes begin here.
     marker = replace(
         command.marker,
@@ -250,100 +253,100 @@ def _leave_marker(
         arrived=arrival_after(latest, command.at),
     )
     if current is not None:
-        state.remove_current(shard, key)
-        shard.usage.objects -= 1
+        state.remove_current(bucket, key)
+        bucket.usage.objects -= 1
         if current is not replaced:
-            state.put_noncurrent(shard, current)
+            state.put_noncurrent(bucket, current)
     if replaced is not None:
-        _forget(state, shard, replaced, removed, command.at)
+        _release_version(state, bucket, replaced, removed, command.at)
         if replaced is not current:
-            state.remove_noncurrent(shard, replaced)
-    row = version_row(with_destinations(shard, marker), None)
-    state.put_noncurrent(shard, row)
-    record_change(state, shard, command, Cause.MARKER, row, is_current=True)
-    shard.usage.delete_markers += 1
-    _finish(state, shard, key)
+            state.remove_noncurrent(bucket, replaced)
+    row = version_row(with_destinations(bucket, marker), None)
+    state.put_noncurrent(bucket, row)
+    record_change(state, bucket, command, Cause.MARKER, row, is_current=True)
+    bucket.usage.delete_markers += 1
+    _finish(state, bucket, key)
     return Deleted(found=current is not None, is_delete_marker=True, version_id=version_id)
 
 
-def delete_version(state: CatalogState, shard: BucketPartition, command: DeleteVersion) -> Deleted:
+def delete_version(state: CatalogState, bucket: BucketPartition, command: DeleteVersion) -> Deleted:
     """Permanently delete one version. If it was the current one, the newest remaining version becomes current."""
     key = command.key
-    current = state.current(shard, key)
+    current = state.current(bucket, key)
     is_current = current is not None and current.version_id == command.version_id
-    row = current if is_current else state.noncurrent(shard, key, command.version_id)
+    row = current if is_current else state.noncurrent(bucket, key, command.version_id)
     if row is None:
         return NOTHING_DELETED
     if command.etag is not None and command.etag != row.etag:
         raise PreconditionFailed(condition="If-Match")
     removed = removable_version(
-        shard, row, command.trusted_at, bypass_governance=command.bypass_governance
+        bucket, row, command.trusted_at, bypass_governance=command.bypass_governance
     )
     # Writes begin here.
-    if shard.log is not None:
-        latest = current or _newest_hidden(state, shard, key)
-        record_change(state, shard, command, Cause.DELETE, row, is_current=latest == row)
+    if bucket.log is not None:
+        latest = current or _current_marker(state, bucket, key)
+        record_change(state, bucket, command, Cause.DELETE, row, is_current=latest == row)
     if is_current:
-        state.remove_current(shard, key)
-        shard.usage.objects -= 1
+        state.remove_current(bucket, key)
+        bucket.usage.objects -= 1
     else:
-        state.remove_noncurrent(shard, row)
-    _forget(state, shard, row, removed, command.at)
+        state.remove_noncurrent(bucket, row)
+    _release_version(state, bucket, row, removed, command.at)
     if is_current or current is None:
-        _promote(state, shard, key)
-        _finish(state, shard, key)
+        _promote(state, bucket, key)
+        _finish(state, bucket, key)
     else:
-        state.save_shard(shard)
+        state.save_shard(bucket)
     return Deleted(
         found=True, is_delete_marker=bool(row.is_delete_marker), version_id=command.version_id
     )
 
 
-def set_tags(state: CatalogState, shard: BucketPartition, command: SetTags) -> Written:
+def set_tags(state: CatalogState, bucket: BucketPartition, command: SetTags) -> Written:
     """Replace the ACL of a version if the command has one, and otherwise its tags."""
     changes = {"tags": command.tags} if command.acl is None else {"acl": command.acl}
-    return _update(state, shard, command, changes)
+    return _update(state, bucket, command, changes)
 
 
 def update_attributes(
-    state: CatalogState, shard: BucketPartition, command: UpdateAttributes
+    state: CatalogState, bucket: BucketPartition, command: UpdateAttributes
 ) -> Written:
     """Replace the attributes that the command sets."""
     values = ((name, getattr(command, name, None)) for name in ObjectAttributes.__struct_fields__)
     changes = {name: value for name, value in values if value is not None}
-    return _update(state, shard, command, changes)
+    return _update(state, bucket, command, changes)
 
 
 def set_lock(
-    state: CatalogState, shard: BucketPartition, command: SetRetention | SetLegalHold
+    state: CatalogState, bucket: BucketPartition, command: SetRetention | SetLegalHold
 ) -> Written:
     """Change the retention or the legal hold of a version."""
-    row, _ = _find(state, shard, command.key, command.version_id)
-    lock = changed_lock(shard, version_of(row).lock, command)
-    return _update(state, shard, command, {"lock": lock})
+    row, _ = _find(state, bucket, command.key, command.version_id)
+    lock = changed_lock(bucket, version_of(row).lock, command)
+    return _update(state, bucket, command, {"lock": lock})
 
 
 def _update(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     command: SetTags | UpdateAttributes | SetRetention | SetLegalHold,
     changes: Mapping[str, object],
 ) -> Written:
     """Change fields of a version. Its ETag and modification time stay the same (s3 rule 3.6.3)."""
-    row, is_current = _find(state, shard, command.key, command.version_id)
+    row, is_current = _find(state, bucket, command.key, command.version_id)
     stored = version_of(row)
-    version = with_stamps(shard, stored, replace(stored, **changes), command.at)
+    version = with_stamps(bucket, stored, replace(stored, **changes), command.at)
     changed = version_row(version, row.inline_id)
     if is_current:
-        state.put_current(shard, changed)
+        state.put_current(bucket, changed)
     else:
-        state.put_noncurrent(shard, changed)
-    if shard.log is not None:
-        record_change(state, shard, command, _cause_of(command), changed, is_current=is_current)
+        state.put_noncurrent(bucket, changed)
+    if bucket.log is not None:
+        record_change(state, bucket, command, _cause_of(command), changed, is_current=is_current)
     return Written(
         version_id=version.version_id,
         last_modified=version.last_modified,
-        versioning=shard.versioning,
+        versioning=bucket.versioning,
         sequence=version.sequence,
     )
 
@@ -375,14 +378,14 @@ def key_text(key: ObjectKey) -> str:
 
 
 def _find(
-    state: CatalogState, shard: BucketPartition, key: ObjectKey, version_id: VersionId | None
+    state: CatalogState, bucket: BucketPartition, key: ObjectKey, version_id: VersionId | None
 ) -> tuple[VersionRow, bool]:
-    current = state.current(shard, key)
+    current = state.current(bucket, key)
     if current is not None and version_id in {None, current.version_id}:
         return current, True
     if version_id is None:
         raise NoSuchKey(key=key_text(key))
-    row = state.noncurrent(shard, key, version_id)
+    row = state.noncurrent(bucket, key, version_id)
     if row is None:
         raise NoSuchVersion(key=key_text(key), version_id=version_id)
     if row.is_delete_marker:
@@ -390,26 +393,26 @@ def _find(
     return row, False
 
 
-def _newest_hidden(
-    state: CatalogState, shard: BucketPartition, key: ObjectKey
+def _current_marker(
+    state: CatalogState, bucket: BucketPartition, key: ObjectKey
 ) -> VersionRow | None:
     """Return the current delete marker of a key that has no current object, if any."""
-    if not shard.usage.delete_markers:
+    if not bucket.usage.delete_markers:
         return None
-    return state.newest_noncurrent(shard, key)
+    return state.newest_noncurrent(bucket, key)
 
 
 def _replaced_null(
-    state: CatalogState, shard: BucketPartition, key: ObjectKey, current: VersionRow | None
+    state: CatalogState, bucket: BucketPartition, key: ObjectKey, current: VersionRow | None
 ) -> VersionRow | None:
     """Return the null version that a write replaces when versioning is not enabled (s3 rule 4.15.3)."""
-    if shard.versioning is Versioning.ENABLED:
+    if bucket.versioning is Versioning.ENABLED:
         return None
     if current is not None and current.version_id == NULL_VERSION:
         return current
-    if shard.versioning is Versioning.UNSET:
+    if bucket.versioning is Versioning.UNSET:
         return None
-    return state.noncurrent(shard, key, NULL_VERSION)
+    return state.noncurrent(bucket, key, NULL_VERSION)
 
 
 def _after(latest: VersionRow | None, at: Instant) -> Instant:
@@ -417,9 +420,9 @@ def _after(latest: VersionRow | None, at: Instant) -> Instant:
     return at if latest is None or latest.last_modified < at else Instant(latest.last_modified + 1)
 
 
-def _forget(
+def _release_version(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     row: VersionRow,
     version: ObjectVersion | None,
     at: Instant,
@@ -428,8 +431,8 @@ def _forget(
 
     `version` comes from `removable_version`. It takes precedence over the columns, which have no checksum.
     """
-    usage = shard.usage
-    is_retired = shard.settings is not None and retire(state, shard, row, at)
+    usage = bucket.usage
+    is_retired = bucket.settings is not None and retire(state, bucket, row, at)
     counted = row if version is None else version
     if counted.is_delete_marker:
         usage.delete_markers -= 1
@@ -437,21 +440,21 @@ def _forget(
     usage.versions -= 1
     usage.size_bytes -= counted.size
     if version is None and row.inline_id is None:
-        state.remove_repairs_of(shard, ObjectKey(row.key), VersionId(row.version_id))
+        state.remove_repairs_of(bucket, ObjectKey(row.key), VersionId(row.version_id))
     if not is_retired:
-        release_data(state, shard, row, version, at)
+        release_data(state, bucket, row, version, at)
 
 
-def _promote(state: CatalogState, shard: BucketPartition, key: ObjectKey) -> None:
-    newest = state.newest_noncurrent(shard, key)
+def _promote(state: CatalogState, bucket: BucketPartition, key: ObjectKey) -> None:
+    newest = state.newest_noncurrent(bucket, key)
     if newest is not None and not newest.is_delete_marker:
-        state.remove_noncurrent(shard, newest)
-        state.put_current(shard, newest)
-        shard.usage.objects += 1
+        state.remove_noncurrent(bucket, newest)
+        state.put_current(bucket, newest)
+        bucket.usage.objects += 1
 
 
-def _finish(state: CatalogState, shard: BucketPartition, key: ObjectKey) -> None:
+def _finish(state: CatalogState, bucket: BucketPartition, key: ObjectKey) -> None:
     """Save the usage counters, and flag the key's open uploads as having seen a concurrent write (s3 rule 4.5.6)."""
-    if shard.usage.uploads:
-        state.touch_uploads(shard, key)
-    state.save_shard(shard)
+    if bucket.usage.uploads:
+        state.touch_uploads(bucket, key)
+    state.save_shard(bucket)

@@ -14,11 +14,11 @@ __all__ = ["with_destinations", "with_stamps"]
 
 
 def with_stamps(
-    shard: BucketPartition, old: ObjectVersion, new: ObjectVersion, at: Instant
+    bucket: BucketPartition, old: ObjectVersion, new: ObjectVersion, at: Instant
 ) -> ObjectVersion:
     """Timestamp changed tags and lock settings. The new timestamps exceed the previous ones, even if the clock is behind."""
     # Either one proves that every node of the cluster supports the `origin` field.
-    if old.origin is None and shard.settings is None:
+    if old.origin is None and bucket.settings is None:
         return new
     origin = old.origin or NO_ORIGIN
     stamps, before, after = origin.stamps, old.lock or ObjectLock(), new.lock or ObjectLock()
@@ -33,12 +33,12 @@ def with_stamps(
         stamps = replace(stamps, retention=max(at, last + 1))
     if stamps == origin.stamps:
         return new
-    return with_destinations(shard, replace(new, origin=replace(origin, stamps=stamps)))
+    return with_destinations(bucket, replace(new, origin=replace(origin, stamps=stamps)))
 
 
-def with_destinations(shard: BucketPartition, version: ObjectVersion) -> ObjectVersion:
+def with_destinations(bucket: BucketPartition, version: ObjectVersion) -> ObjectVersion:
     """Make a version pending for the destinations whose rules cover it. The log's next change must be that of the version."""
-    settings, log = shard.settings, shard.log
+    settings, log = bucket.settings, bucket.log
     if settings is None or settings.replication is None or log is None:
         return version
     origin, replication = version.origin or NO_ORIGIN, settings.replication

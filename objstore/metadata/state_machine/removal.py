@@ -30,20 +30,20 @@ _UNKNOWN_LOCK: Final = (
 )
 
 
-def version_unless_lost(shard: BucketPartition, row: VersionRow) -> ObjectVersion | None:
+def version_unless_lost(bucket: BucketPartition, row: VersionRow) -> ObjectVersion | None:
     """Decode a row's version, or return None if its record is damaged beyond repair. Raises `CorruptRecord` if it is
     repairable.
     """
     try:
         return version_of(row)
     except CorruptRecord:
-        if shard.is_replicated and not is_sealed(row.record):
+        if bucket.is_replicated and not is_sealed(row.record):
             raise
         return None
 
 
 def removable_version(
-    shard: BucketPartition,
+    bucket: BucketPartition,
     row: VersionRow,
     now: Instant | None = None,
     *,
@@ -53,21 +53,21 @@ def removable_version(
     try:
         version = version_of(row)
     except CorruptRecord:
-        may_be_locked = has_object_lock(shard) and not row.is_delete_marker
-        has_window = shard.settings is not None and shard.settings.restore_window is not None
+        may_be_locked = has_object_lock(bucket) and not row.is_delete_marker
+        has_window = bucket.settings is not None and bucket.settings.restore_window is not None
         if may_be_locked or has_window or not (row.inline_id is not None or row.is_delete_marker):
-            version_unless_lost(shard, row)
+            version_unless_lost(bucket, row)
         if may_be_locked:
             raise ObjectLocked(_UNKNOWN_LOCK) from None
         return None
     if version.lock is not None:
-        check_removable(shard, version, now, bypass_governance=bypass_governance)
+        check_removable(bucket, version, now, bypass_governance=bypass_governance)
     return version
 
 
 def release_data(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     row: VersionRow,
     version: ObjectVersion | None,
     at: Instant,
@@ -79,25 +79,25 @@ def release_data(
     elif type(body) is ExtentBody:
         state.add_garbage(body.extent, at)
     elif type(body) is PartsBody:
-        state.remove_parts(shard, body.upload_id, numbers=None, since=at)
+        state.remove_parts(bucket, body.upload_id, numbers=None, since=at)
     elif body is None and not row.is_delete_marker:
-        _release_unowned_parts(state, shard, row, at)
+        _release_unowned_parts(state, bucket, row, at)
 
 
 def _release_unowned_parts(
-    state: CatalogState, shard: BucketPartition, row: VersionRow, at: Instant
+    state: CatalogState, bucket: BucketPartition, row: VersionRow, at: Instant
 ) -> None:
     """Free the completed uploads of the row's size that no other version refers to.
 
     If another record of that size is damaged too, the parts could be its own. They are then freed with the last such record.
     """
-    unowned = set(state.completed_uploads(shard, row.size))
+    unowned = set(state.completed_uploads(bucket, row.size))
     is_ambiguous = False
-    for other in state.versions_of_size(shard, row.size) if unowned else ():
+    for other in state.versions_of_size(bucket, row.size) if unowned else ():
         if (other.key, other.sequence) != (row.key, row.sequence):
-            version = version_unless_lost(shard, other)
+            version = version_unless_lost(bucket, other)
             is_ambiguous |= version is None
             if version is not None and type(version.body) is PartsBody:
                 unowned.discard(version.body.upload_id)
     for upload_id in () if is_ambiguous else sorted(unowned):
-        state.remove_parts(shard, upload_id, numbers=None, since=at)
+        state.remove_parts(bucket, upload_id, numbers=None, since=at)

@@ -31,37 +31,37 @@ __all__ = ["replayed_result"]
 
 
 def replayed_result(
-    state: CatalogState, shard: BucketPartition, command: Command, *, is_cluster_entry: bool
+    state: CatalogState, bucket: BucketPartition, command: Command, *, is_cluster_entry: bool
 ) -> CommandResult | None:
     """Return the result of a command whose effect is already stored, or None if it has to be applied.
 
     The release fadf873 applies such a command again, and replicas whose results differ stop serving. In a cluster, replays are
     therefore recognized only in bucket partitions whose own state proves that all nodes support feature level 2.
     """
-    if is_cluster_entry and not shard.generation and shard.settings is None:
+    if is_cluster_entry and not bucket.generation and bucket.settings is None:
         return None
     if type(command) is PutPart:
-        return _put_part(state, shard, command)
+        return _put_part(state, bucket, command)
     if type(command) is CreateUpload:
-        return _create_upload(state, shard, command)
-    if shard.versioning is Versioning.UNSET:
+        return _create_upload(state, bucket, command)
+    if bucket.versioning is Versioning.UNSET:
         return None
     # A cluster's leader may have lowered the command's time when it first proposed it.
     not_before = Instant(0) if is_cluster_entry else command.at
     if type(command) is PutVersion:
         version_id = command.version.version_id
-        if row := _version(state, shard, command.version.key, version_id, not_before):
+        if row := _version(state, bucket, command.version.key, version_id, not_before):
             return Written(version_id, Instant(row.last_modified), Versioning.ENABLED, row.sequence)
     elif type(command) is DeleteKey:
         version_id = command.marker.version_id
-        if _version(state, shard, command.key, version_id, not_before):
+        if _version(state, bucket, command.key, version_id, not_before):
             return Deleted(found=False, is_delete_marker=True, version_id=version_id)
     return None
 
 
 def _version(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     key: ObjectKey,
     version_id: VersionId,
     not_before: Instant,
@@ -70,24 +70,24 @@ def _version(
 
     An ordinary write needs no lookup of noncurrent versions: they are all older than the current one, or the counters show none.
     """
-    current = state.current(shard, key)
+    current = state.current(bucket, key)
     if current is not None and current.version_id == version_id:
         return current
     if current is not None and current.last_modified < not_before:
         return None
-    usage = shard.usage
+    usage = bucket.usage
     if not usage.delete_markers and (current is None or usage.versions == usage.objects):
         return None
-    return state.noncurrent(shard, key, version_id)
+    return state.noncurrent(bucket, key, version_id)
 
 
 def _create_upload(
-    state: CatalogState, shard: BucketPartition, command: CreateUpload
+    state: CatalogState, bucket: BucketPartition, command: CreateUpload
 ) -> Done | None:
-    return None if state.finished(shard, command.upload.upload_id) is None else Done()
+    return None if state.finished(bucket, command.upload.upload_id) is None else Done()
 
 
-def _put_part(state: CatalogState, shard: BucketPartition, command: PutPart) -> Done | None:
+def _put_part(state: CatalogState, bucket: BucketPartition, command: PutPart) -> Done | None:
     """Detect a replayed part, even after its upload was completed."""
-    row = state.part(shard, command.upload_id, command.part.number)
+    row = state.part(bucket, command.upload_id, command.part.number)
     return Done() if row is not None and is_same_write(row.record, command.part.body) else None

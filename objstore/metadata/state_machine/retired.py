@@ -50,7 +50,7 @@ _KIND: Final = 3
 _LANE: Final = 0
 """The due index queue that the lifecycle job reads (`METADATA_LANE`)."""
 _SCAN_ROWS: Final = 200
-_RELEASED_AT_ONCE: Final = 1000
+_RELEASED_MAX: Final = 1000
 _BEFORE_ALL: Final = -(2**62)
 
 
@@ -72,30 +72,30 @@ def arrival_after(latest: VersionRow | None, at: Instant) -> Instant | None:
 
 
 def follow_window(
-    state: CatalogState, shard: BucketPartition, before: BucketSettings | None, at: Instant
+    state: CatalogState, bucket: BucketPartition, before: BucketSettings | None, at: Instant
 ) -> None:
     """After a settings change, update the earliest time to which the bucket partition can be restored."""
-    window = None if shard.settings is None else shard.settings.restore_window
+    window = None if bucket.settings is None else bucket.settings.restore_window
     if window is None and not window_ms(before):
         return
-    totals = _totals(state, shard)
+    totals = _totals(state, bucket)
     since = NEVER
     if window is not None:
         since = max(window.since, totals.complete_since if window_ms(before) else at)
-    _save_totals(state, shard, totals._replace(complete_since=since))
+    _save_totals(state, bucket, totals._replace(complete_since=since))
 
 
-def drop_totals(state: CatalogState, shard: BucketPartition) -> None:
+def drop_totals(state: CatalogState, bucket: BucketPartition) -> None:
     """Remove the row that counts retired versions, when a bucket partition is dropped."""
-    if window_ms(shard.settings):
-        _save_totals(state, shard, _Totals())
+    if window_ms(bucket.settings):
+        _save_totals(state, bucket, _Totals())
 
 
-def retire(state: CatalogState, shard: BucketPartition, row: VersionRow, at: Instant) -> bool:
+def retire(state: CatalogState, bucket: BucketPartition, row: VersionRow, at: Instant) -> bool:
     """Retain a removed version for point-in-time restore. Return False if the bucket has no restore window."""
-    if not window_ms(shard.settings):
+    if not window_ms(bucket.settings):
         return False
-    version = version_unless_lost(shard, row)
+    version = version_unless_lost(bucket, row)
     # A successor is at least 1 millisecond newer. An earlier time would leave a gap in which the key seems deleted.
     arrived = None if version is None else version.arrived
     retired_at = Instant(max(at, (arrived or row.last_modified) + 1))
@@ -108,50 +108,50 @@ def retire(state: CatalogState, shard: BucketPartition, row: VersionRow, at: Ins
     else:
         version = replace(version, key=key, version_id=version_id, sequence=sequence)
         retired = version_row(version, row.inline_id)
-    state.put_noncurrent(shard, retired)
-    schedule_retired(state, shard, retired)
-    count, size, since = _totals(state, shard)
-    _save_totals(state, shard, _Totals(count + 1, size + retired.size, since))
+    state.put_noncurrent(bucket, retired)
+    schedule_retired(state, bucket, retired)
+    count, size, since = _totals(state, bucket)
+    _save_totals(state, bucket, _Totals(count + 1, size + retired.size, since))
     return True
 
 
-def schedule_retired(state: CatalogState, shard: BucketPartition, row: VersionRow) -> None:
+def schedule_retired(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:
     """Schedule the release of a retired row for the end of the current restore window."""
     if row.key != TOTALS_KEY:
-        entry = DueEntry(ObjectKey(row.key), _KIND, row.version_id, _LANE, _end(shard, row))
-        state.put_due(shard, entry)
+        entry = DueEntry(ObjectKey(row.key), _KIND, row.version_id, _LANE, _end(bucket, row))
+        state.put_due(bucket, entry)
 
 
 def expire_retired(
-    state: CatalogState, shard: BucketPartition, key: ObjectKey, entry_id: str, now: Instant
+    state: CatalogState, bucket: BucketPartition, key: ObjectKey, entry_id: str, now: Instant
 ) -> None:
     """Release a retired row if its restore window has passed at the trusted time `now`. Otherwise reschedule it."""
-    row = state.noncurrent(shard, key, VersionId(entry_id))
+    row = state.noncurrent(bucket, key, VersionId(entry_id))
     if row is None:
-        state.remove_due(shard, key, _KIND, entry_id)
-    elif _end(shard, row) > now:
-        schedule_retired(state, shard, row)
+        state.remove_due(bucket, key, _KIND, entry_id)
+    elif _end(bucket, row) > now:
+        schedule_retired(state, bucket, row)
     else:
-        _release(state, shard, row, version_unless_lost(shard, row), now)
+        _release(state, bucket, row, version_unless_lost(bucket, row), now)
 
 
-def release_all(state: CatalogState, shard: BucketPartition, at: Instant) -> None:
+def release_all(state: CatalogState, bucket: BucketPartition, at: Instant) -> None:
     """Release all retired versions before a bucket is deleted. Raises `BucketNotEmpty`, before any write, if it cannot."""
-    count = 0 if shard.settings is None else _totals(state, shard).versions
+    count = 0 if bucket.settings is None else _totals(state, bucket).versions
     if not count:
         return
-    if window_ms(shard.settings) or count > _RELEASED_AT_ONCE:
+    if window_ms(bucket.settings) or count > _RELEASED_MAX:
         raise BucketNotEmpty(retired_versions=count)
-    rows = state.scan_noncurrent(shard, None, count)
+    rows = state.scan_noncurrent(bucket, None, count)
     for row, version in [
-        (row, version_unless_lost(shard, row)) for row in rows if row.key.startswith(RETIRED)
+        (row, version_unless_lost(bucket, row)) for row in rows if row.key.startswith(RETIRED)
     ]:
-        _release(state, shard, row, version, at)
+        _release(state, bucket, row, version, at)
 
 
 def retired_owner(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     key: ObjectKey,
     data_ids: Sequence[DataId],
     named: VersionRow | None,
@@ -164,16 +164,16 @@ def retired_owner(
     def is_owner(row: VersionRow) -> bool:
         return any(bytes(data_id) in row.record for data_id in data_ids)
 
-    if shard.settings is None or (named is not None and is_owner(named)):
+    if bucket.settings is None or (named is not None and is_owner(named)):
         return None
-    return next(filter(is_owner, _retired_rows(state, shard, RETIRED + key)), None)
+    return next(filter(is_owner, _retired_rows(state, bucket, RETIRED + key)), None)
 
 
-def _retired_rows(state: CatalogState, shard: BucketPartition, key: bytes) -> Iterator[VersionRow]:
-    if state.newest_noncurrent(shard, ObjectKey(key)) is None:
+def _retired_rows(state: CatalogState, bucket: BucketPartition, key: bytes) -> Iterator[VersionRow]:
+    if state.newest_noncurrent(bucket, ObjectKey(key)) is None:
         return
     sequence = _BEFORE_ALL
-    while rows := state.scan_noncurrent(shard, (key, sequence), _SCAN_ROWS):
+    while rows := state.scan_noncurrent(bucket, (key, sequence), _SCAN_ROWS):
         yield from (row for row in rows if row.key == key)
         if rows[-1].key != key:
             return
@@ -186,34 +186,34 @@ def window_ms(settings: BucketSettings | None) -> int:
     return 0 if window is None else window.seconds * MS_PER_SECOND
 
 
-def _end(shard: BucketPartition, row: VersionRow) -> Instant:
-    length_ms = window_ms(shard.settings)
+def _end(bucket: BucketPartition, row: VersionRow) -> Instant:
+    length_ms = window_ms(bucket.settings)
     return Instant(length_ms and parse_retired_id(row.version_id)[0] + length_ms)
 
 
 def _release(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     row: VersionRow,
     version: ObjectVersion | None,
     at: Instant,
 ) -> None:
-    state.remove_noncurrent(shard, row)
-    state.remove_due(shard, ObjectKey(row.key), _KIND, row.version_id)
-    release_data(state, shard, row, version, at)
-    count, size, since = _totals(state, shard)
+    state.remove_noncurrent(bucket, row)
+    state.remove_due(bucket, ObjectKey(row.key), _KIND, row.version_id)
+    release_data(state, bucket, row, version, at)
+    count, size, since = _totals(state, bucket)
     since = max(since, parse_retired_id(row.version_id)[0])
-    _save_totals(state, shard, _Totals(count - 1, size - row.size, since))
+    _save_totals(state, bucket, _Totals(count - 1, size - row.size, since))
 
 
-def _totals(state: CatalogState, shard: BucketPartition) -> _Totals:
-    row = state.noncurrent(shard, TOTALS_KEY, NULL_VERSION)
+def _totals(state: CatalogState, bucket: BucketPartition) -> _Totals:
+    row = state.noncurrent(bucket, TOTALS_KEY, NULL_VERSION)
     if row is None:
         return _Totals()
     return _Totals(*parse_totals(row.etag), Instant(row.last_modified))
 
 
-def _save_totals(state: CatalogState, shard: BucketPartition, totals: _Totals) -> None:
+def _save_totals(state: CatalogState, bucket: BucketPartition, totals: _Totals) -> None:
     """Store the totals of retired versions as a delete marker, so that a version listing returns those of every partition."""
     count, size, since = totals
     etag = totals_text(count, size)
@@ -221,6 +221,6 @@ def _save_totals(state: CatalogState, shard: BucketPartition, totals: _Totals) -
         TOTALS_KEY, NULL_VERSION, since, CanonicalId(""), is_delete_marker=True, etag=etag
     )
     if totals == _Totals():
-        state.remove_noncurrent(shard, version_row(marker, None))
+        state.remove_noncurrent(bucket, version_row(marker, None))
     else:
-        state.put_noncurrent(shard, version_row(marker, None))
+        state.put_noncurrent(bucket, version_row(marker, None))

@@ -15,18 +15,18 @@ from objstore.model.object_lock import is_protected
 __all__ = ["rewrap_key"]
 
 
-def rewrap_key(state: CatalogState, shard: BucketPartition, command: RewrapKey) -> Done:
+def rewrap_key(state: CatalogState, bucket: BucketPartition, command: RewrapKey) -> Done:
     if command.upload_id is None:
-        _rewrap_version(state, shard, command)
+        _rewrap_version(state, bucket, command)
     else:
-        _rewrap_upload(state, shard, command, command.upload_id)
+        _rewrap_upload(state, bucket, command, command.upload_id)
     return Done()
 
 
-def _rewrap_version(state: CatalogState, shard: BucketPartition, command: RewrapKey) -> None:
-    row = current = state.current(shard, command.key)
+def _rewrap_version(state: CatalogState, bucket: BucketPartition, command: RewrapKey) -> None:
+    row = current = state.current(bucket, command.key)
     if command.version_id is not None and (row is None or row.version_id != command.version_id):
-        row = state.noncurrent(shard, command.key, command.version_id)
+        row = state.noncurrent(bucket, command.key, command.version_id)
     if row is None:
         raise OperationAborted
     version = version_of(row)
@@ -38,19 +38,19 @@ def _rewrap_version(state: CatalogState, shard: BucketPartition, command: Rewrap
         )
     changed = version_row(replace(version, encryption=command.encryption), row.inline_id)
     if row is current:
-        state.put_current(shard, changed)
+        state.put_current(bucket, changed)
     else:
-        state.put_noncurrent(shard, changed)
+        state.put_noncurrent(bucket, changed)
 
 
 def _rewrap_upload(
-    state: CatalogState, shard: BucketPartition, command: RewrapKey, upload_id: UploadId
+    state: CatalogState, bucket: BucketPartition, command: RewrapKey, upload_id: UploadId
 ) -> None:
-    row = state.upload(shard, command.key, upload_id)
+    row = state.upload(bucket, command.key, upload_id)
     if row is None:
         raise OperationAborted
     if _is_pending(row.upload.encryption, command):
-        state.save_upload(shard, replace(row.upload, encryption=command.encryption))
+        state.save_upload(bucket, replace(row.upload, encryption=command.encryption))
 
 
 def _is_pending(stored: Encryption | None, command: RewrapKey) -> bool:

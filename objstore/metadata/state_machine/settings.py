@@ -17,9 +17,9 @@ from objstore.model.objects import Versioning
 __all__ = ["apply_settings"]
 
 
-def apply_settings(state: CatalogState, shard: BucketPartition, command: ApplySettings) -> Done:
+def apply_settings(state: CatalogState, bucket: BucketPartition, command: ApplySettings) -> Done:
     """Store a newer revision of the bucket settings. Repeating the stored one is a no-op; an older one is rejected."""
-    old, new = shard.settings, command.settings
+    old, new = bucket.settings, command.settings
     if old is not None and new.lock is None:
         # Object lock is never disabled, not even by a control store that was restored from an older state.
         new = replace(new, lock=old.lock)
@@ -27,11 +27,11 @@ def apply_settings(state: CatalogState, shard: BucketPartition, command: ApplySe
         return Done()
     if old is not None and old.revision >= new.revision:
         raise OperationAborted(settings_revision=old.revision)
-    shard.settings = new
-    state.save_settings(shard)
-    follow_settings(state, shard, new)
-    follow_window(state, shard, old, command.at)
-    if new.lock is not None and shard.versioning is not Versioning.ENABLED:
-        shard.versioning = Versioning.ENABLED
-        state.save_shard(shard)
+    bucket.settings = new
+    state.save_settings(bucket)
+    follow_settings(state, bucket, new)
+    follow_window(state, bucket, old, command.at)
+    if new.lock is not None and bucket.versioning is not Versioning.ENABLED:
+        bucket.versioning = Versioning.ENABLED
+        state.save_shard(bucket)
     return Done()

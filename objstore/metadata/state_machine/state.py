@@ -117,107 +117,107 @@ class CatalogState(Protocol):
         """Create an empty, open bucket partition."""
         ...
 
-    def save_shard(self, shard: BucketPartition) -> None:
+    def save_shard(self, bucket: BucketPartition) -> None:
         """Persist the changes that were made to a `BucketPartition` in place."""
         ...
 
-    def drop_shard(self, shard: BucketPartition) -> None:
+    def drop_shard(self, bucket: BucketPartition) -> None:
         """Remove an empty bucket partition with its settings, its due index entries and its records of completed uploads."""
         ...
 
-    def save_settings(self, shard: BucketPartition) -> None:
+    def save_settings(self, bucket: BucketPartition) -> None:
         """Persist the bucket settings, which `save_shard` does not write."""
         ...
 
     # --- change log
 
-    def save_log(self, shard: BucketPartition) -> None:
+    def save_log(self, bucket: BucketPartition) -> None:
         """Persist the change log's state, such as its cursors."""
         ...
 
-    def add_change(self, shard: BucketPartition, row: ChangeRow) -> None: ...
+    def add_change(self, bucket: BucketPartition, row: ChangeRow) -> None: ...
 
     def first_change(
-        self, shard: BucketPartition, *, since: Instant, above_bytes: int, last: int
+        self, bucket: BucketPartition, *, since: Instant, above_bytes: int, last: int
     ) -> int | None:
         """Return the lowest number up to `last` whose time is at least `since` and whose `total_bytes` exceed `above_bytes`."""
         ...
 
-    def remove_changes(self, shard: BucketPartition, through: int) -> ChangeRow:
+    def remove_changes(self, bucket: BucketPartition, through: int) -> ChangeRow:
         """Remove the changes up to and including a number, and return the last of them."""
         ...
 
     # --- lifecycle due index
 
     def due(
-        self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str
+        self, bucket: BucketPartition, key: ObjectKey, kind: int, entry_id: str
     ) -> DueEntry | None:
         """Return an entry of the lifecycle due index."""
         ...
 
-    def put_due(self, shard: BucketPartition, entry: DueEntry) -> None:
+    def put_due(self, bucket: BucketPartition, entry: DueEntry) -> None:
         """Add or replace an entry of the lifecycle due index."""
         ...
 
-    def remove_due(self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str) -> None:
+    def remove_due(self, bucket: BucketPartition, key: ObjectKey, kind: int, entry_id: str) -> None:
         """Remove an entry of the lifecycle due index, if it exists."""
         ...
 
     # --- versions
 
-    def current(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
+    def current(self, bucket: BucketPartition, key: ObjectKey) -> VersionRow | None:
         """Return a key's current version, or None if it has none or that is a delete marker."""
         ...
 
-    def newest_noncurrent(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
+    def newest_noncurrent(self, bucket: BucketPartition, key: ObjectKey) -> VersionRow | None:
         """Return a key's newest noncurrent row. If `current` is None, this is the key's current delete marker."""
         ...
 
     def noncurrent(
-        self, shard: BucketPartition, key: ObjectKey, version_id: VersionId
+        self, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
     ) -> VersionRow | None:
         """Return a noncurrent version or a delete marker by its version ID."""
         ...
 
     def newest_noncurrents(
-        self, shard: BucketPartition, key: ObjectKey, limit: int
+        self, bucket: BucketPartition, key: ObjectKey, limit: int
     ) -> Sequence[VersionRow]:
         """Return a key's noncurrent versions and delete markers, newest first."""
         ...
 
     def newer_times(
-        self, shard: BucketPartition, key: ObjectKey, sequence: int, limit: int
+        self, bucket: BucketPartition, key: ObjectKey, sequence: int, limit: int
     ) -> Sequence[int]:
         """Return `last_modified` of a key's noncurrent rows above a sequence number, oldest first."""
         ...
 
     def scan_current(
-        self, shard: BucketPartition, after: bytes, limit: int
+        self, bucket: BucketPartition, after: bytes, limit: int
     ) -> Sequence[VersionRow]:
         """Return the current objects after a key, in key order."""
         ...
 
     def scan_noncurrent(
-        self, shard: BucketPartition, after: tuple[bytes, int] | None, limit: int
+        self, bucket: BucketPartition, after: tuple[bytes, int] | None, limit: int
     ) -> Sequence[VersionRow]:
         """Return the noncurrent rows after a (key, sequence), or from the start. Keys descend, and sequences ascend."""
         ...
 
-    def versions_of_size(self, shard: BucketPartition, size: int) -> Iterable[VersionRow]:
+    def versions_of_size(self, bucket: BucketPartition, size: int) -> Iterable[VersionRow]:
         """Yield all versions of a given size that have no inline data. This scans the whole bucket partition."""
         ...
 
-    def put_current(self, shard: BucketPartition, row: VersionRow) -> None:
+    def put_current(self, bucket: BucketPartition, row: VersionRow) -> None:
         """Insert or replace the current version of a key."""
         ...
 
-    def put_noncurrent(self, shard: BucketPartition, row: VersionRow) -> None:
+    def put_noncurrent(self, bucket: BucketPartition, row: VersionRow) -> None:
         """Insert or replace a noncurrent version or a delete marker."""
         ...
 
-    def remove_current(self, shard: BucketPartition, key: ObjectKey) -> None: ...
+    def remove_current(self, bucket: BucketPartition, key: ObjectKey) -> None: ...
 
-    def remove_noncurrent(self, shard: BucketPartition, row: VersionRow) -> None:
+    def remove_noncurrent(self, bucket: BucketPartition, row: VersionRow) -> None:
         """Remove a noncurrent version or a delete marker."""
         ...
 
@@ -232,58 +232,58 @@ class CatalogState(Protocol):
     # --- uploads and parts
 
     def upload(
-        self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId
+        self, bucket: BucketPartition, key: ObjectKey, upload_id: UploadId
     ) -> UploadRow | None: ...
 
-    def has_upload(self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId) -> bool:
+    def has_upload(self, bucket: BucketPartition, key: ObjectKey, upload_id: UploadId) -> bool:
         """Return whether an upload is open, without decoding its record."""
         ...
 
-    def completed_uploads(self, shard: BucketPartition, size: int) -> Sequence[UploadId]:
+    def completed_uploads(self, bucket: BucketPartition, size: int) -> Sequence[UploadId]:
         """Return the completed uploads whose parts add up to a given size."""
         ...
 
     def scan_uploads(
-        self, shard: BucketPartition, after: tuple[bytes, str], limit: int
+        self, bucket: BucketPartition, after: tuple[bytes, str], limit: int
     ) -> Sequence[tuple[ObjectKey, UploadId]]:
         """Return the open uploads after a (key, upload ID), in that order."""
         ...
 
-    def part_rows(self, shard: BucketPartition, upload_id: UploadId) -> Sequence[PartRow]:
+    def part_rows(self, bucket: BucketPartition, upload_id: UploadId) -> Sequence[PartRow]:
         """Return all parts of an upload, by number."""
         ...
 
-    def add_upload(self, shard: BucketPartition, upload: Upload) -> None: ...
+    def add_upload(self, bucket: BucketPartition, upload: Upload) -> None: ...
 
-    def save_upload(self, shard: BucketPartition, upload: Upload) -> None:
+    def save_upload(self, bucket: BucketPartition, upload: Upload) -> None:
         """Replace the record of an open upload."""
         ...
 
-    def touch_uploads(self, shard: BucketPartition, key: ObjectKey) -> None:
+    def touch_uploads(self, bucket: BucketPartition, key: ObjectKey) -> None:
         """Flag the open uploads of a key to record that the key was written or deleted."""
         ...
 
-    def remove_upload(self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId) -> None:
+    def remove_upload(self, bucket: BucketPartition, key: ObjectKey, upload_id: UploadId) -> None:
         """Remove an upload's record. Its parts stay."""
         ...
 
-    def remove_uploads(self, shard: BucketPartition, since: Instant) -> None:
+    def remove_uploads(self, bucket: BucketPartition, since: Instant) -> None:
         """Abort all uploads of a bucket partition, and queue their parts for GC."""
         ...
 
-    def part(self, shard: BucketPartition, upload_id: UploadId, number: int) -> PartRow | None:
+    def part(self, bucket: BucketPartition, upload_id: UploadId, number: int) -> PartRow | None:
         """Return a part of an open or completed upload."""
         ...
 
-    def put_part(self, shard: BucketPartition, upload_id: UploadId, row: PartRow) -> None: ...
+    def put_part(self, bucket: BucketPartition, upload_id: UploadId, row: PartRow) -> None: ...
 
-    def part_heads(self, shard: BucketPartition, upload_id: UploadId) -> Sequence[PartHead]:
+    def part_heads(self, bucket: BucketPartition, upload_id: UploadId) -> Sequence[PartHead]:
         """Return the columns that CompleteMultipartUpload validates, for all parts in order."""
         ...
 
     def remove_parts(
         self,
-        shard: BucketPartition,
+        bucket: BucketPartition,
         upload_id: UploadId,
         *,
         numbers: Sequence[int] | None,
@@ -292,12 +292,12 @@ class CatalogState(Protocol):
         """Remove the given parts, or all for None. Inline data is deleted, and extents enter the GC queue in part order."""
         ...
 
-    def finished(self, shard: BucketPartition, upload_id: UploadId) -> Finished | None:
+    def finished(self, bucket: BucketPartition, upload_id: UploadId) -> Finished | None:
         """Return the record of a completed upload, if it has not expired."""
         ...
 
     def add_finished(
-        self, shard: BucketPartition, upload_id: UploadId, finished: Finished, at: Instant
+        self, bucket: BucketPartition, upload_id: UploadId, finished: Finished, at: Instant
     ) -> None:
         """Record a completed upload, for retries."""
         ...
@@ -316,12 +316,12 @@ class CatalogState(Protocol):
         """Remove entries from the GC queue."""
         ...
 
-    def put_repair(self, shard: BucketPartition, item: RepairItem) -> None:
+    def put_repair(self, bucket: BucketPartition, item: RepairItem) -> None:
         """Add an extent to the repair queue, or update its entry."""
         ...
 
     def remove_repairs_of(
-        self, shard: BucketPartition, key: ObjectKey, version_id: VersionId
+        self, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
     ) -> None:
         """Remove a version's entries from the repair queue, when its extent is unknown because its record is damaged."""
         ...

@@ -28,12 +28,12 @@ from objstore.metadata.state_machine.encryption import check_encryption
 from objstore.metadata.state_machine.merge import merge_version
 from objstore.metadata.state_machine.object_lock import check_lockable
 from objstore.metadata.state_machine.objects import (
+    check_conditions,
     check_fence,
+    check_upload_quota,
     has_lost_shards,
     install,
     is_same_write,
-    judge,
-    judge_quota_of_upload,
     key_text,
 )
 from objstore.metadata.state_machine.records import Finished, RepairItem, part_row
@@ -54,87 +54,87 @@ __all__ = ["abort_upload", "complete_upload", "create_upload", "put_part"]
 DONE = Done()
 
 
-def create_upload(state: CatalogState, shard: BucketPartition, command: CreateUpload) -> Done:
+def create_upload(state: CatalogState, bucket: BucketPartition, command: CreateUpload) -> Done:
     """Create a multipart upload. Upload IDs are unique, so an existing one means that the command is a replay."""
     upload = command.upload
     if upload.lock is not None:
-        check_lockable(shard)
-    if state.upload(shard, upload.key, upload.upload_id) is None:
-        check_encryption(shard.settings, upload.encryption)
-        state.add_upload(shard, upload)
-        shard.usage.uploads += 1
-        state.save_shard(shard)
+        check_lockable(bucket)
+    if state.upload(bucket, upload.key, upload.upload_id) is None:
+        check_encryption(bucket.settings, upload.encryption)
+        state.add_upload(bucket, upload)
+        bucket.usage.uploads += 1
+        state.save_shard(bucket)
     return DONE
 
 
-def put_part(state: CatalogState, shard: BucketPartition, command: PutPart) -> Done:
+def put_part(state: CatalogState, bucket: BucketPartition, command: PutPart) -> Done:
     """Add a part, replacing any part with the same number."""
     part = command.part
     body = part.body
     if type(body) is ExtentBody:
         check_fence(state, body.extent)
-    if state.upload(shard, command.key, command.upload_id) is None:
+    if state.upload(bucket, command.key, command.upload_id) is None:
         raise NoSuchUpload(upload_id=command.upload_id)
-    previous = state.part(shard, command.upload_id, part.number)
+    previous = state.part(bucket, command.upload_id, part.number)
     if previous is not None and is_same_write(previous.record, body):
         return DONE
-    _judge_quota(command, shard, part.size - (0 if previous is None else previous.size))
+    _check_part_quota(command, bucket, part.size - (0 if previous is None else previous.size))
     # Writes begin here.
     if previous is not None:
-        state.remove_parts(shard, command.upload_id, numbers=[part.number], since=command.at)
-        shard.usage.part_bytes -= previous.size
+        state.remove_parts(bucket, command.upload_id, numbers=[part.number], since=command.at)
+        bucket.usage.part_bytes -= previous.size
     inline = body.data if type(body) is InlineBody else b""
     inline_id = state.add_inline(inline) if inline else None
-    state.put_part(shard, command.upload_id, part_row(part, inline_id))
-    shard.usage.part_bytes += part.size
-    state.save_shard(shard)
+    state.put_part(bucket, command.upload_id, part_row(part, inline_id))
+    bucket.usage.part_bytes += part.size
+    state.save_shard(bucket)
     if type(body) is ExtentBody and has_lost_shards(body.extent):
         state.put_repair(
-            shard,
+            bucket,
             RepairItem(
-                command.at, shard.bucket_id, command.key, None, command.upload_id, body.extent
+                command.at, bucket.bucket_id, command.key, None, command.upload_id, body.extent
             ),
         )
     return DONE
 
 
-def _judge_quota(command: PutPart, shard: BucketPartition, growth: int) -> None:
+def _check_part_quota(command: PutPart, bucket: BucketPartition, growth: int) -> None:
     limit = None if command.quota is None else command.quota.bytes_max
-    usage = shard.usage
+    usage = bucket.usage
     if limit is not None and growth > 0 and usage.size_bytes + usage.part_bytes + growth > limit:
         raise QuotaExceeded(bytes_max=limit)
 
 
-def abort_upload(state: CatalogState, shard: BucketPartition, command: AbortUpload) -> Done:
+def abort_upload(state: CatalogState, bucket: BucketPartition, command: AbortUpload) -> Done:
     """Abort an open upload. A completed one raises `NoSuchUpload`."""
-    if not state.has_upload(shard, command.key, command.upload_id):
+    if not state.has_upload(bucket, command.key, command.upload_id):
         raise NoSuchUpload(upload_id=command.upload_id)
-    heads = state.part_heads(shard, command.upload_id)
-    state.remove_parts(shard, command.upload_id, numbers=None, since=command.at)
-    _close(state, shard, command, sum(head.size for head in heads))
-    state.save_shard(shard)
+    heads = state.part_heads(bucket, command.upload_id)
+    state.remove_parts(bucket, command.upload_id, numbers=None, since=command.at)
+    _close(state, bucket, command, sum(head.size for head in heads))
+    state.save_shard(bucket)
     return DONE
 
 
 def complete_upload(
-    state: CatalogState, shard: BucketPartition, command: CompleteUpload
+    state: CatalogState, bucket: BucketPartition, command: CompleteUpload
 ) -> CompletedUpload:
     """Assemble an upload into an object. A retry returns the result of the first completion."""
     parts_digest = _digest(command.parts)
-    finished = state.finished(shard, command.upload_id)
+    finished = state.finished(bucket, command.upload_id)
     if finished is not None:
         if (finished.key, finished.parts_digest) != (command.key, parts_digest):
             raise NoSuchUpload(upload_id=command.upload_id)
         return finished.result
-    row = state.upload(shard, command.key, command.upload_id)
+    row = state.upload(bucket, command.key, command.upload_id)
     if row is None:
         raise NoSuchUpload(upload_id=command.upload_id)
-    heads = state.part_heads(shard, command.upload_id)
+    heads = state.part_heads(bucket, command.upload_id)
     completion = judge_completion(row.upload, heads, command)
-    current = state.current(shard, command.key)
-    judge(command.conditions, current, command.key)
-    _judge_race(command, is_touched=row.is_touched)
-    judge_quota_of_upload(state, shard, command, current)
+    current = state.current(bucket, command.key)
+    check_conditions(command.conditions, current, command.key)
+    _check_concurrent_write(command, is_touched=row.is_touched)
+    check_upload_quota(state, bucket, command, current)
     version = new_version(
         command.key,
         command.version_id,
@@ -156,13 +156,13 @@ def complete_upload(
             version=version,
             actor=command.actor,
         )
-        written = merge_version(state, shard, merge)
-        state.save_shard(shard)
+        written = merge_version(state, bucket, merge)
+        state.save_shard(bucket)
     if completion.unlisted:
-        state.remove_parts(shard, command.upload_id, numbers=completion.unlisted, since=command.at)
-    _close(state, shard, command, sum(head.size for head in heads))
+        state.remove_parts(bucket, command.upload_id, numbers=completion.unlisted, since=command.at)
+    _close(state, bucket, command, sum(head.size for head in heads))
     if written is None:
-        written = install(state, shard, command, version, current=current)
+        written = install(state, bucket, command, version, current=current)
     result = CompletedUpload(
         etag=version.etag,
         size=completion.size,
@@ -173,12 +173,12 @@ def complete_upload(
     )
     state.forget_finished(Instant(command.at - DONE_UPLOAD_KEPT_MS))
     state.add_finished(
-        shard, command.upload_id, Finished(command.key, parts_digest, result), command.at
+        bucket, command.upload_id, Finished(command.key, parts_digest, result), command.at
     )
     return result
 
 
-def _judge_race(command: CompleteUpload, *, is_touched: bool) -> None:
+def _check_concurrent_write(command: CompleteUpload, *, is_touched: bool) -> None:
     """Reject a conditional completion if the key has changed since the upload began (s3 rule 4.5.6)."""
     if not is_touched or command.conditions == Conditions():
         return
@@ -188,12 +188,12 @@ def _judge_race(command: CompleteUpload, *, is_touched: bool) -> None:
 
 def _close(
     state: CatalogState,
-    shard: BucketPartition,
+    bucket: BucketPartition,
     command: AbortUpload | CompleteUpload,
     part_bytes: int,
 ) -> None:
-    state.remove_upload(shard, command.key, command.upload_id)
-    usage = shard.usage
+    state.remove_upload(bucket, command.key, command.upload_id)
+    usage = bucket.usage
     usage.uploads -= 1
     # The sizes come from a column without a checksum. A damaged one must not leave the counter wrong forever.
     usage.part_bytes = max(0, usage.part_bytes - part_bytes) if usage.uploads else 0

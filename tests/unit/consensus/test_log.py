@@ -39,11 +39,11 @@ def test_gaps_are_bugs():
 def test_what_was_loaded_is_not_handed_out_again():
     """It came from the disk."""
     log = log_of(1, 1)
-    assert not log.has_unhanded
+    assert not log.has_unemitted
     log.append(entries(2, first=3))
-    assert log.has_unhanded
-    assert log.hand_out() == (0, entries(2, first=3))
-    assert log.hand_out() == (0, [])
+    assert log.has_unemitted
+    assert log.emit() == (0, entries(2, first=3))
+    assert log.emit() == (0, [])
 
 
 def test_a_truncation_is_told_once_with_its_lowest_index():
@@ -52,9 +52,9 @@ def test_a_truncation_is_told_once_with_its_lowest_index():
     log.truncate_from(3)
     log.append(entries(2, first=3))
     log.truncate_from(2)
-    assert log.has_unhanded
-    assert log.hand_out() == (2, [])
-    assert not log.has_unhanded
+    assert log.has_unemitted
+    assert log.emit() == (2, [])
+    assert not log.has_unemitted
 
 
 def test_truncating_what_was_never_handed_out_needs_no_word():
@@ -62,7 +62,7 @@ def test_truncating_what_was_never_handed_out_needs_no_word():
     log = log_of(1)
     log.append(entries(2, 2, first=2))
     log.truncate_from(3)
-    assert log.hand_out() == (0, entries(2, first=2))
+    assert log.emit() == (0, entries(2, first=2))
 
 
 def test_compacted_entries_cannot_come_back():
@@ -95,7 +95,7 @@ def test_a_snapshot_begins_the_log_anew():
     log.append(entries(1, first=3))
     log.restore(Snapshot(9, 4, Membership()))
     assert (log.last_index, log.last_epoch, log.size_bytes) == (9, 4, 0)
-    assert not log.has_unhanded
+    assert not log.has_unemitted
 
 
 def test_conflicts_below_what_is_held_are_not_found():

@@ -12,11 +12,11 @@ from objstore.model.instant import Instant
 def test_a_probe_sends_one_and_waits():
     """As long as the place is unknown, more would be wasted."""
     progress = Progress(next_index=5)
-    assert progress.room(100) == 1
+    assert progress.capacity(100) == 1
     progress.sent(5)
-    assert (progress.room(100), progress.next) == (0, 5)
-    progress.silent()
-    assert progress.room(100) == 1
+    assert (progress.capacity(100), progress.next) == (0, 5)
+    progress.timed_out()
+    assert progress.capacity(100) == 1
 
 
 def test_an_accepted_probe_opens_the_window():
@@ -25,10 +25,14 @@ def test_an_accepted_probe_opens_the_window():
     progress.sent(5)
     assert progress.accepted(5)
     assert not progress.accepted(5)
-    assert (progress.state, progress.next, progress.room(10)) == (ProgressState.REPLICATE, 6, 10)
+    assert (progress.state, progress.next, progress.capacity(10)) == (
+        ProgressState.REPLICATE,
+        6,
+        10,
+    )
     progress.sent(9)
-    assert (progress.next, progress.room(10)) == (10, 6)
-    progress.silent()
+    assert (progress.next, progress.capacity(10)) == (10, 6)
+    progress.timed_out()
     assert (progress.state, progress.next) == (ProgressState.PROBE, 6)
 
 
@@ -36,10 +40,10 @@ def test_a_snapshot_on_its_way_is_waited_for():
     """Answers to older messages must not start entries that cannot be appended yet."""
     progress = Progress(next_index=5)
     progress.needs_snapshot(index=40, deadline=Instant(9))
-    progress.refused(probe_next=2)
-    progress.silent()
+    progress.rejected(probe_next=2)
+    progress.timed_out()
     assert progress.accepted(3)
-    assert (progress.state, progress.room(10)) == (ProgressState.SNAPSHOT, 0)
+    assert (progress.state, progress.capacity(10)) == (ProgressState.SNAPSHOT, 0)
     assert progress.accepted(41)
     assert (progress.state, progress.next) == (ProgressState.REPLICATE, 42)
 
@@ -49,16 +53,16 @@ def test_a_snapshot_that_is_over_is_followed_by_a_probe():
     progress = Progress(next_index=5)
     progress.accepted(3)
     progress.needs_snapshot(index=40, deadline=Instant(9))
-    progress.snapshot_over()
-    assert (progress.state, progress.next, progress.room(10)) == (ProgressState.PROBE, 4, 1)
+    progress.end_snapshot()
+    assert (progress.state, progress.next, progress.capacity(10)) == (ProgressState.PROBE, 4, 1)
 
 
 steps = st.one_of(
     st.tuples(st.just("accepted"), st.integers(0, 20)),
-    st.tuples(st.just("refused"), st.integers(1, 20)),
-    st.tuples(st.just("silent"), st.just(0)),
+    st.tuples(st.just("rejected"), st.integers(1, 20)),
+    st.tuples(st.just("timed_out"), st.just(0)),
     st.tuples(st.just("sent"), st.integers(0, 3)),
-    st.tuples(st.just("snapshot_over"), st.just(0)),
+    st.tuples(st.just("end_snapshot"), st.just(0)),
 )
 
 
@@ -69,8 +73,8 @@ def test_match_never_falls_and_stays_below_next(history):
     progress = Progress(next_index=10)
     for name, value in history:
         before = progress.match
-        if name == "refused":
-            progress.refused(probe_next=value)
+        if name == "rejected":
+            progress.rejected(probe_next=value)
         elif name == "sent":
             progress.sent(progress.next - 1 + value)
         elif name == "accepted":

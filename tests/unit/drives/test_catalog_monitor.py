@@ -12,7 +12,7 @@ class Drive:
     """A drive that can be taken away."""
 
     is_there = True
-    has_given_up = False
+    is_disabled = False
     failure = "sync failed"
 
     async def ping(self):
@@ -40,7 +40,7 @@ def test_a_drive_that_failed_a_sync_ends_the_process():
 
     async def story():
         drive, ended = Drive(), []
-        drive.has_given_up = True
+        drive.is_disabled = True
         await CatalogDriveMonitor(drive, on_fatal=ended.append).work()
         return ended
 

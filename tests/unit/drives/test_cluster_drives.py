@@ -115,7 +115,7 @@ def test_nobody_waits_for_the_drives_of_a_node_that_is_gone(way, monkeypatch) ->
 def test_a_drive_that_is_away_is_asked_for_often(monkeypatch) -> None:
     """Where the next node is lost just after it came back, writes need it and are refused until it is known."""
     monkeypatch.setattr(module, "_HEALTH_S", 0.001)
-    monkeypatch.setattr(module, "_AWAY_S", 0.002)
+    monkeypatch.setattr(module, "_OFFLINE_POLL_S", 0.002)
 
     async def scenario():
         peer = FakePeer("far")
@@ -129,7 +129,7 @@ def test_a_drive_that_is_away_is_asked_for_often(monkeypatch) -> None:
                 await asyncio.sleep(0)
             following.cancel()
 
-    monkeypatch.setattr(module, "_LOOK_S", 1_000.0)
+    monkeypatch.setattr(module, "_POLL_S", 1_000.0)
     asyncio.run(asyncio.wait_for(scenario(), 60.0))
 
 

@@ -23,7 +23,7 @@ from objstore.drives.startup_plan import Action, decide
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.startup import StartupError
 from objstore.replication.data_rings import open_rings
-from objstore.storage.layout import FOUNDING_NAME, NODE_NAME, QUARANTINE_NAME, read_identity
+from objstore.storage.layout import BOOTSTRAP_NAME, NODE_NAME, QUARANTINE_NAME, read_identity
 from objstore.storage.node_mark import read_node, write_node
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings
@@ -138,7 +138,10 @@ def test_a_drive_of_another_node_is_not_missed_here(pair):
     b.rename(b.with_name("b2"))
     seen, known = discover_directories([a, new])
     assert "d9" not in known.members
-    assert [place.action for place in decide(seen, known).places] == [Action.OPEN, Action.FORMAT]
+    assert [planned.action for planned in decide(seen, known).places] == [
+        Action.OPEN,
+        Action.FORMAT,
+    ]
 
 
 def test_a_directory_that_lost_its_drive_stays_as_it_is(pair):
@@ -223,7 +226,7 @@ def test_a_first_start_that_was_cut_off_is_finished(tmp_path):
     sites.open()
     sites.close()
     assert start(a, b)["b"][0] == read_identity(b).drive_id
-    assert not (b / FOUNDING_NAME).exists()
+    assert not (b / BOOTSTRAP_NAME).exists()
     with pytest.raises(StartupError, match="catalog is in another directory"):
         start(b)
 
@@ -271,7 +274,7 @@ def test_a_renewed_drive_keeps_its_shards_and_nothing_of_its_catalogue(pair):
                 path.write_bytes(b"content")
             site.is_damaged = True
             sites.take_out(site, "damaged")
-            sites.renew(site)
+            sites.reinitialize(site)
             assert site.drive is not None
             assert not site.is_damaged
             assert read_identity(b).drive_id == site.drive_id != old
@@ -289,25 +292,25 @@ def test_a_renewed_drive_keeps_its_shards_and_nothing_of_its_catalogue(pair):
 def test_a_filesystem_that_failed_is_doubted_until_it_is_renewed(pair):
     """It may have lost the last of what it confirmed; a restart in between changes nothing about that."""
 
-    async def doubt():
+    async def suspect():
         async with opened(*pair) as (sites, control):
-            sites.sites[1].is_doubted = True
-            await sites.remember(control, sites.sites[1])
+            sites.sites[1].is_suspect = True
+            await sites.record(control, sites.sites[1])
 
-    async def renew():
+    async def reinitialize():
         async with opened(*pair) as (sites, control):
             site = sites.sites[1]
-            assert [site.is_doubted for site in sites.sites] == [False, True]
+            assert [site.is_suspect for site in sites.sites] == [False, True]
             (site.directory / CATALOG_FILE_NAME).write_bytes(b"content")
             sites.take_out(site, "its filesystem failed")
-            sites.renew(site)
-            await sites.remember(control, site)
-            assert not site.is_doubted
+            sites.reinitialize(site)
+            await sites.record(control, site)
+            assert not site.is_suspect
             # Nobody would look at it.
             assert list((site.directory / QUARANTINE_NAME).iterdir()) == []
 
-    asyncio.run(doubt())
-    asyncio.run(renew())
+    asyncio.run(suspect())
+    asyncio.run(reinitialize())
     assert start(*pair)["b"][2] == ""
 
 

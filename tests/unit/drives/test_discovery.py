@@ -94,4 +94,4 @@ def test_neighbours_know_what_a_new_filesystem_was_part_of(tmp_path, monkeypatch
     monkeypatch.setattr(directory_look, "_is_filesystem", lambda _path: True)
     [seen], _ = discover_directories([wiped])
     assert seen.is_prepared
-    assert f"{old} belongs to a store" in seen.doubt
+    assert f"{old} belongs to a store" in seen.missing_mount_hint

@@ -61,10 +61,10 @@ def test_shards_stay_open_only_with_what_is_left_over(machine):
     """A busy store would take the last file otherwise, a few seconds after the start."""
     settings = build_settings({"dirs": (Path("a"), Path("b")), "connections_max": 100})
     machine(300, 300)
-    kept = drive_settings(settings).kept_shards
+    kept = drive_settings(settings).cache_size
     assert 1 < kept < 256
     machine(524_288, 524_288)
-    assert drive_settings(settings).kept_shards == 256
+    assert drive_settings(settings).cache_size == 256
 
 
 def test_what_fits_is_what_a_start_accepts(machine):

@@ -159,12 +159,12 @@ def test_a_drive_that_left_comes_back_when_nothing_is_at_work_in_its_file(sites)
             site = sites[0]
             replicas.leave(site.drive_id, DriveUnavailable("unmounted"))
             await write(replicas, b"2")
-            await until(lambda: replicas.has_let_go(site.drive_id))
+            await until(lambda: replicas.is_released(site.drive_id))
             replicas.join(site, is_new=False)
             assert replicas.fault_of(site.drive_id) is None
             for other in sites[1:]:
                 replicas.leave(other.drive_id, DriveUnavailable("unmounted"))
-                await until(lambda other=other: replicas.has_let_go(other.drive_id))
+                await until(lambda other=other: replicas.is_released(other.drive_id))
                 assert await found(replicas) == b"2"
                 replicas.join(other, is_new=False)
             await write(replicas, b"3")

@@ -18,7 +18,7 @@ from objstore.drives import failed_mount
 from objstore.drives import monitor as drive_watch
 from objstore.drives.directories import DataDirectory
 from objstore.drives.failed_mount import FailedMount
-from objstore.drives.monitor import DriveState, look_at, prove
+from objstore.drives.monitor import DriveState, check_directory, verify_writable
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, FORMAT_VERSION
 from objstore.metadata.state_machine.commands import OpenShard
@@ -56,59 +56,59 @@ def site(tmp_path):
 
 def test_a_directory_in_order(site):
     """Everything else in this file is a difference from it."""
-    assert look_at(site) is DriveState.FINE
+    assert check_directory(site) is DriveState.FINE
 
 
 def test_an_emptied_directory_is_blank(site):
     """It is the same directory, so that it may be formatted anew."""
     for path in sorted(site.directory.rglob("*"), reverse=True):
         path.rmdir() if path.is_dir() else path.unlink()
-    assert look_at(site) is DriveState.BLANK
+    assert check_directory(site) is DriveState.BLANK
 
 
 def test_a_missing_mount_is_never_taken_for_a_wiped_drive(site, tmp_path):
     """Formatting what is beneath a mount point would fill the wrong filesystem."""
     site.directory.rename(tmp_path / "elsewhere")
-    assert look_at(site) is DriveState.MISSING
+    assert check_directory(site) is DriveState.MISSING
     site.directory.mkdir()
-    assert look_at(site) is DriveState.ANOTHER
+    assert check_directory(site) is DriveState.ANOTHER
 
 
 def test_a_drive_that_is_mounted_again_is_known_by_its_identity(site):
     """Device numbers change with a new mount; while the drive is in service they must not."""
     site.device += 1
-    assert look_at(site) is DriveState.FINE
+    assert check_directory(site) is DriveState.FINE
     site.drive = object()
-    assert look_at(site) is DriveState.ANOTHER
+    assert check_directory(site) is DriveState.ANOTHER
 
 
 @pytest.mark.parametrize("name", [CATALOG_FILE_NAME, CONTROL_FILE_NAME])
 def test_files_that_are_gone_are_noticed(site, name):
     """Open handles go on working, and what is written through them is gone with the process."""
     (site.directory / name).unlink()
-    assert look_at(site) is DriveState.NO_CATALOG
+    assert check_directory(site) is DriveState.NO_CATALOG
 
 
 def test_an_identity_that_is_gone_or_foreign(site):
     """What else is in the directory then belongs to nobody."""
     renew_identity(site.directory, DriveIdentity("cluster-1", DriveId("other"), Instant(8)))
-    assert look_at(site) is DriveState.DAMAGED
+    assert check_directory(site) is DriveState.DAMAGED
     (site.directory / IDENTITY_NAME).unlink()
-    assert look_at(site) is DriveState.DAMAGED
+    assert check_directory(site) is DriveState.DAMAGED
 
 
 def test_a_filesystem_that_failed_rests_until_it_is_mounted_again(site, monkeypatch):
     """A new mount has forgotten the error. Who is needed for a majority is tried soon, who is not later, and ever later."""
-    prove(site)
+    verify_writable(site)
     site.failed_mount = FailedMount(site.directory, failures=1)
     with pytest.raises(DriveUnavailable, match="not been remounted"):
-        prove(site, is_needed=True)
-    monkeypatch.setattr(failed_mount, "NEEDED_REST_S", 0.0)
-    prove(site, is_needed=True)
+        verify_writable(site, is_needed=True)
+    monkeypatch.setattr(failed_mount, "NEEDED_BACKOFF_S", 0.0)
+    verify_writable(site, is_needed=True)
     with pytest.raises(DriveUnavailable, match="not been remounted"):
-        prove(site)
+        verify_writable(site)
     site.failed_mount = FailedMount(Path("/proc"), failures=9)
-    prove(site)
+    verify_writable(site)
     assert os.listdir(site.directory / "tmp") == []
 
 
@@ -116,23 +116,23 @@ def test_files_that_are_open_are_not_believed_after_a_failure(site):
     """Only what nobody has open is read from the drive again, and not from what the kernel remembers of it."""
     site.failed_mount = FailedMount(Path("/proc"), failures=1)
     with (site.directory / CATALOG_FILE_NAME).open(), pytest.raises(DriveUnavailable, match="open"):
-        prove(site)
-    prove(site)
+        verify_writable(site)
+    verify_writable(site)
 
 
 def test_a_directory_that_cannot_be_written_is_not_believed(site):
     """A filesystem that an error made read-only does not always say so."""
     (site.directory / "tmp").rmdir()
     with pytest.raises(DriveUnavailable, match="cannot be written"):
-        prove(site)
+        verify_writable(site)
 
 
 def test_a_filesystem_that_fails_is_told_from_one_with_something_else_in_it(site, monkeypatch):
     """Some answer nothing but errors then, also when asked whether the directory is there."""
     monkeypatch.setattr(type(site.directory), "stat", failing(errno.EIO))
-    assert look_at(site) is DriveState.FAILING
+    assert check_directory(site) is DriveState.FAILING
     monkeypatch.setattr(type(site.directory), "stat", failing(errno.EACCES))
-    assert look_at(site) is DriveState.DAMAGED
+    assert check_directory(site) is DriveState.DAMAGED
 
 
 def failing(number):
@@ -216,11 +216,11 @@ def test_an_error_of_one_filesystem_leaves_the_node_at_work(tmp_path, monkeypatc
         async with open_node(tmp_path) as node:  # also while it lasts
             assert await node.found(b"k") == b"2"
             site = node.sites.sites[1]
-            assert site.is_doubted
+            assert site.is_suspect
             is_failing = False
             await until(node.is_whole)
             assert site.drive_id != old
-            assert not site.is_doubted
+            assert not site.is_suspect
             assert await node.found(b"k") == b"2"
 
     asyncio.run(scenario())
@@ -238,7 +238,7 @@ def test_an_idle_filesystem_is_seen_to_fail_and_used_again(tmp_path, monkeypatch
 
     monkeypatch.setattr(drive_watch, "replace_file", replace_file)
     monkeypatch.setattr(drive_watch, "PROBE_EVERY_S", 0.0)
-    monkeypatch.setattr(failed_mount, "REST_S", 0.0)
+    monkeypatch.setattr(failed_mount, "BACKOFF_S", 0.0)
 
     async def scenario():
         async with open_node(tmp_path) as node:
@@ -320,7 +320,7 @@ def test_a_return_that_fails_half_way_is_tried_again(tmp_path, monkeypatch):
                 await adopt(name, path, **options)
 
             monkeypatch.setattr(node.control, "adopt", adopt_later)
-            old, site.is_doubted = site.drive_id, True
+            old, site.is_suspect = site.drive_id, True
             await until(lambda: site.drive_id != old)
             await until(node.is_whole)
             assert next(refusals, None) is None
@@ -337,7 +337,7 @@ def test_a_doubted_catalogue_is_kept_while_other_drives_need_it(tmp_path):
         async with open_node(tmp_path, count=6) as node:
             await node.open_bucket()
             site, other = node.sites.sites[1:3]
-            old, site.is_doubted = site.drive_id, True
+            old, site.is_suspect = site.drive_id, True
             await until(lambda: site.drive is None)
             other.directory.rename(tmp_path / "elsewhere")
             await until(lambda: other.drive is None)
@@ -402,4 +402,4 @@ def test_a_directory_that_is_still_being_emptied_is_left_alone(tmp_path, monkeyp
     site = None
     asyncio.run(scenario())
     assert out_of_service == [False] + [True] * (len(out_of_service) - 1)
-    assert len(out_of_service) == 8 > drive_watch.SETTLED_LOOKS
+    assert len(out_of_service) == 8 > drive_watch.SETTLED_POLLS

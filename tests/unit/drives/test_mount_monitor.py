@@ -22,10 +22,10 @@ def drive(tmp_path):
 def is_another_when_mounted_again(drives, number):
     directory = drives.directories[number]
     watch = MountMonitor(directory)
-    assert not watch.is_over(directory)
+    assert not watch.was_unmounted(directory)
     drives.unmount(number)
     drives.mount(number)
-    return watch.is_over(directory) and watch.is_over(directory)
+    return watch.was_unmounted(directory) and watch.was_unmounted(directory)
 
 
 def test_a_filesystem_that_was_mounted_again_is_another(tmp_path):
@@ -36,7 +36,7 @@ def test_a_filesystem_that_was_mounted_again_is_another(tmp_path):
     require("drives")
     with LoopDrives(tmp_path, count=4, size_mib=16) as drives:
         assert any(is_another_when_mounted_again(drives, number) for number in range(4))
-        assert not MountMonitor(drives.directories[0]).is_over(drives.directories[0])
+        assert not MountMonitor(drives.directories[0]).was_unmounted(drives.directories[0])
 
 
 def test_a_filesystem_that_somebody_holds_is_the_old_one(drive):
@@ -46,14 +46,14 @@ def test_a_filesystem_that_somebody_holds_is_the_old_one(drive):
         watch = MountMonitor(directory)
         drive.unmount(0)
         drive.mount(0)
-        assert not watch.is_over(directory)
-    assert not watch.is_over(directory), "the second mount has it still"
+        assert not watch.was_unmounted(directory)
+    assert not watch.was_unmounted(directory), "the second mount has it still"
 
 
 def test_a_directory_that_answers_errors_is_another_once_it_answers(tmp_path):
     """XFS shuts itself down: not even its root can be looked at, so nothing of it can be remembered."""
     directory = tmp_path / "d"
     watch = MountMonitor(directory)
-    assert not watch.is_over(directory)
+    assert not watch.was_unmounted(directory)
     directory.mkdir()
-    assert watch.is_over(directory)
+    assert watch.was_unmounted(directory)

@@ -23,7 +23,7 @@ def test_a_store_joins_leaves_and_is_missed_when_it_is_gone(tmp_path):
         stores.join(site, is_new=True)
         assert [store.replica for store in host.stores] == ["drive"]
         stores.leave(site.drive_id, DriveUnavailable("unplugged"))
-        while not stores.has_let_go(site.drive_id):  # noqa: ASYNC110 - a thread ends
+        while not stores.is_released(site.drive_id):  # noqa: ASYNC110 - a thread ends
             await asyncio.sleep(0.01)
         (tmp_path / CATALOG_FILE_NAME).unlink()
         stores.join(site, is_new=False)

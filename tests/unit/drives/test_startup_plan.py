@@ -7,7 +7,7 @@ from itertools import combinations, product
 
 import pytest
 
-from objstore.drives.startup_plan import Action, DirectoryProbe, Known, decide
+from objstore.drives.startup_plan import Action, DirectoryProbe, RecordedLayout, decide
 from objstore.model.startup import StartupError
 
 RUN = 7
@@ -24,14 +24,14 @@ def drive(number, **said):
         "drive": f"d{number}",
         "run": RUN,
         "has_control": number == 0,
-        "has_catalogue": number == 0,
+        "has_catalog": number == 0,
     }
     return DirectoryProbe(**facts | said)
 
 
 def replicated(number, **said):
     """A directory of a store whose catalogue is replicated."""
-    return drive(number, **{"has_control": True, "has_catalogue": True} | said)
+    return drive(number, **{"has_control": True, "has_catalog": True} | said)
 
 
 def blank(path, **said):
@@ -53,11 +53,11 @@ def known(count, **said):
         "run": RUN,
         "runs": dict.fromkeys(drives, RUN),
     }
-    return Known(**facts | said)
+    return RecordedLayout(**facts | said)
 
 
 def actions(opening):
-    return {place.path: (place.action, place.replaces) for place in opening.places}
+    return {planned.path: (planned.action, planned.replaces) for planned in opening.places}
 
 
 def refusal(seen, knowledge, **options):
@@ -84,11 +84,11 @@ def test_two_of_three_go_on_and_one_does_not():
 def test_the_directory_with_the_catalogue_is_needed_and_comes_first():
     """In whatever order they are named; without it the others know where it was."""
     opening = decide([drive(1), drive(0)], known(2))
-    assert [place.path for place in opening.places] == ["/mnt/0", "/mnt/1"]
+    assert [planned.path for planned in opening.places] == ["/mnt/0", "/mnt/1"]
     assert decide([drive(0)], known(2)).unnamed == {"d1": "/mnt/1"}
-    assert "also list /mnt/0" in refusal([drive(1, company=("/mnt/0", "/mnt/1"))], None)
+    assert "also list /mnt/0" in refusal([drive(1, siblings=("/mnt/0", "/mnt/1"))], None)
     assert "all directories" in refusal([drive(1)], None)
-    unmounted = refusal([drive(1, company=("/mnt/0", "/mnt/1")), blank("/mnt/0")], None)
+    unmounted = refusal([drive(1, siblings=("/mnt/0", "/mnt/1")), blank("/mnt/0")], None)
     assert "/mnt/0: this directory belonged to the store, but is empty" in unmounted
 
 
@@ -125,7 +125,7 @@ def test_links_and_directories_within_each_other():
 def test_an_empty_directory_in_the_place_of_a_drive_is_a_missing_mount():
     """It stays as it is, and the others go on."""
     opening = decide([replicated(0), replicated(1), blank("/mnt/2")], known(3))
-    assert opening.places[2].action is Action.AWAY
+    assert opening.places[2].action is Action.OFFLINE
     assert "mounted" in opening.places[2].cause
 
 
@@ -145,18 +145,18 @@ def test_drives_that_changed_places():
     """Where one of the store was mounted before is no room for a new one while another is missing."""
     moved = replicated(0, path="/mnt/1", real="/mnt/1")
     opening = decide([blank("/mnt/0"), moved, replicated(2)], known(3))
-    assert actions(opening)["/mnt/0"] == (Action.AWAY, "d1")
+    assert actions(opening)["/mnt/0"] == (Action.OFFLINE, "d1")
     opening = decide([drive(0, path="/data", real="/data"), blank("/mnt/0")], known(1))
     assert actions(opening)["/mnt/0"] == (Action.FORMAT, "")
 
 
 def test_nothing_is_formatted_where_something_says_that_there_should_be_a_drive():
     """Neither for a new store nor for one more drive."""
-    doubtful = blank("/mnt/2", doubt="nothing is mounted there")
+    doubtful = blank("/mnt/2", missing_mount_hint="nothing is mounted there")
     assert "nothing is mounted" in refusal([doubtful], None)
     assert "nothing is mounted" in refusal([drive(0), doubtful], known(1))
     # A new filesystem is room for one more drive, and no reason to forget the store that its neighbours know of.
-    new = blank("/mnt/2", is_prepared=True, doubt="/mnt/1 belongs to a store")
+    new = blank("/mnt/2", is_prepared=True, missing_mount_hint="/mnt/1 belongs to a store")
     assert "belongs to a store" in refusal([new], None)
     assert actions(decide([drive(0), new], known(1)))["/mnt/2"] == (Action.FORMAT, "")
 
@@ -187,16 +187,16 @@ def test_an_older_copy_is_never_believed():
     """It forgot what it confirmed: its catalogue is copied anew where the others do without it, else nothing starts."""
     older = replicated(2, run=RUN - 1)
     opening = decide([replicated(0), replicated(1), older], known(3))
-    assert actions(opening)["/mnt/2"] == (Action.RENEW, "d2")
+    assert actions(opening)["/mnt/2"] == (Action.REINITIALIZE, "d2")
     assert "/mnt/2: an outdated copy" in refusal([replicated(0), older], known(3))
 
 
 def test_a_copy_of_a_running_store_is_believed_only_as_a_whole():
     """One such drive beside the others may lack the end of the run; all of them are what is left of a crash."""
     copies = [replicated(number, is_copied=True, is_closed=False) for number in range(3)]
-    assert all(place.action is Action.OPEN for place in decide(copies, known(3)).places)
+    assert all(planned.action is Action.OPEN for planned in decide(copies, known(3)).places)
     opening = decide([replicated(0), replicated(1), copies[2]], known(3))
-    assert opening.places[2].action is Action.RENEW
+    assert opening.places[2].action is Action.REINITIALIZE
     opening = decide([replicated(0), replicated(1), replicated(2, is_copied=True)], known(3))
     assert opening.places[2].action is Action.OPEN
     # Of a catalogue in one directory there is nothing else to believe.
@@ -232,9 +232,9 @@ def test_a_drive_that_was_replaced_comes_back_as_a_new_one():
     """Its shards are still good, and its catalogue is that of a stranger."""
     stranger = replicated(9)
     opening = decide([replicated(0), replicated(1), replicated(2), stranger], known(3))
-    assert actions(opening)["/mnt/9"] == (Action.RENEW, "")
+    assert actions(opening)["/mnt/9"] == (Action.REINITIALIZE, "")
     opening = decide([replicated(0), replicated(1), stranger], known(3))
-    assert actions(opening)["/mnt/9"] == (Action.RENEW, "d2")
+    assert actions(opening)["/mnt/9"] == (Action.REINITIALIZE, "d2")
 
 
 # --- the catalogue itself
@@ -242,13 +242,13 @@ def test_a_drive_that_was_replaced_comes_back_as_a_new_one():
 
 def test_a_catalogue_that_is_gone_damaged_or_twice_there():
     """An empty one in its place would hide all objects."""
-    assert "the catalog file is missing" in refusal([drive(0, has_catalogue=False)], known(1))
-    without_control = drive(0, has_control=False, company=("/mnt/0",))
+    assert "the catalog file is missing" in refusal([drive(0, has_catalog=False)], known(1))
+    without_control = drive(0, has_control=False, siblings=("/mnt/0",))
     assert "/mnt/0/control.sqlite is missing or damaged" in refusal([without_control], None)
     assert "cannot be written" in refusal([drive(0, cause="it cannot be written")], known(1))
     assert "each contain a catalog" in refusal([drive(0), drive(1, has_control=True)], known(2))
     assert "part of its catalog is missing" in refusal(
-        [replicated(0), replicated(1, has_catalogue=False)], known(3)
+        [replicated(0), replicated(1, has_catalog=False)], known(3)
     )
 
 
@@ -288,7 +288,7 @@ def holds_everything(drives, count):
     if count < 3:
         return 0 in drives
     places = (pair for group in combinations(range(count), 3) for pair in combinations(group, 2))
-    return all(drives.intersection(place) for place in places)
+    return all(drives.intersection(planned) for planned in places)
 
 
 def may_open(seen, count, missing):
@@ -331,11 +331,11 @@ def test_all_combinations_of_four_directories(count):
         if opening is None:
             continue
         by_path = {s.path: s for s in seen}
-        for place in opening.places:
-            s = by_path[place.path]
-            if place.action is Action.OPEN:
+        for planned in opening.places:
+            s = by_path[planned.path]
+            if planned.action is Action.OPEN:
                 assert s.run == RUN, kinds
-            elif place.action is Action.FORMAT:
+            elif planned.action is Action.FORMAT:
                 assert not s.drive, kinds
                 assert s.path not in missing, kinds
 

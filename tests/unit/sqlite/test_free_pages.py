@@ -12,7 +12,7 @@ import pytest
 from objstore import machine
 from objstore.model.limits import MIB
 from objstore.sqlite.file import open_reader, open_writer
-from objstore.sqlite.free_pages import WORTH_BYTES, FreePages
+from objstore.sqlite.free_pages import RECLAIM_BYTES_MIN, FreePages
 
 ROW_BYTES = 10_000
 
@@ -75,9 +75,9 @@ def test_the_filesystem_has_the_room_again(path, connection):
     full_bytes = blocks_bytes(path)
     connection.execute("DELETE FROM bodies WHERE id >= 100")
     bring_in(connection)
-    pages.give_back(nobody)
+    pages.reclaim(nobody)
     assert blocks_bytes(path) < full_bytes - 1_900 * ROW_BYTES + 5 * MIB
-    assert pages.room_bytes <= 4 * MIB + WORTH_BYTES
+    assert pages.reclaimable_bytes <= 4 * MIB + RECLAIM_BYTES_MIN
     assert dict(connection.execute("SELECT * FROM bodies")) == dict(list(bodies.items())[:100])
 
 
@@ -95,7 +95,7 @@ def test_only_free_pages_are_touched(path, connection, scribbled):
             connection.execute("DELETE FROM bodies WHERE id BETWEEN ? AND ?", (first, first + 900))
             expected = {n: body for n, body in expected.items() if not first <= n <= first + 900}
             bring_in(connection)
-            pages.give_back(lambda: rng.random() < 0.3)
+            pages.reclaim(lambda: rng.random() < 0.3)
             assert dict(reader.execute("SELECT * FROM bodies")) == expected
     assert connection.pragma("integrity_check") == "ok"
     assert len(scribbled) > 12
@@ -110,7 +110,7 @@ def test_who_wants_to_write_does_not_wait_for_all_of_it(path, connection, scribb
     turns = []
     while pages.is_due:
         before = len(scribbled)
-        pages.give_back(lambda: True)
+        pages.reclaim(lambda: True)
         turns.append(len(scribbled) - before)
     assert len(turns) > 5
     assert all(turns[:-1])
@@ -121,7 +121,7 @@ def test_what_is_not_in_the_file_yet_is_left_alone(path, connection, scribbled):
     pages = FreePages(connection, path)
     write(connection, bodies_of(2_000))
     connection.execute("DELETE FROM bodies WHERE id < 1000")
-    pages.give_back(nobody)
+    pages.reclaim(nobody)
     assert scribbled == []
 
 
@@ -134,10 +134,10 @@ def test_where_a_filesystem_cannot_the_room_is_known(path, connection, monkeypat
     connection.execute("DELETE FROM bodies")
     bring_in(connection)
     for _ in range(3):
-        pages.give_back(nobody)
+        pages.reclaim(nobody)
     assert len(tries) == 1
     assert not pages.is_due
-    assert pages.room_bytes > 1_900 * ROW_BYTES
+    assert pages.reclaimable_bytes > 1_900 * ROW_BYTES
 
 
 def test_a_damaged_list_of_free_pages_ends_it(path, connection, scribbled):
@@ -153,5 +153,5 @@ def test_a_damaged_list_of_free_pages_ends_it(path, connection, scribbled):
         second = int.from_bytes(file.read(4))
     descriptor = pages._descriptor
     os.pwrite(descriptor, (1).to_bytes(4), (second - 1) * 4096 + 8)  # the first page of all
-    pages.give_back(nobody)
+    pages.reclaim(nobody)
     assert scribbled == []

@@ -268,7 +268,7 @@ def test_file_in_use_outlives_its_place(tmp_path):
     (tmp_path / "f").write_bytes(b"x")
     cache, shard_id = OpenShards(), object()
     opened = OpenShard(os.open(tmp_path / "f", os.O_RDONLY))
-    cache.keep(shard_id, opened)
+    cache.add(shard_id, opened)
     cache.drop([shard_id])
     assert len(open_files(tmp_path)) == 1
     del opened

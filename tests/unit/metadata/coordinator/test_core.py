@@ -27,7 +27,7 @@ def assignments(*reports, seconds=10):
         for each in reports:
             coordinator.hear(each, now)
         if leaders := coordinator.missing({0: name}, now):
-            coordinator.note_named(leaders, now)
+            coordinator.record_assigned(leaders, now)
             name = LeaderAssignment(name.epoch + 1, leaders[0])
             made.append((now, name.leader))
     return made

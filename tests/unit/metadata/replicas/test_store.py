@@ -372,7 +372,7 @@ def test_a_round_that_found_no_room_gets_what_was_kept(tmp_path, drive):
         await client.put(b"k", b"y")
         assert not room.is_kept
         assert group.keeper.at(PARTITION) is leader
-        room._taken_at = -1_000.0
+        room._attempted_at = -1_000.0
         leader.post(Rejoined(PARTITION, ReplicaId("nobody")))
         await until(lambda: room.is_kept)
         await client.check()

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from objstore.metadata.sqlite import reserve
-from objstore.metadata.sqlite.reserve import LOOK_EVERY_BYTES, Reserve
+from objstore.metadata.sqlite.reserve import CHECK_INTERVAL_BYTES, Reserve
 from objstore.storage.headroom import usage_of
 
 
@@ -32,7 +32,7 @@ def test_small_filesystems_are_looked_at_often_enough(tmp_path, looks):
     """They are full within half a second; but not each request asks."""
     own = Reserve(tmp_path, 0, SimpleNamespace(growth_bytes=0))
     for _ in range(400):
-        assert not own.is_reached(LOOK_EVERY_BYTES // 100)
+        assert not own.is_reached(CHECK_INTERVAL_BYTES // 100)
     assert 4 <= len(looks) <= 5
 
 

@@ -53,9 +53,9 @@ def test_old_results_go_when_there_are_many(connection, monkeypatch):
     table = OpResults(connection, PARTITION)
     write(table, 1, range(3), at=0)
     write(table, 2, range(10, 13), at=1_000)
-    write(table, 3, range(20, 23), at=results.KEPT_MS + 500)
+    write(table, 3, range(20, 23), at=results.RETENTION_MS + 500)
     assert table.find(op(0)) is not None
-    write(table, 4, range(30, 33), at=results.KEPT_MS + 1_500)
+    write(table, 4, range(30, 33), at=results.RETENTION_MS + 1_500)
     assert table.find(op(0)) is None
     assert table.find(op(10)) is not None
     assert connection.execute('SELECT min("index") FROM results').get == 2
@@ -67,20 +67,20 @@ def test_the_result_of_a_slow_upload_is_kept_as_long_as_others(connection, monke
     table = OpResults(connection, PARTITION)
     write(table, 1, [1], at=0)
     for index in range(2, 9):
-        write(table, index, range(index * 10, index * 10 + 3), at=results.KEPT_MS * 5 + index)
+        write(table, index, range(index * 10, index * 10 + 3), at=results.RETENTION_MS * 5 + index)
     assert table.find(op(1)) is not None
 
 
 def test_no_number_of_writes_pushes_out_the_result_of_a_retry():
     """A call is tried again for so long; 11,000 writes a second were measured."""
-    assert results.KEPT_MS >= 1_000 * (RETRY_TIMEOUT_S + 5)
-    assert results.KEPT_COUNT >= 30_000 * RETRY_TIMEOUT_S
+    assert results.RETENTION_MS >= 1_000 * (RETRY_TIMEOUT_S + 5)
+    assert results.RETAINED_COUNT_MAX >= 30_000 * RETRY_TIMEOUT_S
 
 
 def test_the_number_of_results_is_bounded(connection, monkeypatch):
     """Where a clock was set back, nothing would ever be old."""
     monkeypatch.setattr(results, "RECENT_COUNT", 2)
-    monkeypatch.setattr(results, "KEPT_COUNT", 10)
+    monkeypatch.setattr(results, "RETAINED_COUNT_MAX", 10)
     table = OpResults(connection, PARTITION)
     for index in range(1, 20):
         write(table, index, range(index * 100, index * 100 + 3), at=index)

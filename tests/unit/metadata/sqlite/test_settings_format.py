@@ -210,7 +210,7 @@ def test_due_shares_its_limit_among_the_bucket_partitions_with_due_entries(conne
 @pytest.mark.parametrize(
     "name",
     [
-        "READ_DUE_SHARDS",
+        "READ_DUE_BUCKETS",
         "READ_DUE",
         "SCAN_CURRENT",
         "SCAN_NONCURRENT",

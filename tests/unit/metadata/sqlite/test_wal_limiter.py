@@ -20,13 +20,13 @@ def test_blocks_are_kept_and_written_again(path, connection, wal):
     write(connection, 1, 300_000)
     before = size_of(path)
     assert before > 300_000
-    assert wal.bring_in()
+    assert wal.restart()
     assert wal.is_empty
     for number in range(2, 12):
         write(connection, number, 100)
-        assert wal.bring_in()
+        assert wal.restart()
     assert size_of(path) == before
-    assert not wal.bring_in(), "nothing in it, so that nothing can be gained"
+    assert not wal.restart(), "nothing in it, so that nothing can be gained"
 
 
 def test_truncating_gives_them_back(path, connection, wal):
@@ -44,22 +44,22 @@ def test_a_reader_in_the_way_is_no_error_and_no_gain(path, connection, wal):
         reader.execute("BEGIN")
         reader.execute("SELECT count(*) FROM inline").fetchall()
         write(connection, 2, 1_000)
-        assert not wal.bring_in()
+        assert not wal.restart()
         assert not wal.is_empty
         reader.execute("COMMIT")
-    assert wal.bring_in()
+    assert wal.restart()
 
 
 def test_it_is_known_when_the_wal_begins_anew(connection, wal):
     """SQLite syncs that page itself: the event loop would wait for the drive if it committed it."""
-    assert wal.begins_anew
+    assert wal.is_checkpointed
     write(connection, 1, 100)
-    assert not wal.begins_anew
+    assert not wal.is_checkpointed
     wal.note_brought_in(wal.pages_count - 1)
-    assert not wal.begins_anew, "a page is missing in the file"
+    assert not wal.is_checkpointed, "a page is missing in the file"
     wal.note_brought_in(wal.pages_count)
-    assert wal.begins_anew
+    assert wal.is_checkpointed
     write(connection, 2, 100)
-    assert not wal.begins_anew
-    assert wal.bring_in()
-    assert wal.begins_anew
+    assert not wal.is_checkpointed
+    assert wal.restart()
+    assert wal.is_checkpointed

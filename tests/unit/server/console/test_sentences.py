@@ -19,7 +19,7 @@ from tests.kit.fakes.peer_nodes import node
 
 TEXTS = Path(objstore.__file__).parent / "console" / "web" / "texts" / "zh-CN.json"
 RAISED = re.compile(r'DriveUnavailable\(\s*"([^"]+)"')
-TAKEN_OUT = re.compile(r'_take_out\(site, (?:retired or )?f?"([^"]+)"\)')
+TAKEN_OUT = re.compile(r'_take_offline\(data_dir, (?:failure or )?f?"([^"]+)"\)')
 
 
 def sentences():
