@@ -16,16 +16,18 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Iterable
+from pathlib import Path
 from threading import Lock
 from typing import Final
 
 from objstore import machine
 from objstore.model.errors import CorruptShard
-from objstore.model.limits import KIB
+from objstore.model.limits import KIB, MIB
 from objstore.storage.aligned import ALIGNMENT_BYTES, BUFFERS
 from objstore.storage.format import (
     CHUNK_BYTES,
     PREFIX_BYTES,
+    ShardHeader,
     ShardId,
     ShardPrefix,
     check_chunks,
@@ -33,10 +35,19 @@ from objstore.storage.format import (
     decode_prefix,
 )
 
-__all__ = ["GENERATION_MAX", "OpenShard", "OpenShards", "read_once"]
+__all__ = [
+    "GENERATION_MAX",
+    "OpenShard",
+    "OpenShards",
+    "read_once",
+    "read_prefix",
+    "verify_all",
+    "verify_file",
+]
 
 GENERATION_MAX: Final = 256
 """Files per cache generation. With two generations, a drive keeps at most 512 files open."""
+_VERIFY_BYTES: Final = MIB
 _GAP_BYTES_MAX: Final = 512 * KIB
 """Reading this much between the prefix and a range costs less than a second direct read."""
 
@@ -55,6 +66,42 @@ def read_once(fd: int, shard_id: ShardId, start: int, stop: int) -> memoryview:
     has_end = 0 < len(data) < size
     check_identity(prefix, shard_id, first + len(data) if has_end else os.fstat(fd).st_size)
     return _verified(prefix, data[begin - first : end - first], start, stop)
+
+
+def _read_aligned(fd: int, size: int, offset: int) -> memoryview:
+    """Read up to `size` bytes into an aligned buffer, as direct I/O requires."""
+    buffer = BUFFERS.take(-(-size // ALIGNMENT_BYTES) * ALIGNMENT_BYTES)
+    return buffer[: min(size, os.preadv(fd, [buffer], offset))]
+
+
+def read_prefix(fd: int, shard_id: ShardId) -> ShardPrefix:
+    """Read and verify the header and checksum table of a shard file."""
+    prefix = decode_prefix(os.pread(fd, PREFIX_BYTES, 0))
+    check_identity(prefix, shard_id, os.fstat(fd).st_size)
+    return prefix
+
+
+def verify_file(path: Path, shard_id: ShardId) -> int:
+    """Verify every byte of a shard file at any path, and return its payload size. Raises `OSError` or `Corrupt`."""
+    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        return verify_all(fd, shard_id).payload_bytes
+    finally:
+        os.close(fd)
+
+
+def verify_all(fd: int, shard_id: ShardId) -> ShardHeader:
+    """Verify every byte of an open shard file. Works with direct I/O."""
+    prefix = decode_prefix(_read_aligned(fd, PREFIX_BYTES, 0))
+    check_identity(prefix, shard_id, os.fstat(fd).st_size)
+    payload_bytes = prefix.header.payload_bytes
+    for start in range(0, payload_bytes, _VERIFY_BYTES):
+        size = min(_VERIFY_BYTES, payload_bytes - start)
+        data = _read_aligned(fd, size, PREFIX_BYTES + start)
+        if len(data) < size:
+            raise CorruptShard("shard file is truncated", size=PREFIX_BYTES + start + len(data))
+        check_chunks(prefix, first_chunk=start // CHUNK_BYTES, data=data)
+    return prefix.header
 
 
 class OpenShard:

@@ -43,16 +43,11 @@ from objstore.model.names import DriveId
 from objstore.storage.aligned import ALIGNMENT_BYTES, BUFFERS, is_aligned
 from objstore.storage.drive import DriveUsage, TrashReport
 from objstore.storage.format import (
-    CHUNK_BYTES,
     PREFIX_BYTES,
     Buffer,
     NewShard,
     ShardHeader,
     ShardId,
-    ShardPrefix,
-    check_chunks,
-    check_identity,
-    decode_prefix,
     directory_name,
     encode_prefix,
     parse_name,
@@ -66,19 +61,25 @@ from objstore.storage.layout import (
     TRASH_NAME,
     complete_drive,
 )
-from objstore.storage.open_shards import GENERATION_MAX, OpenShard, OpenShards, read_once
+from objstore.storage.open_shards import (
+    GENERATION_MAX,
+    OpenShard,
+    OpenShards,
+    read_once,
+    read_prefix,
+    verify_all,
+)
 from objstore.storage.publish import sync_directory
 from objstore.storage.read_history import ReadHistory
 from objstore.storage.system import FAILURES, System
 
-__all__ = ["ShardDirectory", "verify_file"]
+__all__ = ["ShardDirectory"]
 
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 _NO_UNNAMED_FILES: Final = (errno.EOPNOTSUPP, errno.EISDIR, errno.EINVAL, errno.ENOENT)
 _NO_DIRECT_IO: Final = (errno.EINVAL, errno.EOPNOTSUPP)
 _NO_NOWAIT_READS: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
 _NO_MORE_FILES: Final = (errno.EMFILE, errno.ENFILE)
-_VERIFY_BYTES: Final = 1 * MIB
 _CACHED_READ_BYTES_MAX: Final = 1 * MIB
 """Largest read served on the event loop. Copying and verifying 1 MiB takes 150 microseconds, a thread handoff 100."""
 _IDENTITY_CHECK_S: Final = 0.1
@@ -287,7 +288,7 @@ class ShardDirectory:
     def stat(self, shard_id: ShardId) -> ShardHeader:
         fd = self._open(shard_id, with_trash=False)
         try:
-            return _read_prefix(fd, shard_id).header
+            return read_prefix(fd, shard_id).header
         except (OSError, Corrupt) as error:
             raise self._damaged(shard_id, error) from error
         finally:
@@ -308,13 +309,13 @@ class ShardDirectory:
             flags = fcntl.fcntl(fd, fcntl.F_GETFL)
             try:
                 fcntl.fcntl(fd, fcntl.F_SETFL, flags | machine.DIRECT)
-                return _verify_all(fd, shard_id)
+                return verify_all(fd, shard_id)
             except OSError as error:
                 if error.errno not in _NO_DIRECT_IO:
                     raise
                 self._reads_directly = False
                 fcntl.fcntl(fd, fcntl.F_SETFL, flags)
-        return _verify_all(fd, shard_id)
+        return verify_all(fd, shard_id)
 
     def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool, now: Instant) -> int:
         self.check_in_service()
@@ -630,37 +631,3 @@ def _aligned_pieces(prefix: bytes, payload: memoryview) -> list[memoryview]:
     rest = payload[whole:]
     last[:] = bytes(rest).ljust(ALIGNMENT_BYTES, b"\0")
     return [head, payload[:whole], last]
-
-
-def _read_aligned(fd: int, size: int, offset: int) -> memoryview:
-    """Read up to `size` bytes into an aligned buffer, as direct I/O requires."""
-    buffer = BUFFERS.take(-(-size // ALIGNMENT_BYTES) * ALIGNMENT_BYTES)
-    return buffer[: min(size, os.preadv(fd, [buffer], offset))]
-
-
-def _read_prefix(fd: int, shard_id: ShardId) -> ShardPrefix:
-    prefix = decode_prefix(os.pread(fd, PREFIX_BYTES, 0))
-    check_identity(prefix, shard_id, os.fstat(fd).st_size)
-    return prefix
-
-
-def verify_file(path: Path, shard_id: ShardId) -> int:
-    """Verify every byte of a shard file at any path, and return its payload size. Raises `OSError` or `Corrupt`."""
-    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        return _verify_all(fd, shard_id).payload_bytes
-    finally:
-        os.close(fd)
-
-
-def _verify_all(fd: int, shard_id: ShardId) -> ShardHeader:
-    prefix = decode_prefix(_read_aligned(fd, PREFIX_BYTES, 0))
-    check_identity(prefix, shard_id, os.fstat(fd).st_size)
-    payload_bytes = prefix.header.payload_bytes
-    for start in range(0, payload_bytes, _VERIFY_BYTES):
-        size = min(_VERIFY_BYTES, payload_bytes - start)
-        data = _read_aligned(fd, size, PREFIX_BYTES + start)
-        if len(data) < size:
-            raise CorruptShard("shard file is truncated", size=PREFIX_BYTES + start + len(data))
-        check_chunks(prefix, first_chunk=start // CHUNK_BYTES, data=data)
-    return prefix.header

@@ -25,7 +25,7 @@ from objstore.model.objects import Extent, Scheme
 from objstore.replication.block_reader import BlockReader
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId, encode_prefix
 from objstore.storage.layout import SHARDS_NAME, shard_path
-from objstore.storage.shard_directory import verify_file
+from objstore.storage.open_shards import verify_file
 from objstore.tasks import gather
 
 __all__ = ["BlockSaver", "Failures", "single_copy"]

@@ -24,7 +24,7 @@ from objstore.replication.data_rings import DataRings
 from objstore.sqlite.file import NO_ROOM
 from objstore.storage.format import ShardId
 from objstore.storage.layout import TRASH_NAME, shard_path
-from objstore.storage.shard_directory import verify_file
+from objstore.storage.open_shards import verify_file
 
 __all__ = ["ShardSaver", "copy_shard", "is_full", "link", "link_shard"]
 
