@@ -1,4 +1,4 @@
-"""The surface of the partition log: the contract of Ready, and the path of one replica."""
+"""The public interface of the partition log: the Ready contract, flow control and the single-replica path."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ NOW = Instant(0)
 
 
 def run(log):
-    """Take a Ready through the whole contract."""
+    """Take a Ready and advance past it."""
     ready = log.take_ready()
     log.advance(ready)
     return ready
@@ -42,7 +42,7 @@ def alone(**config):
 
 
 def follower():
-    """A follower of three that has promised nothing yet."""
+    """Return one of three followers, before any promise."""
     return PartitionLog(LogConfig(replica=B), LogState.founding(A, B, C))
 
 
@@ -50,16 +50,16 @@ def append(entries, *, epoch=1, after=(0, 0), commit=0):
     return AppendRequest(A, B, Epoch(epoch), after[1], after[0], commit, 0, tuple(entries))
 
 
-def test_one_replica_leads_in_the_first_ready():
-    """With nobody to ask, promise, no-op and its commit are one transaction (rules 1 and 3)."""
+def test_single_replica_becomes_leader_in_the_first_ready():
+    """The promise, the no-op and its commit share one transaction (rules 1 and 3)."""
     ready = run(alone())
     assert ready.hard_state == HardState(Epoch(1), A, 1)
     assert [entry.kind for entry in ready.committed] == [EntryKind.NO_OP]
     assert ready.soft_state.role is Role.LEADER
 
 
-def test_one_replica_commits_what_it_persists():
-    """Persist and apply fall into one transaction: both lists are the same object, nothing is serialised."""
+def test_single_replica_persists_and_commits_in_one_ready():
+    """Both lists are the same object, and payloads are not serialized."""
     log = alone()
     run(log)
     payloads = [object(), object()]
@@ -71,8 +71,7 @@ def test_one_replica_commits_what_it_persists():
     assert log.applied_index == 3
 
 
-def test_one_replica_keeps_no_entries():
-    """Entries need not outlive their transaction where nobody else needs them; memory stays flat."""
+def test_single_replica_retains_no_applied_entries():
     log = alone()
     for _ in range(3):
         log.propose([b"x"] * 10, NOW)
@@ -82,8 +81,8 @@ def test_one_replica_keeps_no_entries():
     assert not log.has_ready
 
 
-def test_proposals_between_two_readies_share_one():
-    """Group commit: all that waits goes into one transaction."""
+def test_proposals_between_two_readies_are_batched():
+    """This is group commit."""
     log = alone()
     run(log)
     log.propose([b"x"], NOW)
@@ -95,8 +94,8 @@ def test_proposals_between_two_readies_share_one():
     assert [entry.payload for entry in run(log).entries] == [b"y", b"z"]
 
 
-def test_one_replica_confirms_reads_at_once():
-    """The own disk is the majority; the read still waits for the opening no-op (rules 3 and 6)."""
+def test_single_replica_confirms_reads_immediately():
+    """The read still waits for the leader's no-op (rules 3 and 6)."""
     log = alone()
     assert log.request_read("early", NOW) is None
     assert run(log).reads == [ReadState("early", 1)]
@@ -106,8 +105,8 @@ def test_one_replica_confirms_reads_at_once():
     assert run(log).reads == [ReadState("late", 2)]
 
 
-def test_restart_of_one_replica_goes_on_behind_the_apply_cursor():
-    """The cursor that moved with the state is all that a log of one replica needs to come back."""
+def test_single_replica_restarts_from_its_applied_index():
+    """It needs no stored log entries."""
     state = LogState(
         hard_state=HardState(Epoch(4), A, 0),
         applied=70,
@@ -125,8 +124,8 @@ def test_restart_of_one_replica_goes_on_behind_the_apply_cursor():
 
 
 @pytest.mark.parametrize("size", [1, 64])
-def test_too_many_entries_in_flight_are_refused(size):
-    """Trap T17: a queue without a bound turns overload into a crash; SlowDown is an honest answer."""
+def test_proposal_above_the_entry_limit_returns_slow_down(size):
+    """An unbounded queue would turn overload into a crash (trap T17)."""
     log = alone(inflight_entries_max=64)
     run(log)
     taken = sum(isinstance(log.propose([b""] * size, NOW), int) for _ in range(100))
@@ -136,8 +135,8 @@ def test_too_many_entries_in_flight_are_refused(size):
     assert isinstance(log.propose([b""], NOW), int)
 
 
-def test_too_many_bytes_in_flight_are_refused():
-    """Trap T17 in bytes; a single batch above the bound still passes, or it could never be written."""
+def test_proposal_above_the_byte_limit_returns_slow_down():
+    """A lone batch may exceed the limit, or it could never be written (trap T17)."""
     log = alone(inflight_bytes_max=100)
     run(log)
     assert log.propose([b"x" * 200], NOW) == 2
@@ -147,8 +146,8 @@ def test_too_many_bytes_in_flight_are_refused():
     assert isinstance(log.propose([b"x" * 60], NOW), SlowDown)
 
 
-def test_one_ready_at_a_time():
-    """Order on disk is the order of Readies; two at once could be persisted in the wrong one."""
+def test_second_outstanding_ready_raises():
+    """Two outstanding Readies could be persisted out of order."""
     log = alone()
     ready = log.take_ready()
     with pytest.raises(InvariantError, match="advance over it first"):
@@ -158,8 +157,7 @@ def test_one_ready_at_a_time():
         log.advance(ready)
 
 
-def test_the_next_ready_is_nothing_when_there_is_none():
-    """A driver asks after every event, and a leader must still find what came in since it last looked."""
+def test_next_ready_without_work_returns_none():
     log = alone()
     ready = log.next_ready()
     assert ready is not None
@@ -171,29 +169,26 @@ def test_the_next_ready_is_nothing_when_there_is_none():
     assert [entry.payload for entry in log.next_ready().entries] == [b"x"]
 
 
-def test_an_empty_proposal_is_a_bug_of_the_caller():
-    """It would return an index that belongs to somebody else."""
+def test_empty_proposal_raises():
     log = alone()
     with pytest.raises(InvariantError, match="needs a payload"):
         log.propose([], NOW)
 
 
-def test_only_leaders_take_proposals_and_reads():
-    """Followers never answer for the partition; the hint says who does."""
+def test_follower_rejects_proposals_and_reads_with_a_leader_hint():
     log = follower()
     log.receive(append([]), NOW)
     assert log.propose([b"x"], NOW) == NotLeader(leader=A)
     assert log.request_read("r", NOW) == NotLeader(leader=A)
 
 
-def test_a_message_for_somebody_else_is_a_bug():
-    """A mixed-up transport must not be able to vote for others."""
+def test_message_for_another_replica_raises():
     message = AppendRequest(A, C, Epoch(1), 0, 0, 0, 0)
     with pytest.raises(InvariantError, match="not meant for"):
         follower().receive(message, NOW)
 
 
-def test_committed_entries_come_in_bounded_portions():
+def test_committed_entries_per_ready_are_bounded():
     """A follower that catches up must not apply thousands of entries in one transaction."""
     log = PartitionLog(LogConfig(replica=B, apply_entries_max=4), LogState.founding(A, B, C))
     log.receive(append([Entry(1, i, b"x") for i in range(1, 11)], commit=10), NOW)
@@ -203,8 +198,8 @@ def test_committed_entries_come_in_bounded_portions():
     assert portions == [[1, 2, 3, 4], [5, 6, 7, 8], [9, 10]]
 
 
-def test_a_named_successor_ends_a_leadership():
-    """The control store's word is a hint: it may stop a leader, it never makes a promise."""
+def test_leader_steps_down_when_a_successor_is_assigned():
+    """An assignment can stop a leader, but never causes a promise."""
     log = alone()
     run(log)
     log.observe_leader(Epoch(1), B)
@@ -216,8 +211,8 @@ def test_a_named_successor_ends_a_leadership():
     assert run(log).soft_state.leader == B
 
 
-def test_a_follower_tells_of_a_leader_that_it_has_only_heard_of():
-    """Callers are sent to whom was named, before that one has said a word here; hearing it twice is no news."""
+def test_follower_reports_a_newly_assigned_leader_once():
+    """Callers are redirected even before the new leader has sent a message."""
     log = follower()
     log.receive(append(()), NOW)
     assert run(log).soft_state == SoftState(Role.FOLLOWER, A, Epoch(1))
@@ -229,16 +224,15 @@ def test_a_follower_tells_of_a_leader_that_it_has_only_heard_of():
     assert log.take_ready().soft_state is None
 
 
-def test_the_timer_is_harmless_when_nothing_is_due():
-    """Drivers may call it whenever they wake up."""
+def test_early_timer_does_nothing():
     log = alone()
     log.handle_timer(Instant(10**9))
     run(log)
     assert not log.has_ready
 
 
-def test_applied_entries_are_kept_within_bounds():
-    """A follower that was away shortly gets entries, but memory must not grow with the log."""
+def test_retained_entry_count_is_bounded():
+    """A briefly offline follower catches up from memory, but memory must not grow with the log."""
     log = PartitionLog(
         LogConfig(replica=B, retained_entries=10, retained_bytes=10**6), LogState.founding(A, B, C)
     )
@@ -251,8 +245,7 @@ def test_applied_entries_are_kept_within_bounds():
     assert run(log).compact_to == 30
 
 
-def test_applied_bytes_are_kept_within_bounds():
-    """The same for few large entries."""
+def test_retained_bytes_are_bounded():
     log = PartitionLog(
         LogConfig(replica=B, retained_entries=10, retained_bytes=250), LogState.founding(A, B, C)
     )
@@ -261,16 +254,15 @@ def test_applied_bytes_are_kept_within_bounds():
     assert [entry.index for entry in log.held_entries()] == [4, 5]
 
 
-def test_a_state_that_contradicts_itself_is_refused():
-    """A log that begins after the apply cursor has a hole: entries were lost, and nothing may go on."""
+def test_inconsistent_initial_state_raises():
     with pytest.raises(InvariantError, match="apply cursor"):
         PartitionLog(LogConfig(replica=A), LogState(applied=1, compacted_index=2))
     with pytest.raises(InvariantError, match="beyond the end"):
         PartitionLog(LogConfig(replica=A), LogState(applied=3, compacted_index=2))
 
 
-def test_the_only_voter_tells_a_learner_to_apply_only_what_is_durable():
-    """Append requests may leave before the own sync; if that fails, nobody may have applied its entries (rule 5)."""
+def test_only_voter_sends_a_learner_no_commit_index_beyond_its_durable_log():
+    """Appends may be sent before the local fsync. If that fails, no replica may have applied its entries (rule 5)."""
     log = alone()
     run(log)
     assert isinstance(log.propose_change(MembershipChange(ChangeKind.ADD_LEARNER, B), NOW), int)

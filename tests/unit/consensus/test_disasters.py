@@ -58,7 +58,7 @@ def payloads(log):
     return [entry.payload for entry in log.held_entries()]
 
 
-def test_a_leader_refills_a_follower_that_went_backwards():
+def test_leader_refills_a_rolled_back_follower():
     a, b, c = running()
     a.propose([b"x"], NOW)
     settle(a, b, c)
@@ -68,7 +68,7 @@ def test_a_leader_refills_a_follower_that_went_backwards():
     assert payloads(b) == payloads(a)
 
 
-def test_a_rolled_back_candidate_waits_for_the_slow_voter_that_is_up_to_date():
+def test_rolled_back_candidate_waits_for_the_slow_up_to_date_voter():
     a, b, c = restarted(A, 1), restarted(B, 1), restarted(C, 3)
     a.become_leader(Epoch(2), NOW)
     held = settle(a, b)
@@ -78,7 +78,7 @@ def test_a_rolled_back_candidate_waits_for_the_slow_voter_that_is_up_to_date():
     assert b"3" in payloads(a)
 
 
-def test_a_lagging_candidate_does_not_win_with_a_rolled_back_voter_alone():
+def test_lagging_candidate_cannot_win_with_only_a_rolled_back_voter():
     a, b, c = running()
     a.propose([b"acknowledged"], NOW)
     settle(a, c)
@@ -89,7 +89,7 @@ def test_a_lagging_candidate_does_not_win_with_a_rolled_back_voter_alone():
     assert b"acknowledged" in payloads(b)
 
 
-def test_an_offline_voter_delays_only_a_takeover_by_restarted_replicas():
+def test_offline_voter_delays_only_a_takeover_by_restarted_replicas():
     a, b = restarted(A, 1), restarted(B, 1)
     a.become_leader(Epoch(2), NOW)
     settle(a, b)
@@ -102,7 +102,7 @@ def test_an_offline_voter_delays_only_a_takeover_by_restarted_replicas():
     assert b.role is Role.LEADER
 
 
-def test_a_rolled_back_leader_does_not_lead_its_epoch_twice():
+def test_rolled_back_leader_does_not_lead_its_epoch_twice():
     """It would write different entries with the same epoch and index."""
     _, b, c = running()
     a = restarted(A, 1)
@@ -111,7 +111,7 @@ def test_a_rolled_back_leader_does_not_lead_its_epoch_twice():
     assert (a.role, a.last_epoch) == (Role.FOLLOWER, 1)
 
 
-def test_a_forced_survivor_commits_alone_and_rejects_the_old_majority():
+def test_forced_survivor_commits_alone_and_rejects_the_old_majority():
     a, b, c = running()
     a.propose([b"kept"], NOW)
     settle(a, b, c)

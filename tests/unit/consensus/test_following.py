@@ -1,4 +1,4 @@
-"""What a follower says to each message, one rule at a time."""
+"""A follower's handling of each message, rule by rule."""
 
 from __future__ import annotations
 
@@ -70,15 +70,15 @@ def ack(index, *, epoch=3, commit=0, round_=0):
     return AppendReply(B, A, Epoch(epoch), True, index, 0, round_, commit)
 
 
-def test_the_promise_is_durable_before_its_answer():
-    """Rule 1: promise and answer are in one Ready, and a Ready is persisted before it is sent."""
+def test_promise_is_persisted_in_the_ready_that_sends_its_reply():
+    """A Ready is persisted before it is sent (rule 1)."""
     ready = ask(follower(1, 1, promised=1), PromiseRequest(C, B, Epoch(2)))
     assert ready.hard_state == HardState(Epoch(2), C, 0)
     assert ready.messages == [PromiseReply(B, C, Epoch(2), True, 1, 2)]
 
 
-def test_a_promise_is_given_again_to_the_same_leader():
-    """Answers get lost: asking twice must not stop a takeover, and needs no second write."""
+def test_repeated_promise_request_is_granted_without_a_write():
+    """Replies get lost, so a repeated request must not stop a takeover."""
     log = follower()
     ask(log, PromiseRequest(C, B, Epoch(2)))
     ready = ask(log, PromiseRequest(C, B, Epoch(2)))
@@ -86,8 +86,8 @@ def test_a_promise_is_given_again_to_the_same_leader():
     assert ready.messages[0].granted
 
 
-def test_an_epoch_is_promised_to_one_leader():
-    """Rule 1 does not even rest on the control store: a second owner of an epoch gets no promise."""
+def test_second_leader_of_an_epoch_gets_no_promise():
+    """Rule 1 holds even if the control store assigns an epoch twice."""
     log = follower()
     ask(log, PromiseRequest(C, B, Epoch(2)))
     ready = ask(log, PromiseRequest(A, B, Epoch(2)))
@@ -96,15 +96,14 @@ def test_an_epoch_is_promised_to_one_leader():
     assert [trace.event for trace in ready.trace] == ["second_leader"]
 
 
-def test_a_second_leader_of_an_epoch_appends_nothing():
-    """Rule 1 holds for entries as well as for promises."""
+def test_append_from_a_second_leader_of_the_epoch_is_ignored():
     log = follower(1, promised=3)
     assert ask(log, append(entries(3), source=C)).messages == []
     assert log.last_index == 1
 
 
-def test_who_promised_to_the_loser_of_a_doubled_epoch_is_freed_by_the_next_one():
-    """Rule 1: within the epoch the promise stands, whoever won; nothing of it outlives the epoch."""
+def test_promise_to_the_loser_of_a_doubly_assigned_epoch_ends_with_the_next_epoch():
+    """Within the epoch, the promise stands whichever candidate won (rule 1)."""
     log = follower(1)
     assert ask(log, PromiseRequest(C, B, Epoch(2))).messages[0].granted
     assert ask(log, append(entries(2, first=2), epoch=2, after=(1, 1))).messages == []
@@ -114,8 +113,8 @@ def test_who_promised_to_the_loser_of_a_doubled_epoch_is_freed_by_the_next_one()
     assert freed.messages == [ack(2)]
 
 
-def test_an_empty_store_promises_nothing():
-    """Trap T2: a replica that forgot everything must not help a leader to a majority."""
+def test_empty_store_denies_promises():
+    """A replica that lost its state must not count toward a majority (trap T2)."""
     ready = ask(PartitionLog(LogConfig(replica=B), LogState()), PromiseRequest(A, B, Epoch(2)))
     assert ready.messages == [PromiseReply(B, A, Epoch(2), False, 0, 0)]
     assert ready.hard_state is None
@@ -131,8 +130,8 @@ def test_an_empty_store_promises_nothing():
     ],
     ids=lambda message: type(message).__name__,
 )
-def test_lower_epochs_are_refused(message):
-    """Rule 1: whatever a leader of a lower epoch wants, it learns that its time is over."""
+def test_request_from_a_lower_epoch_is_rejected(message):
+    """The reply makes the stale leader step down (rule 1)."""
     log = follower(1, promised=3)
     ready = ask(log, message)
     assert ready.messages == [EpochRefused(B, C, Epoch(3), A)]
@@ -140,8 +139,7 @@ def test_lower_epochs_are_refused(message):
     assert log.last_index == 1
 
 
-def test_late_answers_are_dropped():
-    """An answer to an earlier self is nobody's mistake and changes nothing."""
+def test_late_replies_are_ignored():
     log = follower(1, promised=3)
     log.receive(PromiseReply(C, B, Epoch(2), True, 9, 9), NOW)
     log.receive(FetchReply(C, B, Epoch(2), True, 1, 1, tuple(entries(2, first=2))), NOW)
@@ -151,52 +149,52 @@ def test_late_answers_are_dropped():
     assert log.last_index == 1
 
 
-def test_an_append_of_a_higher_epoch_is_a_promise():
-    """Rule 1: only the named leader speaks in an epoch, so obeying it means having promised it."""
+def test_append_from_a_higher_epoch_implies_a_promise():
+    """Only the assigned leader sends in an epoch (rule 1)."""
     ready = ask(follower(promised=2), append(entries(3)))
     assert ready.hard_state.epoch == 3
     assert ready.messages == [ack(1)]
 
 
-def test_entries_are_acknowledged_with_the_ready_that_persists_them():
-    """Rule 4: an acknowledgement means an fsync."""
+def test_entries_are_acknowledged_in_the_ready_that_persists_them():
+    """An acknowledgement implies an fsync (rule 4)."""
     ready = ask(follower(), append(entries(3, 3), round_=7))
     assert ready.entries == entries(3, 3)
     assert ready.messages == [ack(2, round_=7)]
     assert ready.committed == ()
 
 
-def test_a_gap_is_refused_with_a_hint():
-    """Rule 4: only contiguous entries are appended."""
+def test_append_after_a_gap_is_rejected_with_a_hint():
+    """Rule 4."""
     ready = ask(follower(1, 1), append(entries(3, first=5), after=(3, 4)))
     assert not ready.entries
     assert ready.messages == [AppendReply(B, A, Epoch(3), False, 2, 1, 0, 0)]
 
 
-def test_the_hint_skips_a_whole_divergent_epoch():
-    """Rule 4: a long tail of a lost leader costs one exchange, not one for each entry."""
+def test_conflict_hint_skips_a_whole_divergent_epoch():
+    """A long divergent tail costs one round trip, not one per entry (rule 4)."""
     ready = ask(follower(1, 2, 2, 2, 2), append(after=(1, 4)))
     assert ready.messages == [AppendReply(B, A, Epoch(3), False, 1, 1, 0, 0)]
 
 
-def test_the_hint_is_never_below_what_is_committed():
-    """What is committed here agrees with every later leader."""
+def test_conflict_hint_is_never_below_the_commit_index():
+    """Committed entries match those of every later leader."""
     log = follower(2, 2, 2, commit=2)
     run(log)
     ready = ask(log, append(after=(1, 3)))
     assert ready.messages[0].index == 2
 
 
-def test_a_divergent_tail_is_cut_by_epoch():
-    """Rule 4: another epoch at the same index is another history; it was never committed."""
+def test_conflicting_append_truncates_the_divergent_tail():
+    """An entry with another epoch at the same index was never committed (rule 4)."""
     ready = ask(follower(1, 2, 2, 2), append(entries(3, first=2), after=(1, 1)))
     assert ready.truncate_from == 2
     assert ready.entries == entries(3, first=2)
     assert ready.messages == [ack(2)]
 
 
-def test_repeated_entries_change_nothing():
-    """Messages are delivered twice and late; a shorter repetition must not cut a longer log."""
+def test_duplicate_append_changes_nothing():
+    """A late, shorter duplicate must not truncate a longer log."""
     log = follower(3, 3, 3, promised=3)
     ready = ask(log, append(entries(3, 3)))
     assert not ready.must_persist
@@ -204,8 +202,8 @@ def test_repeated_entries_change_nothing():
     assert log.last_index == 3
 
 
-def test_truncation_of_entries_that_are_on_their_way_to_disk():
-    """A Ready is out while its entries turn out to be divergent: the next one has to delete them."""
+def test_truncation_covers_entries_in_the_outstanding_ready():
+    """The next Ready must delete them from disk."""
     log = follower()
     log.receive(append(entries(3, 3)), NOW)
     out = log.take_ready()
@@ -216,8 +214,8 @@ def test_truncation_of_entries_that_are_on_their_way_to_disk():
     assert ready.entries == entries(4, first=2)
 
 
-def test_a_committed_entry_is_never_truncated():
-    """If a leader contradicts what is committed, histories have split: stop, do not obey."""
+def test_conflict_with_a_committed_entry_raises():
+    """The logs have diverged, so the replica must stop."""
     log = follower(1, 2, commit=1)
     run(log)
     with pytest.raises(InvariantError, match="contradicts a committed entry"):
@@ -226,16 +224,16 @@ def test_a_committed_entry_is_never_truncated():
         log._truncate_from(1)
 
 
-def test_followers_apply_only_what_agrees_with_the_leader():
-    """Rule 5: a commit index says nothing about a tail that the leader has not compared yet."""
+def test_follower_commits_only_entries_that_match_the_leader():
+    """The leader's commit index says nothing about a tail that it has not compared yet (rule 5)."""
     log = follower(1, 2, 2)
     ready = ask(log, append(after=(1, 1), commit=3))
     assert [entry.index for entry in ready.committed] == [1]
     assert ready.messages == [ack(1, commit=1)]
 
 
-def test_an_append_from_before_the_commit_index():
-    """A leader that does not know our state repeats old entries; what lies beyond is still taken."""
+def test_append_starting_below_the_commit_index_adds_the_new_entries():
+    """A leader that does not know the follower's commit index repeats old entries."""
     log = follower(1, 1, 1, commit=3)
     run(log)
     ready = ask(log, append(entries(1, 1, 1, 3)))
@@ -244,8 +242,8 @@ def test_an_append_from_before_the_commit_index():
     assert ask(log, append(entries(1))).messages == [ack(3, commit=3)]
 
 
-def test_a_snapshot_replaces_log_and_state():
-    """Rule 7: who is behind the first entry held gets the state."""
+def test_snapshot_replaces_log_and_state():
+    """Rule 7."""
     log = follower(1, 1)
     ready = ask(log, InstallSnapshot(A, B, Epoch(3), Snapshot(9, 2, ALL, "bytes")))
     assert ready.snapshot == Snapshot(9, 2, ALL, "bytes")
@@ -254,8 +252,7 @@ def test_a_snapshot_replaces_log_and_state():
     assert log.snapshot_point().index == 9
 
 
-def test_a_snapshot_never_takes_anything_back():
-    """A late snapshot must not undo what is applied."""
+def test_snapshot_below_the_commit_index_is_ignored():
     log = follower(1, 1, 1, commit=3)
     run(log)
     ready = ask(log, InstallSnapshot(A, B, Epoch(3), Snapshot(2, 1, ALL)))
@@ -263,16 +260,15 @@ def test_a_snapshot_never_takes_anything_back():
     assert ready.messages == [ack(3, commit=3)]
 
 
-def test_a_snapshot_within_the_log_only_moves_the_commit_index():
-    """The entries are here already: nothing has to be installed."""
+def test_snapshot_within_the_log_only_advances_the_commit_index():
     ready = ask(follower(1, 1, 1), InstallSnapshot(A, B, Epoch(3), Snapshot(2, 1, ALL)))
     assert ready.snapshot is None
     assert [entry.index for entry in ready.committed] == [1, 2]
 
 
 @pytest.mark.parametrize(("index", "epoch"), [(1, 1), (2, 1), (2, 2)])
-def test_a_snapshot_that_is_not_above_the_own_cursor_is_not_installed(index, epoch):
-    """Rule 7: state never goes back; the leader hears how far this replica is, and goes on from there."""
+def test_stale_snapshot_is_acknowledged_with_the_commit_index(index, epoch):
+    """State never moves back, and the leader continues from the reported index (rule 7)."""
     log = follower(1, 1, 1, promised=3, commit=2)
     ready = ask(log, InstallSnapshot(A, B, Epoch(3), Snapshot(index, epoch, ALL)))
     assert ready.snapshot is None
@@ -280,15 +276,14 @@ def test_a_snapshot_that_is_not_above_the_own_cursor_is_not_installed(index, epo
     assert log.last_index == 3
 
 
-def test_a_snapshot_of_a_second_leader_is_ignored():
-    """Rule 1 holds for every message of an epoch."""
+def test_snapshot_from_a_second_leader_of_the_epoch_is_ignored():
     log = follower(promised=3)
     ready = ask(log, InstallSnapshot(C, B, Epoch(3), Snapshot(2, 1, ALL)))
     assert ready.messages == []
     assert log.last_index == 0
 
 
-def test_a_membership_is_in_force_when_appended_and_gone_when_truncated():
+def test_membership_takes_effect_on_append_and_reverts_on_truncation():
     """Rule 7: majorities follow the newest membership in the log, committed or not."""
     fewer = Membership((A, B))
     entry = Entry(1, 2, encode_membership(fewer), EntryKind.MEMBERSHIP)
@@ -299,21 +294,21 @@ def test_a_membership_is_in_force_when_appended_and_gone_when_truncated():
     assert log.membership == ALL
 
 
-def test_fetches_are_served_to_the_leader_of_the_promised_epoch():
-    """Rule 2: the best log is handed out as it is, with its epochs, within the bounds of a message."""
+def test_fetch_from_the_promised_leader_returns_entries():
+    """They keep their epochs, and the message size is bounded (rule 2)."""
     log = follower(1, 2, 2, 2, promised=3, message_entries_max=2)
     ready = ask(log, FetchRequest(A, B, Epoch(3), 1, 1))
     assert ready.messages == [FetchReply(B, A, Epoch(3), True, 1, 1, tuple(entries(2, 2, first=2)))]
 
 
-def test_fetches_of_a_log_that_diverges_get_a_hint():
-    """Rule 2: the new leader may hold a tail of its own that has to go."""
+def test_fetch_from_a_divergent_log_returns_a_hint():
+    """The candidate may have a tail that it must truncate (rule 2)."""
     ready = ask(follower(1, 2, promised=3), FetchRequest(A, B, Epoch(3), 2, 1))
     assert ready.messages == [FetchReply(B, A, Epoch(3), False, 1, 1)]
 
 
-def test_fetches_of_compacted_entries_get_a_snapshot():
-    """Rule 7: what is not in the log any more comes as state."""
+def test_fetch_of_compacted_entries_requests_a_snapshot():
+    """Rule 7."""
     state = LogState(
         hard_state=HardState(Epoch(3), A, 0),
         applied=8,
@@ -326,16 +321,14 @@ def test_fetches_of_compacted_entries_get_a_snapshot():
     assert ready.messages[0].snapshot_follows
 
 
-def test_fetches_of_others_are_ignored():
-    """Only whom the epoch was promised to may take the log over."""
+def test_fetch_from_another_replica_is_ignored():
     log = follower(1, promised=3)
     log.receive(FetchRequest(C, B, Epoch(3), 0, 0), NOW)
     log.receive(FetchRequest(C, B, Epoch(4), 0, 0), NOW)
     assert not log.has_ready
 
 
-def test_a_leader_that_promises_a_higher_epoch_steps_down():
-    """Rule 1: obeying a higher epoch ends the own one."""
+def test_leader_steps_down_after_promising_a_higher_epoch():
     log = PartitionLog(LogConfig(replica=B), LogState.founding(B))
     log.become_leader(Epoch(1), NOW)
     run(log)
@@ -344,8 +337,8 @@ def test_a_leader_that_promises_a_higher_epoch_steps_down():
     assert ready.soft_state.leader == A
 
 
-def test_equal_states_are_silent_and_unequal_ones_are_told():
-    """Divergence that nobody compares is found when the last good replica is gone."""
+def test_only_a_state_digest_mismatch_is_reported():
+    """Undetected divergence would surface only when the last good replica is lost."""
     log = follower(promised=3)
     log.report_state_hash(10, b"same")
     log.receive(StateHash(A, B, Epoch(3), 10, b"same"), NOW)
@@ -357,16 +350,15 @@ def test_equal_states_are_silent_and_unequal_ones_are_told():
     assert [trace.event for trace in ready.trace] == ["state_diverged"]
 
 
-def test_a_difference_that_comes_from_no_leader_is_only_noted():
-    """The answer of a follower tells the leader; it must not be answered for ever."""
+def test_digest_mismatch_from_a_non_leader_gets_no_reply():
+    """Otherwise two replicas would reply to each other forever."""
     log = follower(promised=3)
     log.report_state_hash(10, b"same")
     assert ask(log, StateHash(C, B, Epoch(3), 10, b"other")).messages == []
     assert log.is_diverged
 
 
-def test_only_the_last_digests_are_kept():
-    """Memory for comparisons is bounded."""
+def test_only_recent_state_digests_are_retained():
     log = follower(promised=3)
     for index in range(1, 30):
         log.report_state_hash(index, b"x")

@@ -1,4 +1,4 @@
-"""What a leader does with proposals, acknowledgements, reads, changes and silence, one rule at a time."""
+"""A leader's handling of proposals, acknowledgements, reads, membership changes and timeouts, rule by rule."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def run(log):
 
 
 def leader(*epochs, voters=(A, B, C), learners=(), opened=True, **config):
-    """A leader of epoch 9, with older entries of these epochs, whose no-op is committed if `opened`."""
+    """Return a leader of epoch 9 with older entries of the given epochs. Its no-op is committed if `opened`."""
     state = LogState(
         hard_state=HardState(Epoch(5), B, 0),
         membership=Membership(voters, learners),
@@ -83,8 +83,8 @@ def indexes(message):
 # --- rule 5: commit ---------------------------------------------------------------------------------------
 
 
-def test_a_majority_commits():
-    """Rule 5: two of three disks hold it, so every later leader finds it."""
+def test_entry_commits_with_a_majority():
+    """With two of three copies, every later leader finds it (rule 5)."""
     log = leader()
     log.propose([b"x", b"y"], NOW)
     assert run(log).committed == ()
@@ -94,8 +94,8 @@ def test_a_majority_commits():
     assert [entry.index for entry in run(log).committed] == [3]
 
 
-def test_the_own_disk_counts_only_when_it_is_written():
-    """Rule 4 for the leader itself: what is in memory is on no disk."""
+def test_leader_counts_itself_only_after_its_fsync():
+    """Rule 4 also applies to the leader."""
     log = leader(voters=(A, B))
     log.propose([b"x"], NOW)
     ready = log.take_ready()
@@ -105,8 +105,8 @@ def test_the_own_disk_counts_only_when_it_is_written():
     assert log.commit_index == 2
 
 
-def test_older_entries_are_not_committed_by_counting():
-    """Rule 5, directed: an entry of an older epoch on a majority can still lose against a higher epoch."""
+def test_entries_of_older_epochs_are_not_committed_by_counting():
+    """Such an entry can still be overwritten by a higher epoch, even if a majority has it (rule 5)."""
     log = leader(4, 4, opened=False)
     acknowledge(log, B, 2)
     assert log.commit_index == 0
@@ -115,8 +115,8 @@ def test_older_entries_are_not_committed_by_counting():
     assert [entry.epoch for entry in run(log).committed] == [4, 4, 9]
 
 
-def test_learners_do_not_count():
-    """Rule 7: who only receives makes no majority."""
+def test_learner_acknowledgement_does_not_commit():
+    """Rule 7."""
     log = leader(learners=(D,))
     log.propose([b"x"], NOW)
     run(log)
@@ -124,8 +124,8 @@ def test_learners_do_not_count():
     assert log.commit_index == 1
 
 
-def test_answers_of_other_epochs_and_strangers_count_for_nothing():
-    """Rule 5: a majority of the same epoch, made of members."""
+def test_replies_from_other_epochs_and_non_members_are_ignored():
+    """Rule 5."""
     log = leader()
     log.propose([b"x"], NOW)
     run(log)
@@ -134,8 +134,8 @@ def test_answers_of_other_epochs_and_strangers_count_for_nothing():
     assert log.commit_index == 1
 
 
-def test_acknowledging_what_was_never_sent_is_a_contradiction():
-    """Nobody can hold in our epoch what we did not write: stop rather than commit it."""
+def test_acknowledgement_of_an_unsent_entry_raises():
+    """The leader must stop instead of committing it."""
     log = leader()
     with pytest.raises(InvariantError, match="never sent"):
         acknowledge(log, B, 7)
@@ -144,7 +144,7 @@ def test_acknowledging_what_was_never_sent_is_a_contradiction():
 # --- replication ------------------------------------------------------------------------------------------
 
 
-def test_proposals_of_the_moment_travel_together():
+def test_pending_proposals_share_one_append():
     """One message per follower and Ready keeps the cost per entry low."""
     log = leader()
     log.propose([b"x"], NOW)
@@ -154,7 +154,7 @@ def test_proposals_of_the_moment_travel_together():
     assert ready.messages[0].commit == 1
 
 
-def test_messages_and_windows_are_bounded():
+def test_appends_respect_the_message_and_window_limits():
     """A slow follower must not make the leader queue without end."""
     log = leader(message_entries_max=2, window_entries=5)
     log.propose([b"x"] * 10, NOW)
@@ -163,15 +163,15 @@ def test_messages_and_windows_are_bounded():
     assert [indexes(message) for message in sent(run(log), B)] == [[7, 8]]
 
 
-def test_a_message_is_bounded_in_bytes_but_never_empty():
-    """Large entries travel alone, however large."""
+def test_append_is_bounded_in_bytes_but_never_empty():
+    """An oversized entry is sent by itself."""
     log = leader(message_bytes_max=10)
     log.propose([b"x" * 8, b"y" * 8, b"z" * 80], NOW)
     assert [indexes(message) for message in sent(run(log), B)] == [[2], [3], [4]]
 
 
-def test_a_conflict_is_answered_by_a_probe_where_the_logs_may_agree():
-    """Rule 4: both sides skip whole epochs, so the place is found in few exchanges."""
+def test_conflict_triggers_a_probe_at_the_hinted_index():
+    """Both sides skip whole epochs, so few round trips are needed (rule 4)."""
     log = leader(1, 1, 4, 4, opened=False)
     conflict(log, C, 3, 2)
     probe = sent(run(log), C)[0]
@@ -181,16 +181,16 @@ def test_a_conflict_is_answered_by_a_probe_where_the_logs_may_agree():
     assert [indexes(message) for message in sent(run(log), C)] == [[4, 5]]
 
 
-def test_a_late_conflict_does_not_take_back_what_matches():
-    """Messages are reordered; what is durable at a follower stays known."""
+def test_late_conflict_does_not_lower_the_match_index():
+    """Messages can be reordered."""
     log = leader()
     conflict(log, B, 0, 0)
     assert log.known_durable(B) == 1
     assert not log.has_ready
 
 
-def test_a_follower_that_lost_what_it_confirmed_gets_it_again():
-    """A filesystem that fails can say yes to a sync and lose it; only who began anew is asked again."""
+def test_restarted_follower_gets_its_lost_entries_again():
+    """A failing filesystem can lose synced writes. The match index is reset only after a restart."""
     log = leader()
     log.propose([b"x"], NOW)
     run(log)
@@ -198,7 +198,7 @@ def test_a_follower_that_lost_what_it_confirmed_gets_it_again():
     run(log)
     assert log.commit_index == 2
     conflict(log, B, 1, 9)
-    assert log.known_durable(B) == 2  # it may be a late answer
+    assert log.known_durable(B) == 2  # it may be a late reply
     log.peer_restarted(B, NOW)
     (probe,) = sent(run(log), B)
     assert (probe.previous_index, probe.entries) == (2, ())
@@ -208,15 +208,14 @@ def test_a_follower_that_lost_what_it_confirmed_gets_it_again():
     assert log.commit_index == 2
 
 
-def test_only_peers_can_restart():
-    """A replica that left the membership is nobody's follower."""
+def test_restart_of_a_non_member_is_ignored():
     log = leader()
     log.peer_restarted(D, NOW)
     assert [name for name, _ in log.followers()] == [B, C]
 
 
-def test_silence_is_answered_by_a_probe_after_the_resend_time():
-    """Liveness: the last message to a follower may be the one that was lost."""
+def test_unresponsive_follower_is_probed_after_the_timeout():
+    """The last message to it may have been lost."""
     log = leader()
     log.propose([b"x"], NOW)
     run(log)
@@ -227,7 +226,7 @@ def test_silence_is_answered_by_a_probe_after_the_resend_time():
     assert log.next_deadline() == due + log.config.resend_ms
 
 
-def test_a_follower_that_answers_under_load_is_not_silent():
+def test_lagging_follower_that_responds_is_not_treated_as_unresponsive():
     """It would be probed twice a second, and then get a copy of the whole partition, because the log had moved on."""
     log = leader(retained_bytes=10, retained_entries=2)
     for step in range(20):
@@ -243,8 +242,8 @@ def test_a_follower_that_answers_under_load_is_not_silent():
     assert dict(log.followers())[C].state is ProgressState.REPLICATE
 
 
-def test_the_commit_index_is_told_once_and_then_the_log_is_quiet():
-    """Hundreds of idle partitions on a node must cost nothing: no heartbeat where nothing is open."""
+def test_idle_leader_sends_the_commit_index_once_and_stops_its_timer():
+    """A node has hundreds of idle partitions, so there are no heartbeats."""
     log = leader()
     log.propose([b"x"], NOW)
     run(log)
@@ -254,14 +253,14 @@ def test_the_commit_index_is_told_once_and_then_the_log_is_quiet():
     log.handle_timer(log.next_deadline())
     ready = run(log)
     told = [(message.target, message.commit, message.entries) for message in ready.messages]
-    assert told == [(B, 2, ())]  # the answer of C said that it knows
+    assert told == [(B, 2, ())]  # C has already reported the commit index
     acknowledge(log, B, 2)
     assert log.next_deadline() is None
     assert not log.has_ready
 
 
-def test_a_refused_epoch_ends_leadership_and_drops_reads():
-    """Rule 1 and trap T7: what waits here has an unknown outcome, and its callers must hear so."""
+def test_epoch_rejection_ends_leadership_and_drops_reads():
+    """Pending operations have an unknown outcome, which their callers must learn (rule 1, trap T7)."""
     log = leader()
     log.request_read("waiting for a round", NOW)
     run(log)
@@ -278,8 +277,8 @@ def test_a_refused_epoch_ends_leadership_and_drops_reads():
 # --- rule 6: reads ----------------------------------------------------------------------------------------
 
 
-def test_a_read_needs_a_majority_that_still_obeys():
-    """Rule 6, directed: an old leader that nobody answers must not read."""
+def test_read_needs_confirmation_by_a_majority():
+    """A deposed leader that gets no responses must not serve reads (rule 6)."""
     log = leader(voters=(A, B, C, D, E))
     log.request_read("r", NOW)
     assert [message.round for message in run(log).messages] == [1, 1, 1, 1]
@@ -290,8 +289,8 @@ def test_a_read_needs_a_majority_that_still_obeys():
     assert run(log).reads == [ReadState("r", 1)]
 
 
-def test_a_round_that_began_earlier_confirms_nothing_later():
-    """Rule 6: a leader may have been replaced between the round and the read."""
+def test_read_is_not_confirmed_by_an_earlier_round():
+    """The leader may have been replaced between that round and the read (rule 6)."""
     log = leader()
     log.request_read("first", NOW)
     run(log)
@@ -302,8 +301,8 @@ def test_a_round_that_began_earlier_confirms_nothing_later():
     assert [message.round for message in ready.messages] == [2, 2]
 
 
-def test_reads_wait_for_the_own_no_op():
-    """Rule 3, directed: before it is committed, a leader does not know what its predecessor acknowledged."""
+def test_read_waits_for_the_leaders_no_op():
+    """Until that is committed, the leader does not know what its predecessor acknowledged (rule 3)."""
     log = leader(4, opened=False)
     log.request_read("r", NOW)
     run(log)
@@ -312,8 +311,8 @@ def test_reads_wait_for_the_own_no_op():
     assert log.applied_index == 0
 
 
-def test_a_round_is_repeated_when_nobody_answers():
-    """Liveness of reads without any writes."""
+def test_read_round_is_repeated_after_a_timeout():
+    """Reads must make progress without any writes."""
     log = leader()
     log.request_read("r", NOW)
     run(log)
@@ -321,8 +320,8 @@ def test_a_round_is_repeated_when_nobody_answers():
     assert [message.round for message in run(log).messages] == [1, 1]
 
 
-def test_waiting_reads_are_bounded():
-    """Trap T17 for reads."""
+def test_read_above_the_pending_limit_returns_slow_down():
+    """Trap T17."""
     log = leader(pending_reads_max=2)
     assert log.request_read(1, NOW) is None
     assert log.request_read(2, NOW) is None
@@ -346,34 +345,33 @@ def change(log, kind, replica):
         (ChangeKind.REMOVE, E, "is not valid"),
     ],
 )
-def test_changes_that_are_refused(kind, replica, text):
-    """Rule 7: only learners that caught up may vote, and a leader does not saw off its own branch."""
+def test_invalid_membership_change_is_rejected(kind, replica, text):
+    """Only a learner that has caught up may vote, and a leader cannot remove itself (rule 7)."""
     refusal = change(leader(learners=(D,)), kind, replica)
     assert isinstance(refusal, OperationAborted)
     assert text in str(refusal)
 
 
-def test_no_change_before_the_own_no_op():
-    """Rule 7, directed: two leaders could otherwise change the same membership to two whose majorities miss."""
+def test_membership_change_before_the_no_op_commits_is_rejected():
+    """Two leaders could otherwise create memberships whose majorities do not overlap (rule 7)."""
     refusal = change(leader(opened=False), ChangeKind.REMOVE, C)
     assert "first entry" in str(refusal)
 
 
-def test_one_change_at_a_time():
-    """Rule 7: majorities of memberships that differ by one always overlap, by two they need not."""
+def test_second_concurrent_membership_change_is_rejected():
+    """Majorities are guaranteed to overlap only if memberships differ by one replica (rule 7)."""
     log = leader()
     assert change(log, ChangeKind.REMOVE, C) == 2
     assert "another membership change" in str(change(log, ChangeKind.ADD_LEARNER, D))
 
 
-def test_a_follower_changes_nothing():
-    """The membership is a part of the log."""
+def test_follower_rejects_membership_changes():
     log = PartitionLog(LogConfig(replica=A), LogState.founding(A, B))
     assert isinstance(change(log, ChangeKind.REMOVE, B), NotLeader)
 
 
-def test_the_first_learner_waits_for_what_was_never_serialised():
-    """A log of one replica takes any object; such an entry must never stand in a log that is sent."""
+def test_first_learner_is_added_only_after_unserialized_entries_are_applied():
+    """A single-replica log accepts any object as payload, and such an entry cannot be sent."""
     log = PartitionLog(LogConfig(replica=A), LogState.founding(A))
     log.become_leader(Epoch(1), NOW)
     run(log)
@@ -385,8 +383,8 @@ def test_the_first_learner_waits_for_what_was_never_serialised():
     assert [entry.index for entry in log.held_entries()] == [3]
 
 
-def test_a_removed_replica_makes_no_majority():
-    """Rule 7: the new membership is in force from its entry on, also for its own commit."""
+def test_removed_replica_does_not_count_toward_a_commit():
+    """The new membership also applies to the commit of its own entry (rule 7)."""
     log = leader(voters=(A, B, C, D))
     change(log, ChangeKind.REMOVE, D)
     run(log)
@@ -396,8 +394,8 @@ def test_a_removed_replica_makes_no_majority():
     assert log.commit_index == 2
 
 
-def test_reads_that_wait_when_the_last_other_replica_goes_are_confirmed():
-    """Rule 6 for one voter: no answer will come any more, and a log that asks for a Ready for ever would hang its driver."""
+def test_pending_reads_are_confirmed_when_the_last_peer_is_removed():
+    """No response will arrive, and a log that always has a Ready would hang its driver (rule 6)."""
     log = leader(voters=(A, B))
     log.request_read("asked before the round", NOW)
     run(log)
@@ -413,7 +411,7 @@ def test_reads_that_wait_when_the_last_other_replica_goes_are_confirmed():
 
 
 def behind_compaction(**config):
-    """A leader that has compacted what C needs."""
+    """Return a leader that has compacted the entries that C needs."""
     log = leader(retained_entries=2, **config)
     log.propose([b"x"] * 10, NOW)
     run(log)
@@ -429,8 +427,8 @@ def behind_compaction(**config):
     return log
 
 
-def test_who_is_behind_the_first_entry_gets_a_snapshot():
-    """Rule 7: the driver makes it, the core sends what describes it, and entries follow behind it."""
+def test_follower_behind_the_compaction_point_gets_a_snapshot():
+    """The driver creates it, the log sends its metadata, and entries follow (rule 7)."""
     log = behind_compaction()
     ready = run(log)
     assert ready.snapshots_wanted == [C]
@@ -446,8 +444,8 @@ def test_who_is_behind_the_first_entry_gets_a_snapshot():
     assert [indexes(message) for message in sent(run(log), C)] == [[13]]
 
 
-def test_a_tail_that_differs_from_entries_of_before_is_gone_behind():
-    """The follower names the end of its tail again and again: probed there it never caught up, and counted as one that would."""
+def test_divergent_follower_behind_the_compaction_point_resumes_at_its_commit_index():
+    """Probing at its hint would never succeed, because the follower keeps reporting the end of its tail."""
     log = behind_compaction(has_history=True)
     log.peer_restarted(C, NOW)
     run(log)
@@ -455,8 +453,8 @@ def test_a_tail_that_differs_from_entries_of_before_is_gone_behind():
     assert [(each.target, each.after) for each in run(log).entries_wanted] == [(C, 3)]
 
 
-def test_a_snapshot_that_is_wanted_no_longer_is_dropped():
-    """Sent in an epoch that is led by another, it would make its target obey the wrong source (rule 1)."""
+def test_snapshot_is_dropped_after_stepping_down():
+    """Its target would otherwise promise the epoch to the wrong replica (rule 1)."""
     log = behind_compaction()
     run(log)
     log.receive(EpochRefused(B, A, Epoch(12), B), NOW)
@@ -466,16 +464,16 @@ def test_a_snapshot_that_is_wanted_no_longer_is_dropped():
     assert ready.trace[-1].event == "snapshot_dropped"
 
 
-def test_the_best_log_sends_its_snapshot_to_the_leader_of_the_epoch():
-    """Rule 2: the source of a takeover is no leader, and serves only who the epoch was promised to."""
+def test_follower_sends_a_snapshot_to_its_promised_leader():
+    """The source of a takeover is not a leader (rule 2)."""
     state = LogState(hard_state=HardState(Epoch(5), B, 0), membership=Membership((A, B)))
     log = PartitionLog(LogConfig(replica=A), state)
     log.send_snapshot(B, log.snapshot_point(), NOW)
     assert run(log).messages == [InstallSnapshot(A, B, Epoch(5), Snapshot(0, 0, state.membership))]
 
 
-def test_memory_has_an_end_even_for_live_followers():
-    """Beyond the bound on bytes in flight a slow follower gets a snapshot: the node must not die for it."""
+def test_retention_for_live_followers_ends_at_the_byte_limit():
+    """Beyond it, a slow follower gets a snapshot, so that the leader does not run out of memory."""
     log = leader(retained_entries=2, inflight_bytes_max=100)
     for _ in range(4):
         log.propose([b"x" * 50], NOW)
@@ -485,8 +483,7 @@ def test_memory_has_an_end_even_for_live_followers():
     assert log.held_entries()[0].index == 4
 
 
-def test_a_snapshot_that_got_lost_is_noticed():
-    """Liveness: after its time, or a report, the follower is probed again, and wants another."""
+def test_failed_or_timed_out_snapshot_is_requested_again():
     log = behind_compaction()
     run(log)
     log.report_snapshot_failed(B, NOW)
@@ -497,8 +494,8 @@ def test_a_snapshot_that_got_lost_is_noticed():
     assert run(log).snapshots_wanted == [C]
 
 
-def test_entries_that_live_followers_need_are_kept():
-    """A follower that is merely slower must not be pushed into snapshots by the bound on applied entries."""
+def test_entries_that_live_followers_need_are_retained():
+    """A merely slower follower must not be forced into a snapshot."""
     log = leader(retained_entries=2, voters=(A, B, C))
     log.propose([b"x"] * 20, NOW)
     run(log)
@@ -511,11 +508,11 @@ def test_entries_that_live_followers_need_are_kept():
     assert log.held_entries()[0].index == 20
 
 
-# --- hand-over --------------------------------------------------------------------------------------------
+# --- leadership transfer
 
 
-def test_a_hand_over_waits_until_the_target_holds_everything():
-    """A planned move must cost milliseconds: the successor has nothing to fetch."""
+def test_leadership_transfer_waits_until_the_target_has_caught_up():
+    """The successor then has nothing to fetch, so the pause lasts milliseconds."""
     log = leader()
     log.propose([b"x"], NOW)
     assert log.hand_over(B, NOW) is None
@@ -529,8 +526,8 @@ def test_a_hand_over_waits_until_the_target_holds_everything():
     assert not log.has_ready
 
 
-def test_a_hand_over_that_nobody_finishes_ends_by_itself():
-    """The control store may be away: then the old leader goes on."""
+def test_unfinished_leadership_transfer_times_out():
+    """The control store may be offline, and the old leader then continues."""
     log = leader()
     log.hand_over(B, NOW)
     run(log)
@@ -541,22 +538,20 @@ def test_a_hand_over_that_nobody_finishes_ends_by_itself():
 
 
 @pytest.mark.parametrize("target", [A, D, E])
-def test_leadership_goes_to_another_voter_only(target):
-    """Who cannot lead would leave the partition without a leader."""
+def test_leadership_transfer_to_self_or_a_non_voter_is_rejected(target):
     assert isinstance(leader(learners=(D,)).hand_over(target, NOW), OperationAborted)
 
 
-def test_a_follower_hands_nothing_over():
-    """Only who leads can stop leading."""
+def test_follower_rejects_leadership_transfer():
     log = PartitionLog(LogConfig(replica=A), LogState.founding(A, B))
     assert isinstance(log.hand_over(B, NOW), NotLeader)
 
 
-# --- comparing state --------------------------------------------------------------------------------------
+# --- state digests
 
 
-def test_digests_of_the_leader_go_to_everybody():
-    """Replicas that applied the same entries must have the same state; silence about it hides bugs."""
+def test_leader_sends_its_state_digest_to_all_followers():
+    """Replicas that applied the same entries must have the same state."""
     log = leader()
     log.report_state_hash(10, b"digest")
     assert run(log).messages == [
@@ -565,8 +560,7 @@ def test_digests_of_the_leader_go_to_everybody():
     ]
 
 
-def test_the_leader_learns_of_a_difference():
-    """A follower that disagrees says so."""
+def test_leader_detects_a_digest_mismatch():
     log = leader()
     log.report_state_hash(10, b"digest")
     run(log)
@@ -575,6 +569,5 @@ def test_the_leader_learns_of_a_difference():
     assert run(log).messages == []
 
 
-def test_followers_are_listed_by_name():
-    """For drawings and metrics."""
+def test_followers_are_sorted_by_id():
     assert [name for name, _ in leader().followers()] == [B, C]

@@ -1,4 +1,4 @@
-"""The run of entries, against a dumb list."""
+"""The in-memory log, compared with brute-force reference implementations."""
 
 from __future__ import annotations
 
@@ -23,21 +23,19 @@ def log_of(*epochs, compacted=(0, 0)):
     )
 
 
-def test_an_empty_log_ends_at_its_compaction_point():
-    """Where nothing is held, the last entry is the last one that was."""
+def test_empty_log_ends_at_its_compaction_point():
     log = log_of(compacted=(7, 3))
     assert (log.last_index, log.last_epoch) == (7, 3)
     assert [log.epoch_at(index) for index in (6, 7, 8)] == [None, 3, None]
 
 
-def test_gaps_are_bugs():
-    """Rule 4: an index names one place; a gap would shift all that follow."""
+def test_append_with_a_gap_raises():
+    """Rule 4."""
     with pytest.raises(InvariantError, match="contiguous"):
         log_of(1).append(entries(1, first=3))
 
 
-def test_what_was_loaded_is_not_handed_out_again():
-    """It came from the disk."""
+def test_loaded_entries_are_not_emitted_for_persisting():
     log = log_of(1, 1)
     assert not log.has_unemitted
     log.append(entries(2, first=3))
@@ -46,8 +44,8 @@ def test_what_was_loaded_is_not_handed_out_again():
     assert log.emit() == (0, [])
 
 
-def test_a_truncation_is_told_once_with_its_lowest_index():
-    """Rows from there on are still on the disk and must go before new ones are written."""
+def test_truncation_is_emitted_once_with_its_lowest_index():
+    """The rows from there on must be deleted before new ones are written."""
     log = log_of(1, 1, 1)
     log.truncate_from(3)
     log.append(entries(2, first=3))
@@ -57,16 +55,14 @@ def test_a_truncation_is_told_once_with_its_lowest_index():
     assert not log.has_unemitted
 
 
-def test_truncating_what_was_never_handed_out_needs_no_word():
-    """It is on no disk."""
+def test_truncation_of_unemitted_entries_is_not_emitted():
     log = log_of(1)
     log.append(entries(2, 2, first=2))
     log.truncate_from(3)
     assert log.emit() == (0, entries(2, first=2))
 
 
-def test_compacted_entries_cannot_come_back():
-    """They are committed; asking for them is a bug that would read a hole."""
+def test_access_to_compacted_entries_raises():
     log = log_of(1, 1, 2)
     log.compact_to(2)
     log.compact_to(2)
@@ -81,16 +77,15 @@ def test_compacted_entries_cannot_come_back():
         log.compact_to(1)
 
 
-def test_entries_are_compacted_only_after_they_were_handed_out():
-    """Compacting first would lose them: they are on no disk."""
+def test_compaction_of_unemitted_entries_raises():
+    """They are not on disk yet and would be lost."""
     log = log_of(1)
     log.append(entries(2, first=2))
     with pytest.raises(InvariantError, match="handed out"):
         log.compact_to(2)
 
 
-def test_a_snapshot_begins_the_log_anew():
-    """Nothing that was held or about to be written survives it."""
+def test_restore_from_a_snapshot_discards_all_entries():
     log = log_of(1, 1)
     log.append(entries(1, first=3))
     log.restore(Snapshot(9, 4, Membership()))
@@ -98,8 +93,8 @@ def test_a_snapshot_begins_the_log_anew():
     assert not log.has_unemitted
 
 
-def test_conflicts_below_what_is_held_are_not_found():
-    """Then only a snapshot helps; a made-up place would be probed for ever."""
+def test_conflict_below_the_compaction_point_is_not_found():
+    """The follower then needs a snapshot; a guessed index would be probed forever."""
     log = log_of(5, 5, compacted=(3, 4))
     assert log.find_conflict(index=9, epoch=4) == (3, 4)
     assert log.find_conflict(index=9, epoch=3) is None
@@ -111,8 +106,8 @@ epochs_lists = st.lists(st.integers(1, 4), max_size=12).map(sorted)
 
 @given(epochs_lists, st.integers(0, 14), st.integers(0, 5))
 @settings(max_examples=200, deadline=None)
-def test_find_conflict_agrees_with_looking_at_every_entry(epochs, index, epoch):
-    """Rule 4: the hint is the last entry that a log with such an end could share."""
+def test_find_conflict_matches_a_linear_search(epochs, index, epoch):
+    """The hint is the last entry that the two logs could share (rule 4)."""
     fitting = [(i, e) for i, e in enumerate([0, *epochs]) if i <= index and e <= epoch]
     assert log_of(*epochs).find_conflict(index=index, epoch=epoch) == fitting[-1]
 
@@ -124,8 +119,7 @@ def test_find_conflict_agrees_with_looking_at_every_entry(epochs, index, epoch):
     st.integers(0, 90),
 )
 @settings(max_examples=200, deadline=None)
-def test_retention_keeps_as_much_as_the_bounds_allow(sizes, applied, entries_max, bytes_max):
-    """Memory is bounded, and not emptier than it needs to be."""
+def test_retention_keeps_as_much_as_the_limits_allow(sizes, applied, entries_max, bytes_max):
     applied = min(applied, len(sizes))
     log = ReplicaLog(
         compacted_index=0,
@@ -143,8 +137,10 @@ def test_retention_keeps_as_much_as_the_bounds_allow(sizes, applied, entries_max
 
 @given(st.lists(st.integers(0, 30), min_size=1, max_size=9), st.integers(0, 5), st.integers(0, 60))
 @settings(max_examples=200, deadline=None)
-def test_batches_are_bounded_and_only_empty_where_nothing_may_go(sizes, entries_max, bytes_max):
-    """A message has two bounds, and a single larger entry still travels, unless the window has no room at all."""
+def test_batch_respects_both_limits_and_includes_an_oversized_first_entry(
+    sizes, entries_max, bytes_max
+):
+    """It is empty only if the entry limit is 0."""
     log = ReplicaLog(
         compacted_index=0,
         compacted_epoch=0,

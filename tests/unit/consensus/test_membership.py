@@ -1,4 +1,4 @@
-"""Memberships and their steps."""
+"""Partition memberships, their changes and their encoding."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ A, B, C, D = (ReplicaId(name) for name in "abcd")
 START = Membership((A, C), (D,))
 
 ENCODED_VERSION_1 = bytes.fromhex("01113d9d90db30a3fc9292a161a16391a164")
-"""A stored sample: what was written by version 1 must be readable for ever."""
+"""A stored sample of version 1, which must always stay readable."""
 
 
 @pytest.mark.parametrize(
@@ -36,18 +36,16 @@ ENCODED_VERSION_1 = bytes.fromhex("01113d9d90db30a3fc9292a161a16391a164")
         (ChangeKind.REMOVE, B, None),
     ],
 )
-def test_steps(kind, replica, result):
-    """Rule 7: in as a learner, up when caught up, out; anything else does not fit."""
+def test_membership_change_gives_the_expected_result(kind, replica, result):
     assert MembershipChange(kind, replica).applied_to(START) == result
 
 
-def test_the_last_voter_stays():
-    """A partition without voters could never commit its own rescue."""
+def test_last_voter_cannot_be_removed():
+    """A partition without voters could never commit again."""
     assert MembershipChange(ChangeKind.REMOVE, A).applied_to(Membership((A,), (D,))) is None
 
 
-def test_questions():
-    """Voters count, learners receive, both are members."""
+def test_membership_distinguishes_voters_and_learners():
     assert START.members == (A, C, D)
     assert START.is_voter(A)
     assert not START.is_voter(D)
@@ -55,20 +53,20 @@ def test_questions():
     assert START.peers_of(C) == (A, D)
 
 
-def test_a_wiped_drive_is_somebody_else():
-    """Trap T2: a store that forgot its promises must not answer under its old name."""
+def test_new_drive_generation_has_a_new_replica_id():
+    """A store that forgot its promises must not vote under its old ID (trap T2)."""
     assert make_replica_id("drive-1", 1) == "drive-1@1"
     assert make_replica_id("drive-1", 1) != make_replica_id("drive-1", 2)
 
 
-def test_round_trip_and_old_sample():
-    """Membership entries live in logs and on wires across versions."""
+def test_membership_round_trips_and_version_1_sample_decodes():
+    """Membership entries are stored and exchanged across releases."""
     assert decode_membership(encode_membership(START)) == START
     assert decode_membership(ENCODED_VERSION_1) == START
 
 
 @pytest.mark.parametrize("damaged", [b"", b"\x01short", ENCODED_VERSION_1[:-1] + b"x", object()])
-def test_damage_is_found(damaged):
-    """A damaged membership would give majorities that do not overlap."""
+def test_corrupt_membership_raises(damaged):
+    """It could produce majorities that do not overlap."""
     with pytest.raises(CorruptRecord):
         decode_membership(damaged)

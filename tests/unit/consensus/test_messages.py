@@ -1,4 +1,4 @@
-"""Messages survive the way over a wire."""
+"""The wire encoding of consensus messages."""
 
 from __future__ import annotations
 
@@ -39,13 +39,12 @@ ENTRIES = (Entry(2, 7, b"x"), Entry(3, 8, b"", EntryKind.NO_OP))
     ],
     ids=lambda message: type(message).__name__,
 )
-def test_one_decoder_reads_all_messages(message):
-    """The driver encodes with msgspec; tags tell the kinds apart, and payloads stay bytes."""
+def test_every_message_round_trips_through_one_decoder(message):
+    """Tags distinguish the message types, and payloads stay bytes."""
     data = msgspec.msgpack.encode(message)
     assert msgspec.msgpack.decode(data, type=Message) == message
 
 
-def test_only_bytes_weigh():
-    """Objects of a log of one replica are never sent; their size is nobody's business."""
+def test_payload_size_counts_only_bytes():
     assert payload_size(b"12345") == 5
     assert payload_size(object()) == 0

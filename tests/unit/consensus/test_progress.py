@@ -1,4 +1,4 @@
-"""What a leader believes about a follower."""
+"""The leader's flow control state for one follower."""
 
 from __future__ import annotations
 
@@ -9,8 +9,7 @@ from objstore.consensus.progress import Progress, ProgressState
 from objstore.model.instant import Instant
 
 
-def test_a_probe_sends_one_and_waits():
-    """As long as the place is unknown, more would be wasted."""
+def test_probe_state_sends_one_entry_and_waits():
     progress = Progress(next_index=5)
     assert progress.capacity(100) == 1
     progress.sent(5)
@@ -19,8 +18,7 @@ def test_a_probe_sends_one_and_waits():
     assert progress.capacity(100) == 1
 
 
-def test_an_accepted_probe_opens_the_window():
-    """The logs agree: send on without waiting."""
+def test_accepted_probe_opens_the_window():
     progress = Progress(next_index=5)
     progress.sent(5)
     assert progress.accepted(5)
@@ -36,8 +34,8 @@ def test_an_accepted_probe_opens_the_window():
     assert (progress.state, progress.next) == (ProgressState.PROBE, 6)
 
 
-def test_a_snapshot_on_its_way_is_waited_for():
-    """Answers to older messages must not start entries that cannot be appended yet."""
+def test_snapshot_state_pauses_entries_until_acknowledged():
+    """Replies to older messages must not resume replication."""
     progress = Progress(next_index=5)
     progress.needs_snapshot(index=40, deadline=Instant(9))
     progress.rejected(probe_next=2)
@@ -48,8 +46,7 @@ def test_a_snapshot_on_its_way_is_waited_for():
     assert (progress.state, progress.next) == (ProgressState.REPLICATE, 42)
 
 
-def test_a_snapshot_that_is_over_is_followed_by_a_probe():
-    """Whether it arrived is what the probe finds out."""
+def test_ended_snapshot_is_followed_by_a_probe():
     progress = Progress(next_index=5)
     progress.accepted(3)
     progress.needs_snapshot(index=40, deadline=Instant(9))
@@ -68,8 +65,8 @@ steps = st.one_of(
 
 @given(st.lists(steps, max_size=30))
 @settings(max_examples=200, deadline=None)
-def test_match_never_falls_and_stays_below_next(history):
-    """What is durable at a follower stays known, in whatever order answers arrive."""
+def test_match_index_never_decreases_and_stays_below_next(history):
+    """Replies may arrive in any order."""
     progress = Progress(next_index=10)
     for name, value in history:
         before = progress.match

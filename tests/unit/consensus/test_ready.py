@@ -1,4 +1,4 @@
-"""The values around a Ready."""
+"""`Ready`, `LogState` and `LogConfig`."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ A, B = ReplicaId("a@1"), ReplicaId("b@1")
         (Ready(entries=[Entry(1, 1)]), True),
     ],
 )
-def test_what_has_to_be_durable_before_sending(ready, expected):
-    """A driver that skips the transaction skips exactly those Readies that say nothing new."""
+def test_must_persist_is_set_only_for_durable_changes(ready, expected):
+    """The driver skips the transaction otherwise."""
     assert ready.must_persist is expected
 
 
@@ -44,17 +44,16 @@ def test_what_has_to_be_durable_before_sending(ready, expected):
         (Ready(truncate_from=1, entries=[Entry(1, 1)]), False),
     ],
 )
-def test_append_requests_leave_early_beside_entries_only(ready, expected):
-    """A promise that is not durable yet, or a log that still has its old tail, must not be spoken of."""
+def test_appends_may_be_sent_early_only_with_plain_entries(ready, expected):
+    """They must not refer to a promise or truncation that is not durable yet."""
     assert ready.may_send_appends_early is expected
 
 
-def test_founders_know_each_other():
-    """All founders begin with the same membership, whatever order they are listed in."""
+def test_initial_membership_is_sorted():
+    """All first voters start with the same membership, in whatever order they are listed."""
     assert LogState.founding(B, A) == LogState(membership=Membership((A, B)))
 
 
-def test_hash_points():
-    """Replicas compare at the same indexes, and never before the first entry."""
+def test_hash_points_are_positive_multiples_of_the_interval():
     config = LogConfig(replica=A, state_hash_every=10)
     assert [index for index in range(25) if config.is_hash_point(index)] == [10, 20]

@@ -1,4 +1,4 @@
-"""What a replica knows after a start, and what it must never let happen to itself."""
+"""A replica's state after startup, and its invariants."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ def replica(**state):
     return ReplicaState(LogConfig(replica=A), LogState(**state))
 
 
-def test_a_start_finds_the_newest_membership_in_the_log():
-    """Rule 7: in force from its entry on, also after a crash, also uncommitted; snapshots show the applied one."""
+def test_startup_uses_the_latest_membership_in_the_log():
+    """That holds even if it is uncommitted. Snapshots carry the applied membership (rule 7)."""
     loaded = replica(
         applied=1,
         membership=Membership((A, B)),
@@ -43,34 +43,31 @@ def test_a_start_finds_the_newest_membership_in_the_log():
     assert loaded.is_replicated
 
 
-def test_a_start_takes_the_commit_index_from_the_apply_cursor():
-    """What is applied is committed; a hard state that is older, or beyond a lost tail, is corrected."""
+def test_startup_clamps_the_commit_index_between_applied_and_last():
+    """The stored commit index may be outdated, or lie beyond a lost tail."""
     entries = [Entry(1, 1), Entry(1, 2)]
     assert replica(applied=2, entries=entries).commit_index == 2
     assert replica(hard_state=HardState(commit=9), entries=entries).commit_index == 2
 
 
-def test_promises_only_rise():
-    """Rule 1: a promise that falls is a promise broken."""
+def test_promise_of_the_same_epoch_again_raises():
+    """Rule 1."""
     loaded = replica(hard_state=HardState(Epoch(5), B))
     with pytest.raises(InvariantError, match="only rise"):
         loaded._promise(Epoch(5), C)
 
 
-def test_only_what_is_held_can_be_committed():
-    """A commit index beyond the log would apply a hole."""
+def test_commit_beyond_the_log_raises():
     with pytest.raises(InvariantError, match="not in the log"):
         replica()._commit_to(1)
 
 
-def test_snapshots_lead_forward_only():
-    """Applied state is never undone."""
+def test_restore_from_an_old_snapshot_raises():
     with pytest.raises(InvariantError, match="take anything back"):
         replica(applied=1, entries=[Entry(1, 1)])._restore(Snapshot(1, 1, Membership()))
 
 
-def test_old_memberships_are_forgotten_when_applied():
-    """The list of memberships is as short as the log."""
+def test_superseded_memberships_are_dropped_when_applied():
     log = PartitionLog(LogConfig(replica=A), LogState.founding(A))
     log.become_leader(Epoch(1), 0)
     log.advance(log.take_ready())

@@ -1,4 +1,4 @@
-"""How a named leader comes to serve: each message of a takeover, one rule at a time."""
+"""The takeover by an assigned leader, message by message and rule by rule."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def entries(*epochs, first=1):
 
 
 def candidate(*epochs, voters=(A, B, C), commit=0, epoch=9):
-    """A replica that was just named, its own promise on disk."""
+    """Return a newly assigned leader whose own promise is durable."""
     state = LogState(
         hard_state=HardState(Epoch(5), B, commit),
         membership=Membership(voters),
@@ -65,8 +65,8 @@ def of_kind(ready, kind):
     return [message for message in ready.messages if isinstance(message, kind)]
 
 
-def test_the_own_promise_is_persisted_before_others_are_asked():
-    """Rule 1: the named leader is one of the majority; its promise binds it after a crash as well."""
+def test_candidate_persists_its_own_promise_with_the_requests():
+    """It is part of the majority, so its promise must survive a crash (rule 1)."""
     log = PartitionLog(LogConfig(replica=A), LogState.founding(A, B, C))
     log.become_leader(Epoch(1), NOW)
     ready = run(log)
@@ -75,8 +75,8 @@ def test_the_own_promise_is_persisted_before_others_are_asked():
     assert log.propose([b"x"], NOW) == NotLeader("the new leader is still taking over", leader=A)
 
 
-def test_a_minority_of_promises_opens_nothing():
-    """Rule 1: without a majority an older leader may still commit."""
+def test_candidate_with_a_minority_of_promises_does_not_lead():
+    """An older leader could still commit (rule 1)."""
     log = candidate(1, voters=(A, B, C, D, E))
     log.receive(promise(B, 1, 1), NOW)
     assert log.role is Role.CANDIDATE
@@ -89,15 +89,15 @@ def test_a_minority_of_promises_opens_nothing():
 @pytest.mark.parametrize(
     "reply", [promise(B, granted=False), promise(B, epoch=8), promise(D), promise(D, 9, 9)]
 )
-def test_what_is_no_promise_of_a_voter_does_not_count(reply):
-    """Rule 1: refusals, other epochs and strangers make no majority."""
+def test_denials_other_epochs_and_non_voters_do_not_count_as_promises(reply):
+    """Rule 1."""
     log = candidate(1)
     log.receive(reply, NOW)
     assert log.role is Role.CANDIDATE
 
 
-def test_the_epoch_opens_with_a_no_op():
-    """Rule 3: only an entry of the own epoch commits what is older."""
+def test_new_leader_appends_a_no_op():
+    """Only an entry of its own epoch can commit older ones (rule 3)."""
     log = candidate(1, 1)
     log.receive(promise(B, 1, 2), NOW)
     ready = run(log)
@@ -106,8 +106,8 @@ def test_the_epoch_opens_with_a_no_op():
     assert ready.committed == ()
 
 
-def test_the_highest_epoch_wins_over_the_longest_log():
-    """Rule 2, directed: a random search needs more than 86,000 schedules to miss this rule."""
+def test_log_with_the_higher_last_epoch_wins_over_a_longer_one():
+    """Random search needs more than 86,000 schedules to reach this case (rule 2)."""
     log = candidate(1, 2, 2, 2, 2, 2)
     log.receive(promise(B, 3, 2), NOW)
     assert run(log).messages == [FetchRequest(A, B, Epoch(9), 6, 2)]
@@ -119,8 +119,8 @@ def test_the_highest_epoch_wins_over_the_longest_log():
     assert [(entry.epoch, entry.index) for entry in ready.entries] == [(3, 2), (9, 3)]
 
 
-def test_among_equal_epochs_the_longest_log_wins():
-    """Rule 2: what a majority acknowledged in that epoch is a part of its longest log."""
+def test_longer_log_wins_within_the_same_epoch():
+    """It contains everything that a majority acknowledged in that epoch (rule 2)."""
     log = candidate(1, 2)
     log.receive(promise(B, 2, 4), NOW)
     assert run(log).messages == [FetchRequest(A, B, Epoch(9), 2, 2)]
@@ -130,8 +130,8 @@ def test_among_equal_epochs_the_longest_log_wins():
     assert log.role is Role.LEADER
 
 
-def test_a_fetched_piece_that_does_not_join_is_ignored():
-    """Rule 4 holds for the new leader's own log, too."""
+def test_fetch_reply_that_does_not_match_is_ignored():
+    """Rule 4 also applies to the candidate's log."""
     log = candidate(1, 2)
     log.receive(promise(B, 3, 4), NOW)
     run(log)
@@ -140,8 +140,8 @@ def test_a_fetched_piece_that_does_not_join_is_ignored():
     assert log.last_index == 2
 
 
-def test_a_snapshot_answers_a_fetch():
-    """Rule 7: a named leader may be behind everything that the best log still holds."""
+def test_fetch_continues_after_a_snapshot():
+    """The candidate may be behind the source's compaction point (rule 7)."""
     log = candidate(1)
     log.receive(promise(B, 3, 20), NOW)
     run(log)
@@ -158,8 +158,8 @@ def test_a_snapshot_answers_a_fetch():
     assert log.commit_index == 19
 
 
-def test_a_majority_of_the_fetched_membership_is_needed():
-    """Rule 7: majorities of the membership that the best log names, or two leaders could both have one."""
+def test_takeover_needs_a_majority_of_the_fetched_membership():
+    """Otherwise two leaders could each have a majority (rule 7)."""
     log = candidate(1)
     log.receive(promise(B, 3, 2), NOW)
     run(log)
@@ -173,8 +173,8 @@ def test_a_majority_of_the_fetched_membership_is_needed():
     assert log.role is Role.LEADER
 
 
-def test_who_is_no_voter_in_the_best_log_gives_up():
-    """Rule 7: a replica that was removed while it was away must not lead."""
+def test_candidate_removed_in_the_fetched_log_steps_down():
+    """A replica that was removed while it was offline must not lead (rule 7)."""
     log = candidate(1)
     log.receive(promise(B, 3, 2), NOW)
     log.receive(promise(C, 3, 2), NOW)
@@ -186,8 +186,7 @@ def test_who_is_no_voter_in_the_best_log_gives_up():
     assert log.become_leader(Epoch(10), NOW) == NotLeader("only a voter can lead", leader=A)
 
 
-def test_lost_questions_are_asked_again():
-    """Liveness: a takeover must end although messages are lost."""
+def test_promise_requests_are_repeated_after_a_timeout():
     log = candidate(1)
     due = log.next_deadline()
     log.handle_timer(Instant(due - 1))
@@ -196,8 +195,8 @@ def test_lost_questions_are_asked_again():
     assert [message.target for message in run(log).messages] == [B, C]
 
 
-def test_a_silent_source_is_left_out():
-    """Liveness: the best log may die while it is fetched; any other majority carries the takeover."""
+def test_unresponsive_fetch_source_is_dropped():
+    """Any other majority can complete the takeover."""
     log = candidate(1)
     log.receive(promise(B, 3, 5), NOW)
     run(log)
@@ -206,8 +205,8 @@ def test_a_silent_source_is_left_out():
     assert log.role is Role.LEADER
 
 
-def test_a_refusal_ends_the_takeover():
-    """Rule 1: somebody promised a higher epoch, and the control store named another."""
+def test_epoch_rejection_ends_the_takeover():
+    """Rule 1."""
     log = candidate(1)
     log.receive(EpochRefused(B, A, Epoch(12), C), NOW)
     assert log.role is Role.FOLLOWER
@@ -216,8 +215,8 @@ def test_a_refusal_ends_the_takeover():
     assert log.next_deadline() is None
 
 
-def test_an_epoch_is_led_by_one_life():
-    """A restarted process does not know what it sent in an epoch: it asks for a new one."""
+def test_restarted_leader_cannot_reuse_its_epoch():
+    """It does not know what it sent in that epoch."""
     state = LogState(hard_state=HardState(Epoch(5), A, 0), membership=Membership((A, B, C)))
     log = PartitionLog(LogConfig(replica=A), state)
     assert log.become_leader(Epoch(5), NOW) == NotLeader("the epoch was already used", leader=A)
@@ -228,8 +227,7 @@ def test_an_epoch_is_led_by_one_life():
     assert not log.has_ready
 
 
-def test_late_answers_do_not_disturb_a_leader():
-    """Promises and pieces of logs go on arriving after the takeover is over."""
+def test_late_takeover_replies_do_not_affect_the_leader():
     log = candidate(1)
     log.receive(promise(B, 1, 1), NOW)
     run(log)

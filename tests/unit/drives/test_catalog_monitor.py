@@ -1,4 +1,4 @@
-"""A balancer must not send requests to a server whose only catalogue is gone."""
+"""The health monitor of an unreplicated catalog's directory, on which readiness depends."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from objstore.model.errors import DriveUnavailable
 
 
 class Drive:
-    """A drive that can be taken away."""
+    """A fake drive that can go offline."""
 
     is_there = True
     is_disabled = False
@@ -20,8 +20,8 @@ class Drive:
             raise DriveUnavailable("gone")
 
 
-def test_a_directory_that_is_away_is_told_until_it_is_back():
-    """Nothing has to be started anew."""
+def test_offline_directory_is_reported_until_it_returns():
+    """No restart is needed."""
 
     async def story():
         drive, other = Drive(), Drive()
@@ -35,8 +35,8 @@ def test_a_directory_that_is_away_is_told_until_it_is_back():
     assert asyncio.run(story()) == [(True, 0), (True, 1), (False, 0), (True, 0)]
 
 
-def test_a_drive_that_failed_a_sync_ends_the_process():
-    """It answers nothing any more, so a server that stayed would be there for nobody."""
+def test_failed_fsync_ends_the_process():
+    """The drive rejects all further operations, so the server could not serve anything."""
 
     async def story():
         drive, ended = Drive(), []

@@ -1,4 +1,4 @@
-"""The drives of all nodes as one of them uses them: those of a node that is gone must cost nobody time."""
+"""The drives of a cluster as one node sees them. Those of an unreachable node must fail immediately."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ STORE = "s"
 
 
 class FakePeer:
-    """Another node that says what the test wants, and its own failure detector."""
+    """A remote node whose drive list and health the test controls."""
 
     def __init__(self, name):
         self.address = f"{name}:1"
@@ -41,7 +41,7 @@ class FakePeer:
 
 
 class Verdicts:
-    """What the failure detector thinks of the peers."""
+    """A failure detector that reports the state of the fake peers."""
 
     def __init__(self, *peers):
         self.others = peers
@@ -54,8 +54,8 @@ class Verdicts:
         return next(peer.state for peer in self.others if peer.node_id == node)
 
 
-def test_a_drive_that_begins_another_life_is_another_drive() -> None:
-    """What was stored in a directory before it was wiped must not be counted as being there."""
+def test_new_drive_incarnation_gets_a_new_remote_drive() -> None:
+    """Shards written before a wipe must not count as present."""
 
     async def scenario():
         peer = FakePeer("far")
@@ -77,12 +77,12 @@ def test_a_drive_that_begins_another_life_is_another_drive() -> None:
 
 
 @pytest.mark.parametrize("way", ["disconnected", "silent"])
-def test_nobody_waits_for_the_drives_of_a_node_that_is_gone(way, monkeypatch) -> None:
-    """Each write would wait for it otherwise, for as long as it is away; and it is used again when it is back."""
+def test_drives_of_unreachable_node_are_offline_until_it_returns(way, monkeypatch) -> None:
+    """Otherwise every write would wait for a timeout."""
     monkeypatch.setattr(module, "_HEALTH_S", 0.001)
 
     async def until_offline(drives, *, wanted):
-        while isinstance(drives["slot"], OfflineDrive) != wanted:  # noqa: ASYNC110 - the drives tell nobody
+        while isinstance(drives["slot"], OfflineDrive) != wanted:  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(0)
 
     def turn(peer, *, is_there):
@@ -112,8 +112,8 @@ def test_nobody_waits_for_the_drives_of_a_node_that_is_gone(way, monkeypatch) ->
     asyncio.run(scenario())
 
 
-def test_a_drive_that_is_away_is_asked_for_often(monkeypatch) -> None:
-    """Where the next node is lost just after it came back, writes need it and are refused until it is known."""
+def test_node_with_offline_drive_is_polled_more_often(monkeypatch) -> None:
+    """If another node fails just after the drive returns, writes need it."""
     monkeypatch.setattr(module, "_HEALTH_S", 0.001)
     monkeypatch.setattr(module, "_OFFLINE_POLL_S", 0.002)
 
@@ -125,7 +125,7 @@ def test_a_drive_that_is_away_is_asked_for_often(monkeypatch) -> None:
         async with asyncio.TaskGroup() as group:
             following = group.create_task(drives.follow())
             peer.has("slot", "one")
-            while isinstance(drives["slot"], OfflineDrive):  # noqa: ASYNC110 - the drives tell nobody
+            while isinstance(drives["slot"], OfflineDrive):  # noqa: ASYNC110 - there is no event to wait for
                 await asyncio.sleep(0)
             following.cancel()
 
@@ -133,8 +133,8 @@ def test_a_drive_that_is_away_is_asked_for_often(monkeypatch) -> None:
     asyncio.run(asyncio.wait_for(scenario(), 60.0))
 
 
-def test_a_drive_that_was_carried_to_another_node_is_used_there() -> None:
-    """The node that had it goes on saying that it is missing."""
+def test_moved_drive_is_used_on_its_new_node() -> None:
+    """The old node keeps reporting it as missing."""
 
     async def scenario():
         before, after = FakePeer("before"), FakePeer("after")
@@ -148,7 +148,7 @@ def test_a_drive_that_was_carried_to_another_node_is_used_there() -> None:
     asyncio.run(scenario())
 
 
-def test_drives_come_and_go_with_their_nodes() -> None:
+def test_drive_mapping_follows_joining_and_leaving_nodes() -> None:
     async def scenario():
         leaving, joining = FakePeer("leaving"), FakePeer("joining")
         leaving.has("old", "one")
@@ -159,7 +159,7 @@ def test_drives_come_and_go_with_their_nodes() -> None:
         assert list(drives) == ["old"]
         async with background(drives.follow):
             peers[:] = [joining]
-            while list(drives) != ["new"]:  # noqa: ASYNC110 - it has no event
+            while list(drives) != ["new"]:  # noqa: ASYNC110 - there is no event to wait for
                 await asyncio.sleep(0.01)
 
     asyncio.run(asyncio.wait_for(scenario(), 60.0))

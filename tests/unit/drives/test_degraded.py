@@ -1,4 +1,4 @@
-"""What a health page says while directories offline."""
+"""The readiness endpoint's description of a degraded store."""
 
 from __future__ import annotations
 
@@ -45,15 +45,15 @@ COPIES, CODED = Scheme(1, 2), Scheme(4, 2)
         ),
     ],
 )
-def test_it_says_what_fails(reach, scheme, problem, notice):
-    """A page that says ready and nothing else, while most writes fail, sends whoever looks for the fault elsewhere."""
+def test_degraded_state_names_the_failing_requests(reach, scheme, problem, notice):
+    """A bare "ready" while most writes fail would mislead the operator."""
     assert why_none(reach) == problem
     if notice is not None:
         assert degraded_state(reach, scheme, inline_limit_bytes=9) == notice
 
 
-def test_data_that_survives_one_loss_is_told_as_such():
-    """With two of six away others can be read; new data is stored as those, so that only reads fail."""
+def test_degraded_state_with_reduced_redundancy_reports_unreadable_objects():
+    """With two of six drives offline, standard objects are readable but reduced ones may not be."""
     reach = Availability(6, 2, 64, 64, 64)
     assert degraded_state(reach, CODED, inline_limit_bytes=9, is_reduced=True) == (
         "2 of 6 directories offline; objects larger than 524288 bytes cannot be written; "

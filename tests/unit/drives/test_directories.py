@@ -1,4 +1,4 @@
-"""Directories as a start opens them: formatted once, recognised for ever, and never guessed about."""
+"""Opening data directories at startup: formatting, recognition, replacement and stale copies."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ SETTINGS = DriveSettings(threads=1, reserve_bytes=0)
 
 @asynccontextmanager
 async def opened(*directories):
-    """The sites of a store with its catalogue in one directory, as a node opens them; of the catalogue only the name."""
+    """Open the directories of an unreplicated store as a node does, with a placeholder for the catalog file."""
     sites = DataDirectories.find(directories, SystemClock(), SETTINGS, SYSTEM)
     try:
         sites.open()
@@ -52,19 +52,20 @@ async def opened(*directories):
 
 
 def start(*directories) -> Mapping[str, tuple[str, str, str]]:
-    """Open and close; return drive, slot and what is wrong, by name of the directory."""
+    """Start and stop the store. Return the drive ID, slot and error of each directory by name."""
 
     async def story():
         async with opened(*directories) as (sites, _):
             return {
-                site.directory.name: (site.drive_id, site.slot, site.cause) for site in sites.sites
+                data_dir.directory.name: (data_dir.drive_id, data_dir.slot, data_dir.cause)
+                for data_dir in sites.sites
             }
 
     return asyncio.run(story())
 
 
 def rebuilt(*directories):
-    """Open and close; return the slots that are to be filled."""
+    """Start and stop the store. Return the slots that are marked for rebuild."""
 
     async def story():
         async with opened(*directories) as (_, control):
@@ -81,8 +82,8 @@ def pair(tmp_path):
     return directories
 
 
-def test_a_second_start_finds_what_the_first_one_made(pair):
-    """An id that changed would lose every shard. Order and place do not matter: the identity lies inside."""
+def test_restart_recognizes_drives_in_any_order_and_at_any_path(pair):
+    """A changed drive ID would lose every shard."""
     a, b = pair
     before = start(a, b)
     assert len({drive for drive, _, _ in before.values()}) == 2
@@ -91,8 +92,8 @@ def test_a_second_start_finds_what_the_first_one_made(pair):
     assert start(a, moved)["moved"] == before["b"]
 
 
-def test_a_node_gets_its_name_once(pair):
-    """Other nodes know it by that. Directories of a version that gave none, and one that came from another node, get it, too."""
+def test_node_id_is_stable_across_restarts_and_missing_marks(pair):
+    """Directories from an older release, another node or a backup get the same ID."""
     a, b = pair
 
     async def story():
@@ -106,13 +107,13 @@ def test_a_node_gets_its_name_once(pair):
     assert asyncio.run(story()) == {name}
     write_node(b, read_identity(b).cluster_id, "another")
     assert asyncio.run(story()) == {name}
-    for directory in pair:  # as they come out of a backup
+    for directory in pair:  # as after a restore from backup
         (directory / NODE_NAME).unlink()
     assert asyncio.run(story()) == {name}
 
 
-def test_a_store_of_a_newer_level_is_refused(pair):
-    """It may hold what this program would read wrongly."""
+def test_store_with_newer_feature_level_is_rejected(pair):
+    """It may hold data that this release would misread."""
 
     async def story():
         async with opened(*pair) as (_, control):
@@ -124,8 +125,8 @@ def test_a_store_of_a_newer_level_is_refused(pair):
         start(*pair)
 
 
-def test_a_drive_of_another_node_is_not_missed_here(pair):
-    """Every machine has a /mnt/b. Taken for the lost one of the other, a new directory would wait for its mount for ever."""
+def test_drive_record_of_another_node_does_not_claim_a_local_path(pair):
+    """Every machine can have a /mnt/b. A new directory must not wait for the mount of another node's drive."""
     a, b = pair
     new = b.with_name("new")
     elsewhere = DriveRecord("d9", str(new), node="another")
@@ -144,8 +145,8 @@ def test_a_drive_of_another_node_is_not_missed_here(pair):
     ]
 
 
-def test_a_directory_that_lost_its_drive_stays_as_it_is(pair):
-    """An empty directory is far more often a missing mount than a new drive: everything else goes on."""
+def test_empty_directory_at_a_known_path_stays_offline_and_unformatted(pair):
+    """It is far more often a missing mount than a new drive."""
     a, b = pair
     before = start(a, b)
     b.rename(b.with_name("unmounted"))
@@ -162,8 +163,8 @@ def test_a_directory_that_lost_its_drive_stays_as_it_is(pair):
 
 
 @pytest.mark.parametrize("how", ["emptied", "elsewhere"])
-def test_a_new_drive_takes_the_slot_of_the_old_one(pair, how):
-    """What the dead one held is copied to it; a new life is never taken for the old one (trap T2)."""
+def test_replacement_drive_takes_the_old_slot_with_a_new_id(pair, how):
+    """The slot is rebuilt, and the new incarnation is never mistaken for the old one (trap T2)."""
     a, b = pair
     drive, slot, _ = start(a, b)["b"]
     if how == "emptied":
@@ -178,8 +179,8 @@ def test_a_new_drive_takes_the_slot_of_the_old_one(pair, how):
     assert again[0] != drive
 
 
-def test_an_older_copy_of_a_drive_becomes_a_new_one(pair, tmp_path):
-    """Its shards are looked through: it does not know which ones it lacks."""
+def test_stale_copy_of_a_drive_is_reinitialized_and_rebuilt(pair, tmp_path):
+    """It is unknown which shards it lacks."""
     a, b = pair
     backup = shutil.copytree(b, tmp_path / "backup")
     drive, slot, _ = start(a, b)["b"]
@@ -189,8 +190,8 @@ def test_an_older_copy_of_a_drive_becomes_a_new_one(pair, tmp_path):
     assert start(a, b)["b"][0] != drive
 
 
-def test_an_older_copy_of_the_catalogue_is_started_only_alone(pair, tmp_path):
-    """Beside a directory that knows better it is refused; who starts it alone has been told what that costs."""
+def test_stale_catalog_copy_starts_only_without_the_newer_directories(pair, tmp_path):
+    """The error message tells the operator what starting it alone will lose."""
     a, b = pair
     backup = shutil.copytree(a, tmp_path / "backup")
     start(a, b)
@@ -202,16 +203,16 @@ def test_an_older_copy_of_the_catalogue_is_started_only_alone(pair, tmp_path):
     start(a, b)
 
 
-def test_a_copy_of_the_whole_store_is_a_store(pair, tmp_path):
-    """Started elsewhere it has everything, and the original goes on."""
+def test_copy_of_the_whole_store_starts_with_the_same_drives(pair, tmp_path):
+    """The original keeps working too."""
     before = start(*pair)
     copies = [shutil.copytree(path, tmp_path / "copy" / path.name) for path in pair]
     assert start(*copies) == before
     assert start(*pair) == before
 
 
-def test_a_neighbour_that_knows_an_empty_directory_keeps_it_from_becoming_a_store(pair):
-    """All that is mounted of a store was not named: a new one in its place would hide it."""
+def test_empty_directory_known_to_a_sibling_drive_is_not_formatted(pair):
+    """A new store there would hide the existing one."""
     b = pair[1]
     shutil.rmtree(b)
     with pytest.raises(StartupError, match="has a drive at this path"):
@@ -219,8 +220,8 @@ def test_a_neighbour_that_knows_an_empty_directory_keeps_it_from_becoming_a_stor
     assert not b.exists()
 
 
-def test_a_first_start_that_was_cut_off_is_finished(tmp_path):
-    """Formatted, and nothing more: nothing can be lost. Afterwards the same directory alone is a part of a store."""
+def test_interrupted_bootstrap_is_resumed(tmp_path):
+    """No data can be lost yet. After the bootstrap, the same directory alone is rejected."""
     a, b = tmp_path / "a", tmp_path / "b"
     sites = DataDirectories.find([a, b], SystemClock(), SETTINGS, SYSTEM)
     sites.open()
@@ -231,8 +232,8 @@ def test_a_first_start_that_was_cut_off_is_finished(tmp_path):
         start(b)
 
 
-def test_foreign_content_is_never_touched(pair, tmp_path):
-    """A wrong path on the command line must not cost anybody's files."""
+def test_directory_with_foreign_files_is_rejected_unchanged(pair, tmp_path):
+    """A wrong path on the command line must not destroy files."""
     foreign = tmp_path / "home"
     foreign.mkdir()
     (foreign / "thesis.txt").write_text("years of work")
@@ -242,55 +243,54 @@ def test_foreign_content_is_never_touched(pair, tmp_path):
     assert [path.name for path in foreign.iterdir()] == ["thesis.txt"]
 
 
-def test_a_directory_that_cannot_be_made_is_refused(tmp_path):
-    """A file stands where the directory should be."""
+def test_directory_below_a_regular_file_is_rejected(tmp_path):
     (tmp_path / "file").write_text("")
     with pytest.raises(StartupError, match="cannot be"):
         start(tmp_path / "file" / "data")
 
 
-def test_a_drive_that_another_node_serves_is_left_alone(pair):
-    """Both would write to it."""
+def test_drive_locked_by_another_process_stays_offline(pair):
+    """Two processes must not write to one drive."""
 
     async def story():
         async with opened(*pair):
             sites = DataDirectories.find(pair, SystemClock(), SETTINGS, SYSTEM)
             sites.open()
-            return [site.cause for site in sites.sites]
+            return [data_dir.cause for data_dir in sites.sites]
 
     assert all("another process" in cause for cause in asyncio.run(story()))
 
 
-def test_a_renewed_drive_keeps_its_shards_and_nothing_of_its_catalogue(pair):
-    """A damaged catalogue must never be taken for the state again, not even after a crash in the middle."""
+def test_reinitialized_drive_keeps_shards_and_quarantines_its_databases(pair):
+    """A corrupt catalog must never be used again, even after a crash in the middle."""
     a, b = pair
 
     async def story():
         async with opened(a, b) as (sites, _):
-            site = sites.sites[1]
-            old = site.drive_id
+            data_dir = sites.sites[1]
+            old = data_dir.drive_id
             shard = b / "shards" / "00" / "a-shard"
             for path in (b / CATALOG_FILE_NAME, b / CONTROL_FILE_NAME, shard):
                 path.write_bytes(b"content")
-            site.is_damaged = True
-            sites.take_out(site, "damaged")
-            sites.reinitialize(site)
-            assert site.drive is not None
-            assert not site.is_damaged
-            assert read_identity(b).drive_id == site.drive_id != old
+            data_dir.is_damaged = True
+            sites.take_out(data_dir, "damaged")
+            sites.reinitialize(data_dir)
+            assert data_dir.drive is not None
+            assert not data_dir.is_damaged
+            assert read_identity(b).drive_id == data_dir.drive_id != old
             assert shard.read_bytes() == b"content"
             assert sorted(path.name for path in (b / QUARANTINE_NAME).iterdir()) == [
                 f"{old}-{CATALOG_FILE_NAME}",
                 f"{old}-{CONTROL_FILE_NAME}",
             ]
-            return site.slot
+            return data_dir.slot
 
     slot = asyncio.run(story())
     assert start(a, b)["b"][1] == slot
 
 
-def test_a_filesystem_that_failed_is_doubted_until_it_is_renewed(pair):
-    """It may have lost the last of what it confirmed; a restart in between changes nothing about that."""
+def test_suspect_flag_survives_restart_until_the_drive_is_reinitialized(pair):
+    """The drive may have lost its last acknowledged writes."""
 
     async def suspect():
         async with opened(*pair) as (sites, control):
@@ -299,23 +299,23 @@ def test_a_filesystem_that_failed_is_doubted_until_it_is_renewed(pair):
 
     async def reinitialize():
         async with opened(*pair) as (sites, control):
-            site = sites.sites[1]
-            assert [site.is_suspect for site in sites.sites] == [False, True]
-            (site.directory / CATALOG_FILE_NAME).write_bytes(b"content")
-            sites.take_out(site, "its filesystem failed")
-            sites.reinitialize(site)
-            await sites.record(control, site)
-            assert not site.is_suspect
-            # Nobody would look at it.
-            assert list((site.directory / QUARANTINE_NAME).iterdir()) == []
+            data_dir = sites.sites[1]
+            assert [data_dir.is_suspect for data_dir in sites.sites] == [False, True]
+            (data_dir.directory / CATALOG_FILE_NAME).write_bytes(b"content")
+            sites.take_out(data_dir, "its filesystem failed")
+            sites.reinitialize(data_dir)
+            await sites.record(control, data_dir)
+            assert not data_dir.is_suspect
+            # A merely suspect catalog is deleted, not quarantined.
+            assert list((data_dir.directory / QUARANTINE_NAME).iterdir()) == []
 
     asyncio.run(suspect())
     asyncio.run(reinitialize())
     assert start(*pair)["b"][2] == ""
 
 
-def test_every_run_is_signed_and_signed_off(pair):
-    """That is what tells an older copy of a drive from the drive."""
+def test_each_run_records_a_higher_number_and_a_clean_shutdown(pair):
+    """This distinguishes a drive from a stale copy of it."""
     b = pair[1]
     runs = []
     for _ in range(2):
@@ -328,8 +328,7 @@ def test_every_run_is_signed_and_signed_off(pair):
     assert runs[0] < runs[1]
 
 
-def test_a_first_start_says_why_a_directory_cannot_be_used(tmp_path, monkeypatch):
-    """A filesystem without locks, say: a person reads it at the first start."""
+def test_bootstrap_on_filesystem_without_locks_reports_the_cause(tmp_path, monkeypatch):
 
     def refuse(*_):
         raise OSError(errno.ENOLCK, "no locks available")

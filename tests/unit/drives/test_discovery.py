@@ -1,4 +1,4 @@
-"""What can be seen of directories, and around them, before a start touches anything."""
+"""Directory discovery: the read-only probes of data directories and their surroundings."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from objstore.drives import discovery as directory_look
+from objstore.drives import discovery
 from objstore.drives.discovery import discover_directories, missing_mount
 from objstore.drives.file_owners import user_name
 from objstore.model.instant import Instant
@@ -19,14 +19,14 @@ from objstore.storage.store_mark import StoreMark, write_mark
 
 @pytest.fixture
 def mounts(monkeypatch):
-    """Places that count as mount points."""
+    """The set of paths that count as mount points."""
     points = {Path("/")}
     monkeypatch.setattr(Path, "is_mount", lambda path: path in points)
     return points
 
 
-def test_a_mount_that_the_machine_names_is_missed(tmp_path, mounts):
-    """What is beneath it is the system's disk: nobody wants the data there."""
+def test_unmounted_fstab_entry_is_reported_as_missing_mount(tmp_path, mounts):
+    """The data would otherwise go to the system disk."""
     table = tmp_path / "fstab"
     point = tmp_path / "a disk"
     table.write_text(
@@ -39,8 +39,8 @@ def test_a_mount_that_the_machine_names_is_missed(tmp_path, mounts):
     assert missing_mount(point, [point], wanted=table) == ""
 
 
-def test_an_empty_directory_beside_mounted_drives_is_a_missing_one(tmp_path, mounts):
-    """/mnt/a and /mnt/b are mounted, /mnt/c is empty: its drive is not there."""
+def test_empty_directory_beside_mounted_drives_is_reported_as_missing_mount(tmp_path, mounts):
+    """For example, /mnt/a and /mnt/b are mounted, and /mnt/c is empty."""
     a, c, table = tmp_path / "a", tmp_path / "c", tmp_path / "none"
     a.mkdir()
     c.mkdir()
@@ -48,29 +48,29 @@ def test_an_empty_directory_beside_mounted_drives_is_a_missing_one(tmp_path, mou
     mounts.add(a)
     for directory in (c, c / "data"):
         assert "nothing is mounted" in missing_mount(directory, [a / "data", c], wanted=table)
-    # A directory that is not there, or one that was made in the empty place, is meant.
+    # A nonexistent directory, or a new subdirectory of the empty one, is taken as intended.
     assert missing_mount(tmp_path / "d", [a], wanted=table) == ""
     (c / "data").mkdir()
     assert missing_mount(c / "data", [a], wanted=table) == ""
 
 
-def test_a_filesystem_made_for_a_place_is_a_new_drive(tmp_path, monkeypatch):
-    """A whole filesystem at the mount point, and nothing in it: that is how a dead drive is replaced."""
+def test_empty_filesystem_root_counts_as_a_new_drive(tmp_path, monkeypatch):
+    """This is how a dead drive is replaced at its mount point."""
     table = tmp_path / "mountinfo"
     new, part = tmp_path / "new", tmp_path / "part"
     for directory in (new, part):
         directory.mkdir()
     table.write_text(f"1 0 8:1 / {new} rw - ext4 x rw\n2 0 8:1 /dir {part} rw - ext4 x rw\n")
-    monkeypatch.setattr(directory_look, "_MOUNTS", table)
+    monkeypatch.setattr(discovery, "_MOUNTS", table)
     seen, known = discover_directories([new, part])
     assert known is None
     assert [s.is_prepared for s in seen] == [True, False]
 
 
-def test_a_directory_of_another_user_is_told_so(tmp_path, monkeypatch):
-    """After a first start with sudo, one without is refused: "cannot be written" does not say what to do."""
+def test_unwritable_directory_error_names_the_owner_or_mode(tmp_path, monkeypatch):
+    """After a first start with sudo, "cannot be written" alone would not tell the operator what to do."""
     identity = DriveIdentity("store", DriveId("drive"), Instant(0))
-    monkeypatch.setattr(directory_look, "read_identity", lambda _directory: identity)
+    monkeypatch.setattr(discovery, "read_identity", lambda _directory: identity)
     monkeypatch.setattr(os, "access", lambda *_arguments: False)
     tmp_path.chmod(0o500)
     owner = user_name(os.geteuid())
@@ -83,15 +83,15 @@ def test_a_directory_of_another_user_is_told_so(tmp_path, monkeypatch):
         assert seen.cause == cause
 
 
-def test_neighbours_know_what_a_new_filesystem_was_part_of(tmp_path, monkeypatch):
-    """Started alone after its drive was wiped, it would begin a new store, and everything would seem to be gone."""
+def test_wiped_drive_is_recognized_from_a_sibling_drives_store_mark(tmp_path, monkeypatch):
+    """Started alone, it would otherwise become a new, empty store."""
     old, wiped = tmp_path / "old", tmp_path / "wiped"
     wiped.mkdir()
     drive = DriveId("d0")
     format_drive(old, DriveIdentity("store", drive, Instant(1)))
     directories = (str(old), str(wiped))
     write_mark(old, StoreMark(drive, run=1, is_closed=True, directories=directories))
-    monkeypatch.setattr(directory_look, "_is_filesystem", lambda _path: True)
+    monkeypatch.setattr(discovery, "_is_filesystem", lambda _path: True)
     [seen], _ = discover_directories([wiped])
     assert seen.is_prepared
     assert f"{old} belongs to a store" in seen.missing_mount_hint

@@ -1,4 +1,4 @@
-"""Data that would be gone with its container, or the next start of the machine."""
+"""Detection of data directories that do not outlive their container or a reboot."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ MACHINE = "28 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw\n"
         ("nonsense\n", {}),
     ],
 )
-def test_data_that_will_not_last_is_found(tmp_path, mounts, found):
+def test_container_layers_anonymous_volumes_and_tmpfs_are_ephemeral(tmp_path, mounts, found):
     """`docker run` without `-v`, or with another path than the server's, loses everything at the next upgrade."""
     file = tmp_path / "mountinfo"
     file.write_text(mounts, encoding="utf-8")

@@ -1,4 +1,4 @@
-"""Connections must never take the files that drives need: a drive without one looks broken."""
+"""The file descriptor budget, which keeps connections from using the descriptors that drives need."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from objstore.model.startup import StartupError
 
 @pytest.fixture
 def machine(monkeypatch):
-    """A machine that grants so many files; what was asked of it."""
+    """Set fake open file limits, and return the list of `setrlimit` calls."""
     asked = []
 
     def grants(soft, hard):
@@ -31,8 +31,8 @@ def machine(monkeypatch):
     return grants
 
 
-def test_the_limit_is_raised_as_far_as_the_machine_lets_it(machine):
-    """The usual soft limit of 1,024 is for programs that use select."""
+def test_soft_limit_is_raised_to_the_hard_limit(machine):
+    """The usual soft limit of 1,024 exists for programs that use `select`."""
     assert machine(1_024, 524_288) == []
     raise_file_limit(4_096, 6)
     assert machine(1_024, resource.RLIM_INFINITY) == [(524_288, 524_288)]
@@ -40,16 +40,16 @@ def test_the_limit_is_raised_as_far_as_the_machine_lets_it(machine):
     assert machine(0, 0)[1:] == [(1 << 20, resource.RLIM_INFINITY)]
 
 
-def test_a_mac_is_asked_for_what_it_grants(machine, monkeypatch):
-    """It names no limit and refuses a million: no server would start there."""
+def test_soft_limit_on_macos_is_capped(machine, monkeypatch):
+    """macOS reports no hard limit, but rejects a soft limit of a million."""
     monkeypatch.setattr(sys, "platform", "darwin")
     asked = machine(256, resource.RLIM_INFINITY)
     raise_file_limit(4_096, 5)
     assert asked == [(10_240, resource.RLIM_INFINITY)]
 
 
-def test_numbers_that_cannot_hold_together_are_refused(machine):
-    """At the start, with what to change; not when the last file is gone."""
+def test_limit_too_low_for_max_connections_fails_startup(machine):
+    """The error says what to change."""
     machine(256, 256)
     with pytest.raises(StartupError, match="only 256 files") as refusal:
         raise_file_limit(200, 6)
@@ -57,8 +57,8 @@ def test_numbers_that_cannot_hold_together_are_refused(machine):
     raise_file_limit(100, 2)
 
 
-def test_shards_stay_open_only_with_what_is_left_over(machine):
-    """A busy store would take the last file otherwise, a few seconds after the start."""
+def test_shard_file_cache_gets_only_the_remaining_descriptors(machine):
+    """A busy store would otherwise run out of descriptors within seconds."""
     settings = build_settings({"dirs": (Path("a"), Path("b")), "connections_max": 100})
     machine(300, 300)
     kept = drive_settings(settings).cache_size
@@ -67,8 +67,8 @@ def test_shards_stay_open_only_with_what_is_left_over(machine):
     assert drive_settings(settings).cache_size == 256
 
 
-def test_what_fits_is_what_a_start_accepts(machine):
-    """The test kit takes fewer connections where few files may be open, and must neither be refused nor waste any."""
+def test_connections_that_fit_is_the_exact_startup_limit(machine):
+    """The test kit uses this to choose its connection limit."""
     machine(1_024, 1_024)
     fit = connections_that_fit(3)
     raise_file_limit(fit, 3)

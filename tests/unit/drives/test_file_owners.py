@@ -1,4 +1,4 @@
-"""Files of a store that belong to somebody else."""
+"""Detection of store files that belong to another user."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from objstore.drives.file_owners import foreign_files, refuse_foreign, require_r
 from objstore.model.startup import StartupError
 
 
-def test_a_file_of_another_user_is_named_with_its_owner_and_what_helps(tmp_path, monkeypatch):
-    """A restore as root is the usual cause, and "unable to open database file" leads nobody there."""
+def test_inaccessible_file_error_names_the_owner_and_suggests_chown(tmp_path, monkeypatch):
+    """A restore as root is the usual cause, and "unable to open database file" does not reveal that."""
     for name in ("a", "b"):
         (tmp_path / name / "shards").mkdir(parents=True)
         (tmp_path / name / "catalog.sqlite").touch()
@@ -26,8 +26,8 @@ def test_a_file_of_another_user_is_named_with_its_owner_and_what_helps(tmp_path,
     assert "chown -R" in refusal.next_step
 
 
-def test_a_command_of_another_user_says_whose_store_it_is(tmp_path, monkeypatch):
-    """`check` and `backup` run by hand, or from somebody's crontab, ended in a traceback."""
+def test_unreadable_store_error_names_the_owner(tmp_path, monkeypatch):
+    """`check` and `backup` must not end in a traceback when another user runs them."""
     require_readable([tmp_path, tmp_path / "not-there"])
     monkeypatch.setattr(os, "access", lambda *_, **__: False)
     with pytest.raises(StartupError, match=f"{tmp_path} belongs to .* may not read it"):

@@ -1,4 +1,4 @@
-"""The stores of a node: founded once, opened for what they are, and let go of before anybody else takes the file."""
+"""The replicated catalog of a standalone node: bootstrap, reopening, drive loss and ring changes."""
 
 from __future__ import annotations
 
@@ -41,14 +41,14 @@ def sites(tmp_path):
 
 @asynccontextmanager
 async def opened(sites, *, fresh=()):
-    """The stores of a node, kept by their keeper."""
+    """Open the replica stores and run their local coordinator."""
     async with SqliteControlStore.open(sites[0].directory.parent / "control.sqlite") as control:
         replicas = NodeReplicas(control)
         replicas.coordinator.retry_timeout_s = replicas.catalog.retry_timeout_s = (
-            600.0  # every store looks slow on a busy machine
+            600.0  # a busy test machine must not cause timeouts
         )
         await replicas.open(sites, fresh=fresh)
-        keeping = asyncio.create_task(replicas.coordinator.run())  # noqa: TID251 - ended below, whatever happens
+        keeping = asyncio.create_task(replicas.coordinator.run())  # noqa: TID251 - cancelled in the `finally` block
         try:
             yield replicas, control
         finally:
@@ -69,18 +69,18 @@ async def open_bucket(replicas):
     await replicas.catalog.submit_all(BUCKET, OpenShard, op_id=KIT.next_id(), at=KIT.at)
 
 
-async def first_life(sites):
-    """Make everything, and write once."""
+async def bootstrap(sites):
+    """Bootstrap the catalog and write one object."""
     async with opened(sites) as (replicas, _):
         await open_bucket(replicas)
         await write(replicas, b"1")
 
 
-def test_a_store_is_founded_once_and_found_again(sites):
-    """The second start must not make members that know nothing (trap T2)."""
+def test_restart_reopens_the_catalog_without_a_second_bootstrap(sites):
+    """A second bootstrap would create empty voters (trap T2)."""
 
     async def scenario():
-        await first_life(sites)
+        await bootstrap(sites)
         async with opened(sites) as (replicas, control):
             assert await found(replicas) == b"1"
             await until(
@@ -93,11 +93,11 @@ def test_a_store_is_founded_once_and_found_again(sites):
 
 
 @pytest.mark.parametrize("is_left_empty", [False, True])
-def test_a_catalogue_that_is_gone_is_not_begun_again_under_the_same_name(sites, is_left_empty):
-    """An empty replica with the id of one that voted would forget its votes (trap T2); the others go on."""
+def test_lost_catalog_file_is_not_recreated_under_the_same_replica_id(sites, is_left_empty):
+    """An empty replica with a voter's ID would have forgotten its promises (trap T2). The others keep serving."""
 
     async def scenario():
-        await first_life(sites)
+        await bootstrap(sites)
         path = sites[0].directory / CATALOG_FILE_NAME
         path.unlink()
         if is_left_empty:
@@ -112,11 +112,11 @@ def test_a_catalogue_that_is_gone_is_not_begun_again_under_the_same_name(sites, 
     asyncio.run(scenario())
 
 
-def test_a_catalogue_of_a_newer_version_stays_as_it_is(sites):
-    """Somebody started an old program: nothing is lost by that."""
+def test_catalog_file_in_newer_format_is_left_unchanged(sites):
+    """Starting an older release by mistake must lose nothing."""
 
     async def scenario():
-        await first_life(sites)
+        await bootstrap(sites)
         path = sites[1].directory / CATALOG_FILE_NAME
         with closing(apsw.Connection(str(path))) as connection:
             connection.execute(f"PRAGMA user_version={FORMAT_VERSION + 1}")
@@ -129,8 +129,8 @@ def test_a_catalogue_of_a_newer_version_stays_as_it_is(sites):
     asyncio.run(scenario())
 
 
-def test_the_catalogue_of_one_directory_becomes_the_first_replica(sites):
-    """More directories are named at the next start: what is there is copied to the others, which then vote."""
+def test_unreplicated_catalog_is_copied_to_added_directories(sites):
+    """The new replicas then become voters."""
 
     async def scenario():
         writer = CatalogWriter(
@@ -150,18 +150,18 @@ def test_the_catalogue_of_one_directory_becomes_the_first_replica(sites):
     asyncio.run(scenario())
 
 
-def test_a_drive_that_left_comes_back_when_nothing_is_at_work_in_its_file(sites):
-    """Two writers of one file would be two histories."""
+def test_removed_replica_store_rejoins_after_releasing_its_file(sites):
+    """Two writers of one file would corrupt it."""
 
     async def scenario():
-        await first_life(sites)
+        await bootstrap(sites)
         async with opened(sites) as (replicas, _):
-            site = sites[0]
-            replicas.leave(site.drive_id, DriveUnavailable("unmounted"))
+            data_dir = sites[0]
+            replicas.leave(data_dir.drive_id, DriveUnavailable("unmounted"))
             await write(replicas, b"2")
-            await until(lambda: replicas.is_released(site.drive_id))
-            replicas.join(site, is_new=False)
-            assert replicas.fault_of(site.drive_id) is None
+            await until(lambda: replicas.is_released(data_dir.drive_id))
+            replicas.join(data_dir, is_new=False)
+            assert replicas.fault_of(data_dir.drive_id) is None
             for other in sites[1:]:
                 replicas.leave(other.drive_id, DriveUnavailable("unmounted"))
                 await until(lambda other=other: replicas.is_released(other.drive_id))
@@ -173,12 +173,12 @@ def test_a_drive_that_left_comes_back_when_nothing_is_at_work_in_its_file(sites)
     asyncio.run(scenario())
 
 
-def test_drives_of_other_nodes_keep_their_place_in_the_ring(sites):
-    """Each node that starts would take all partitions for itself."""
+def test_ring_update_keeps_the_drives_of_other_nodes(sites):
+    """Otherwise each starting node would take all partitions."""
 
     async def scenario():
         async with opened(sites) as (replicas, control):
-            drives = [site.drive_id for site in sites]
+            drives = [data_dir.drive_id for data_dir in sites]
             own, others = {"": drives}, {"n2": ["x1", "x2"], "n3": ["y1"]}
             for node, names in (own | others).items():
                 for drive in names:
@@ -197,12 +197,12 @@ def test_drives_of_other_nodes_keep_their_place_in_the_ring(sites):
     asyncio.run(scenario())
 
 
-def test_a_new_ring_is_published_only_for_other_drives(sites):
-    """Each version moves replicas: there must be a reason. Everybody but the new drive keeps what it has."""
+def test_ring_is_republished_only_if_the_drives_change(sites):
+    """Each ring version moves replicas, and only those for the new drive may move."""
 
     async def scenario():
         async with opened(sites) as (replicas, control):
-            drives = [site.drive_id for site in sites]
+            drives = [data_dir.drive_id for data_dir in sites]
             await replicas.place(list(reversed(drives)))
             assert len(await control.list("rings/metadata/")) == 1
             await replicas.place([*drives, DriveId("drive-3")])

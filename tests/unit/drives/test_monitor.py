@@ -1,4 +1,4 @@
-"""What a look at a directory finds, when a directory is believed again, and what the watch of a node makes of it."""
+"""The drive monitor: health checks of a directory, write probes, and recovery on a running node."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ import pytest
 from objstore.clock import SystemClock
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.config.settings import Settings, StorageSettings
-from objstore.drives import failed_mount
-from objstore.drives import monitor as drive_watch
+from objstore.drives import failed_mount, monitor
 from objstore.drives.directories import DataDirectory
 from objstore.drives.failed_mount import FailedMount
 from objstore.drives.monitor import DriveState, check_directory, verify_writable
@@ -43,8 +42,8 @@ BUCKET = bucket_record()
 
 
 @pytest.fixture
-def site(tmp_path):
-    """A directory with a drive and the files of its catalogue, as the node remembers it while it is out of service."""
+def data_dir(tmp_path):
+    """An offline data directory with a formatted drive and its database files."""
     directory = tmp_path / "d0"
     identity = DriveIdentity("cluster-1", DriveId("drive-1"), Instant(7))
     format_drive(directory, identity)
@@ -54,89 +53,90 @@ def site(tmp_path):
     return DataDirectory(directory, identity.drive_id, device=status.st_dev, inode=status.st_ino)
 
 
-def test_a_directory_in_order(site):
-    """Everything else in this file is a difference from it."""
-    assert check_directory(site) is DriveState.FINE
+def test_intact_directory_is_healthy(data_dir):
+    assert check_directory(data_dir) is DriveState.FINE
 
 
-def test_an_emptied_directory_is_blank(site):
-    """It is the same directory, so that it may be formatted anew."""
-    for path in sorted(site.directory.rglob("*"), reverse=True):
+def test_wiped_directory_is_blank(data_dir):
+    """It has the same inode, so it may be reformatted."""
+    for path in sorted(data_dir.directory.rglob("*"), reverse=True):
         path.rmdir() if path.is_dir() else path.unlink()
-    assert check_directory(site) is DriveState.BLANK
+    assert check_directory(data_dir) is DriveState.BLANK
 
 
-def test_a_missing_mount_is_never_taken_for_a_wiped_drive(site, tmp_path):
-    """Formatting what is beneath a mount point would fill the wrong filesystem."""
-    site.directory.rename(tmp_path / "elsewhere")
-    assert check_directory(site) is DriveState.MISSING
-    site.directory.mkdir()
-    assert check_directory(site) is DriveState.ANOTHER
+def test_missing_mount_is_not_mistaken_for_a_wiped_drive(data_dir, tmp_path):
+    """Formatting below a mount point would fill the wrong filesystem."""
+    data_dir.directory.rename(tmp_path / "elsewhere")
+    assert check_directory(data_dir) is DriveState.MISSING
+    data_dir.directory.mkdir()
+    assert check_directory(data_dir) is DriveState.ANOTHER
 
 
-def test_a_drive_that_is_mounted_again_is_known_by_its_identity(site):
-    """Device numbers change with a new mount; while the drive is in service they must not."""
-    site.device += 1
-    assert check_directory(site) is DriveState.FINE
-    site.drive = object()
-    assert check_directory(site) is DriveState.ANOTHER
+def test_new_device_number_is_accepted_only_while_the_drive_is_offline(data_dir):
+    """A remount can change the device number."""
+    data_dir.device += 1
+    assert check_directory(data_dir) is DriveState.FINE
+    data_dir.drive = object()
+    assert check_directory(data_dir) is DriveState.ANOTHER
 
 
 @pytest.mark.parametrize("name", [CATALOG_FILE_NAME, CONTROL_FILE_NAME])
-def test_files_that_are_gone_are_noticed(site, name):
-    """Open handles go on working, and what is written through them is gone with the process."""
-    (site.directory / name).unlink()
-    assert check_directory(site) is DriveState.NO_CATALOG
+def test_deleted_database_file_is_detected(data_dir, name):
+    """Open descriptors keep working, but their writes are lost when the process exits."""
+    (data_dir.directory / name).unlink()
+    assert check_directory(data_dir) is DriveState.NO_CATALOG
 
 
-def test_an_identity_that_is_gone_or_foreign(site):
-    """What else is in the directory then belongs to nobody."""
-    renew_identity(site.directory, DriveIdentity("cluster-1", DriveId("other"), Instant(8)))
-    assert check_directory(site) is DriveState.DAMAGED
-    (site.directory / IDENTITY_NAME).unlink()
-    assert check_directory(site) is DriveState.DAMAGED
+def test_foreign_or_missing_identity_file_is_reported_as_damage(data_dir):
+    renew_identity(data_dir.directory, DriveIdentity("cluster-1", DriveId("other"), Instant(8)))
+    assert check_directory(data_dir) is DriveState.DAMAGED
+    (data_dir.directory / IDENTITY_NAME).unlink()
+    assert check_directory(data_dir) is DriveState.DAMAGED
 
 
-def test_a_filesystem_that_failed_rests_until_it_is_mounted_again(site, monkeypatch):
-    """A new mount has forgotten the error. Who is needed for a majority is tried soon, who is not later, and ever later."""
-    verify_writable(site)
-    site.failed_mount = FailedMount(site.directory, failures=1)
+def test_failed_filesystem_is_retried_after_remount_or_backoff(data_dir, monkeypatch):
+    """A drive that a majority needs has a shorter backoff."""
+    verify_writable(data_dir)
+    data_dir.failed_mount = FailedMount(data_dir.directory, failures=1)
     with pytest.raises(DriveUnavailable, match="not been remounted"):
-        verify_writable(site, is_needed=True)
+        verify_writable(data_dir, is_needed=True)
     monkeypatch.setattr(failed_mount, "NEEDED_BACKOFF_S", 0.0)
-    verify_writable(site, is_needed=True)
+    verify_writable(data_dir, is_needed=True)
     with pytest.raises(DriveUnavailable, match="not been remounted"):
-        verify_writable(site)
-    site.failed_mount = FailedMount(Path("/proc"), failures=9)
-    verify_writable(site)
-    assert os.listdir(site.directory / "tmp") == []
+        verify_writable(data_dir)
+    data_dir.failed_mount = FailedMount(Path("/proc"), failures=9)
+    verify_writable(data_dir)
+    assert os.listdir(data_dir.directory / "tmp") == []
 
 
-def test_files_that_are_open_are_not_believed_after_a_failure(site):
-    """Only what nobody has open is read from the drive again, and not from what the kernel remembers of it."""
-    site.failed_mount = FailedMount(Path("/proc"), failures=1)
-    with (site.directory / CATALOG_FILE_NAME).open(), pytest.raises(DriveUnavailable, match="open"):
-        verify_writable(site)
-    verify_writable(site)
+def test_failed_filesystem_is_not_retried_while_its_catalog_is_open(data_dir):
+    """Only a closed file is read from the drive again instead of the page cache."""
+    data_dir.failed_mount = FailedMount(Path("/proc"), failures=1)
+    with (
+        (data_dir.directory / CATALOG_FILE_NAME).open(),
+        pytest.raises(DriveUnavailable, match="open"),
+    ):
+        verify_writable(data_dir)
+    verify_writable(data_dir)
 
 
-def test_a_directory_that_cannot_be_written_is_not_believed(site):
-    """A filesystem that an error made read-only does not always say so."""
-    (site.directory / "tmp").rmdir()
+def test_write_probe_in_unwritable_directory_fails(data_dir):
+    """A filesystem that became read-only after an error does not always show that in its mount flags."""
+    (data_dir.directory / "tmp").rmdir()
     with pytest.raises(DriveUnavailable, match="cannot be written"):
-        verify_writable(site)
+        verify_writable(data_dir)
 
 
-def test_a_filesystem_that_fails_is_told_from_one_with_something_else_in_it(site, monkeypatch):
-    """Some answer nothing but errors then, also when asked whether the directory is there."""
-    monkeypatch.setattr(type(site.directory), "stat", failing(errno.EIO))
-    assert check_directory(site) is DriveState.FAILING
-    monkeypatch.setattr(type(site.directory), "stat", failing(errno.EACCES))
-    assert check_directory(site) is DriveState.DAMAGED
+def test_io_error_is_a_failing_filesystem_and_permission_error_is_not(data_dir, monkeypatch):
+    """Some failed filesystems return errors even for `stat`."""
+    monkeypatch.setattr(type(data_dir.directory), "stat", failing(errno.EIO))
+    assert check_directory(data_dir) is DriveState.FAILING
+    monkeypatch.setattr(type(data_dir.directory), "stat", failing(errno.EACCES))
+    assert check_directory(data_dir) is DriveState.DAMAGED
 
 
 def failing(number):
-    """A call of the operating system that fails."""
+    """Return a fake system call that fails with an error number."""
 
     def call(path, **_options):
         raise OSError(number, os.strerror(number), str(path))
@@ -144,18 +144,18 @@ def failing(number):
     return call
 
 
-# --- the watch of a whole node
+# --- the monitor of a running node
 
 
 class Node:
-    """A node on directories of a test, without its gateway."""
+    """A multi-drive node without its gateway."""
 
     def __init__(self, backend):
         self.control, self.sites = backend.control, backend.directories
         self.host, self.catalog = backend.host, backend.catalog
         self.kit = CommandKit(BUCKET.bucket_id)
         for waiting in (self.host, self.catalog):
-            waiting.retry_timeout_s = 600.0  # every store looks slow on a busy machine
+            waiting.retry_timeout_s = 600.0  # a busy test machine must not cause timeouts
 
     async def open_bucket(self):
         await self.catalog.submit_all(BUCKET, OpenShard, op_id=self.kit.next_id(), at=self.kit.at)
@@ -173,7 +173,7 @@ class Node:
     def is_whole(self):
         states = self.host.statistics().states
         return (
-            all(site.drive is not None for site in self.sites.sites)
+            all(data_dir.drive is not None for data_dir in self.sites.sites)
             and not self.host.unaligned()
             and states["offline"] == states["unreadable"] == 0
         )
@@ -181,7 +181,7 @@ class Node:
 
 @asynccontextmanager
 async def open_node(base, *, count=3):
-    """A node with so many directories below `base`, for the length of the block."""
+    """Run a node with `count` directories below `base`."""
     dirs = tuple(base / f"d{number}" for number in range(count))
     async with AsyncExitStack() as stack:
         process = Process(stack, SystemClock(), Metrics(), Readiness())
@@ -192,8 +192,8 @@ async def open_node(base, *, count=3):
 
 
 @pytest.mark.system
-def test_an_error_of_one_filesystem_leaves_the_node_at_work(tmp_path, monkeypatch):
-    """Its drive is out of service as long as that lasts, and then renewed: what it confirmed last may be missing."""
+def test_failing_filesystem_goes_offline_and_is_reinitialized_after_recovery(tmp_path, monkeypatch):
+    """The node keeps serving. The drive may have lost its last acknowledged writes."""
     failed = tmp_path / "d1"
     sound = type(tmp_path).stat
 
@@ -209,45 +209,45 @@ def test_an_error_of_one_filesystem_leaves_the_node_at_work(tmp_path, monkeypatc
         nonlocal is_failing
         async with open_node(tmp_path) as node:
             await node.open_bucket()
-            site = node.sites.sites[1]
-            old, is_failing = site.drive_id, True
-            await until(lambda: site.drive is None)
+            data_dir = node.sites.sites[1]
+            old, is_failing = data_dir.drive_id, True
+            await until(lambda: data_dir.drive is None)
             await node.put(b"k", b"2")
-        async with open_node(tmp_path) as node:  # also while it lasts
+        async with open_node(tmp_path) as node:  # restart while it still fails
             assert await node.found(b"k") == b"2"
-            site = node.sites.sites[1]
-            assert site.is_suspect
+            data_dir = node.sites.sites[1]
+            assert data_dir.is_suspect
             is_failing = False
             await until(node.is_whole)
-            assert site.drive_id != old
-            assert not site.is_suspect
+            assert data_dir.drive_id != old
+            assert not data_dir.is_suspect
             assert await node.found(b"k") == b"2"
 
     asyncio.run(scenario())
 
 
 @pytest.mark.system
-def test_an_idle_filesystem_is_seen_to_fail_and_used_again(tmp_path, monkeypatch):
-    """Nobody writes, and nobody mounts anything again: two of three that failed for a while are back by themselves."""
-    failed, sound = [], drive_watch.replace_file
+def test_write_probe_detects_idle_failure_and_drives_return_without_remount(tmp_path, monkeypatch):
+    """Two of three drives fail temporarily, and no client writes."""
+    failed, sound = [], monitor.replace_file
 
     def replace_file(path, data):
         if path.parent.parent in failed:
             raise OSError(errno.EIO, "Input/output error", str(path))
         sound(path, data)
 
-    monkeypatch.setattr(drive_watch, "replace_file", replace_file)
-    monkeypatch.setattr(drive_watch, "PROBE_EVERY_S", 0.0)
+    monkeypatch.setattr(monitor, "replace_file", replace_file)
+    monkeypatch.setattr(monitor, "PROBE_EVERY_S", 0.0)
     monkeypatch.setattr(failed_mount, "BACKOFF_S", 0.0)
 
     async def scenario():
         async with open_node(tmp_path) as node:
             await node.open_bucket()
             sites = node.sites.sites[:2]
-            for site in sites:  # a control store that loses two under one change ends the process
+            for data_dir in sites:  # losing two control store copies in one write ends the process
                 await until(node.is_led)
-                failed.append(site.directory)
-                await until(lambda site=site: site.drive is None)
+                failed.append(data_dir.directory)
+                await until(lambda data_dir=data_dir: data_dir.drive is None)
             failed.clear()
             await until(node.is_whole)
             await node.put(b"k", b"2")
@@ -256,28 +256,28 @@ def test_an_idle_filesystem_is_seen_to_fail_and_used_again(tmp_path, monkeypatch
     asyncio.run(scenario())
 
 
-def test_drives_that_were_all_away_come_back(tmp_path):
-    """A cable, or a controller: no drive finds a majority of the control store alone, and each would wait for the others."""
+def test_drives_return_after_all_were_offline(tmp_path):
+    """As after a controller failure. No drive has a control store majority alone, so they must not wait for each other."""
 
     async def scenario():
         async with open_node(tmp_path) as node:
             await node.open_bucket()
             sites = node.sites.sites
-            for site in sites:  # a control store that loses two under one change ends the process
-                if site is not sites[-1]:
+            for data_dir in sites:  # losing two control store copies in one write ends the process
+                if data_dir is not sites[-1]:
                     await until(node.is_led)
-                site.directory.rename(site.directory.with_suffix(".away"))
-                await until(lambda site=site: site.drive is None)
-            for site in sites:
-                site.directory.with_suffix(".away").rename(site.directory)
+                data_dir.directory.rename(data_dir.directory.with_suffix(".away"))
+                await until(lambda data_dir=data_dir: data_dir.drive is None)
+            for data_dir in sites:
+                data_dir.directory.with_suffix(".away").rename(data_dir.directory)
             await until(node.is_whole, timeout_s=60)
             assert await node.found(b"k") == b"1"
 
     asyncio.run(scenario())
 
 
-def test_a_drive_that_is_nearly_full_is_looked_at_often(tmp_path, monkeypatch):
-    """Small objects used up half of a small drive's reserve between two looks: deletes need it."""
+def test_nearly_full_drive_is_polled_more_often(tmp_path, monkeypatch):
+    """Small objects could otherwise use up the reserve between two polls."""
     looks = []
 
     def usage(directory, _reserve_bytes):
@@ -291,8 +291,8 @@ def test_a_drive_that_is_nearly_full_is_looked_at_often(tmp_path, monkeypatch):
             reserve_files=0,
         )
 
-    monkeypatch.setattr(drive_watch, "usage_of", usage)
-    monkeypatch.setattr(drive_watch, "LOOK_EVERY_S", 1_000.0)
+    monkeypatch.setattr(monitor, "usage_of", usage)
+    monkeypatch.setattr(monitor, "LOOK_EVERY_S", 1_000.0)
 
     async def scenario():
         async with open_node(tmp_path) as node:
@@ -302,13 +302,13 @@ def test_a_drive_that_is_nearly_full_is_looked_at_often(tmp_path, monkeypatch):
 
 
 @pytest.mark.system
-def test_a_return_that_fails_half_way_is_tried_again(tmp_path, monkeypatch):
-    """The control store may have no room, or no majority, for a moment."""
+def test_partly_failed_drive_recovery_is_retried(tmp_path, monkeypatch):
+    """The control store may briefly be full or lack a majority."""
 
     async def scenario():
         async with open_node(tmp_path) as node:
             await node.open_bucket()
-            site, refusals = (
+            data_dir, refusals = (
                 node.sites.sites[1],
                 iter([StorageFull("no room"), StorageFull("no room")]),
             )
@@ -320,39 +320,39 @@ def test_a_return_that_fails_half_way_is_tried_again(tmp_path, monkeypatch):
                 await adopt(name, path, **options)
 
             monkeypatch.setattr(node.control, "adopt", adopt_later)
-            old, site.is_suspect = site.drive_id, True
-            await until(lambda: site.drive_id != old)
+            old, data_dir.is_suspect = data_dir.drive_id, True
+            await until(lambda: data_dir.drive_id != old)
             await until(node.is_whole)
             assert next(refusals, None) is None
-            assert node.sites.drives[site.slot] is site.drive
+            assert node.sites.drives[data_dir.slot] is data_dir.drive
 
     asyncio.run(scenario())
 
 
 @pytest.mark.system
-def test_a_doubted_catalogue_is_kept_while_other_drives_need_it(tmp_path):
-    """Another one may fail between the decision to renew it and the renewal."""
+def test_suspect_catalog_is_not_discarded_while_a_majority_needs_it(tmp_path):
+    """Another drive may fail between the decision to reinitialize and the reinitialization."""
 
     async def scenario():
         async with open_node(tmp_path, count=6) as node:
             await node.open_bucket()
-            site, other = node.sites.sites[1:3]
-            old, site.is_suspect = site.drive_id, True
-            await until(lambda: site.drive is None)
+            data_dir, other = node.sites.sites[1:3]
+            old, data_dir.is_suspect = data_dir.drive_id, True
+            await until(lambda: data_dir.drive is None)
             other.directory.rename(tmp_path / "elsewhere")
             await until(lambda: other.drive is None)
-            await until(lambda: site.drive is not None)
-            assert site.drive_id == old
+            await until(lambda: data_dir.drive is not None)
+            assert data_dir.drive_id == old
             await until(lambda: node.host.statistics().states["leader"] == PARTITIONS_COUNT)
             (tmp_path / "elsewhere").rename(other.directory)
-            await until(lambda: site.drive_id != old)
+            await until(lambda: data_dir.drive_id != old)
             await until(node.is_whole)
 
     asyncio.run(scenario())
 
 
-def test_a_newer_catalogue_is_not_doubted(tmp_path):
-    """Somebody started an old program: the filesystem is innocent, and the right one finds everything."""
+def test_catalog_in_newer_format_does_not_make_the_drive_suspect(tmp_path):
+    """After an older release was started by mistake, the right one must find everything."""
 
     def stamp(version):
         with closing(apsw.Connection(str(tmp_path / "d1" / CATALOG_FILE_NAME))) as connection:
@@ -375,31 +375,31 @@ def test_a_newer_catalogue_is_not_doubted(tmp_path):
 
 
 @pytest.mark.system
-def test_a_directory_that_is_still_being_emptied_is_left_alone(tmp_path, monkeypatch):
-    """What is written into it meanwhile would be removed, too, or only half of it."""
+def test_directory_is_not_reused_while_files_are_still_being_deleted(tmp_path, monkeypatch):
+    """New files would be deleted too, possibly only in part."""
     left, out_of_service = [], []
-    last_change = drive_watch._last_change
+    last_change = monitor._last_change
 
     def look(directory):
-        if left:  # between any two looks another name is removed
+        if left:  # delete one more directory before each poll
             left.pop().rmdir()
-            out_of_service.append(site.drive is None)
+            out_of_service.append(data_dir.drive is None)
         return last_change(directory)
 
-    monkeypatch.setattr(drive_watch, "_last_change", look)
-    monkeypatch.setattr(drive_watch, "LOOK_EVERY_S", 0.05)
+    monkeypatch.setattr(monitor, "_last_change", look)
+    monkeypatch.setattr(monitor, "LOOK_EVERY_S", 0.05)
 
     async def scenario():
-        nonlocal site
+        nonlocal data_dir
         async with open_node(tmp_path) as node:
             await node.open_bucket()
-            site = node.sites.sites[1]
-            left.extend(sorted((site.directory / "shards").iterdir())[:8])
-            (site.directory / CATALOG_FILE_NAME).unlink()
+            data_dir = node.sites.sites[1]
+            left.extend(sorted((data_dir.directory / "shards").iterdir())[:8])
+            (data_dir.directory / CATALOG_FILE_NAME).unlink()
             await until(lambda: not left)
             await until(node.is_whole)
 
-    site = None
+    data_dir = None
     asyncio.run(scenario())
     assert out_of_service == [False] + [True] * (len(out_of_service) - 1)
-    assert len(out_of_service) == 8 > drive_watch.SETTLED_POLLS
+    assert len(out_of_service) == 8 > monitor.SETTLED_POLLS

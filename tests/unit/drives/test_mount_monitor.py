@@ -1,4 +1,4 @@
-"""Whether a directory lies on a filesystem that the kernel has read anew since."""
+"""Detection of a remount of the filesystem that holds a directory."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.system
 
 @pytest.fixture
 def drive(tmp_path):
-    """One filesystem of its own."""
+    """A loop device with its own filesystem."""
     require("drives")
     with LoopDrives(tmp_path, count=1, size_mib=16) as drives:
         yield drives
@@ -28,19 +28,16 @@ def is_another_when_mounted_again(drives, number):
     return watch.was_unmounted(directory) and watch.was_unmounted(directory)
 
 
-def test_a_filesystem_that_was_mounted_again_is_another(tmp_path):
-    """Its mount has the same number and the same options as before; taken for the old one, the drive never returns.
-
-    One of them may be the old one: where a container begins in this moment, that has it still.
-    """
+def test_remount_is_detected(tmp_path):
+    """The new mount has the same ID and options. One success is enough: a starting container can keep an old mount alive."""
     require("drives")
     with LoopDrives(tmp_path, count=4, size_mib=16) as drives:
         assert any(is_another_when_mounted_again(drives, number) for number in range(4))
         assert not MountMonitor(drives.directories[0]).was_unmounted(drives.directories[0])
 
 
-def test_a_filesystem_that_somebody_holds_is_the_old_one(drive):
-    """Unmounted lazily and mounted again it is what it was, errors and all, as long as a file is open."""
+def test_lazy_remount_with_an_open_file_is_not_a_remount(drive):
+    """The kernel reuses the old filesystem instance, including its errors."""
     directory = drive.directories[0]
     with (directory / "file").open("w"):
         watch = MountMonitor(directory)
@@ -50,8 +47,8 @@ def test_a_filesystem_that_somebody_holds_is_the_old_one(drive):
     assert not watch.was_unmounted(directory), "the second mount has it still"
 
 
-def test_a_directory_that_answers_errors_is_another_once_it_answers(tmp_path):
-    """XFS shuts itself down: not even its root can be looked at, so nothing of it can be remembered."""
+def test_recovery_from_stat_errors_counts_as_a_remount(tmp_path):
+    """After XFS shuts down, even `stat` of its root fails."""
     directory = tmp_path / "d"
     watch = MountMonitor(directory)
     assert not watch.was_unmounted(directory)

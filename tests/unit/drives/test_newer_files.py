@@ -1,4 +1,4 @@
-"""Each file that a directory has names its format, and a newer one is found before anything is made of it."""
+"""Detection of files in a newer format."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from objstore.storage.store_mark import StoreMark, write_mark
 
 @pytest.fixture
 def drive(tmp_path):
-    """A directory with one of each file."""
+    """A data directory with one file of each kind."""
     format_drive(tmp_path, DriveIdentity("store", DriveId("d"), Instant(0)))
     write_mark(tmp_path, StoreMark(DriveId("d"), 1, True, (str(tmp_path),)))
     open_control_writer(tmp_path / "control.sqlite").close()
@@ -25,8 +25,8 @@ def drive(tmp_path):
     return tmp_path
 
 
-def test_files_of_this_version_are_not_newer(drive):
-    """Nor is what cannot be read: others say what is wrong with that."""
+def test_current_and_unreadable_files_are_not_reported_as_newer(drive):
+    """Other checks report unreadable files."""
     assert newer_file(drive) == ""
     (drive / "objstore-drive.json").write_bytes(b"\x00")
     (drive / "catalog.sqlite").write_bytes(b"no database")
@@ -35,15 +35,14 @@ def test_files_of_this_version_are_not_newer(drive):
 
 
 @pytest.mark.parametrize("name", ["objstore-drive.json", "objstore-store.json"])
-def test_a_newer_json_file(drive, name):
-    """Whatever else it may say."""
+def test_json_file_in_newer_format_is_reported(drive, name):
     (drive / name).write_bytes(msgspec.json.encode({"format_version": 2, "news": []}))
     assert newer_file(drive) == name
 
 
 @pytest.mark.parametrize("name", ["control.sqlite", "catalog.sqlite"])
-def test_a_newer_database(drive, name):
-    """Also where the number is still in the write-ahead log of a server that was killed."""
+def test_database_in_newer_format_is_reported(drive, name):
+    """Also if the version number is still in the WAL of a killed server."""
     writer = open_control_writer if name == "control.sqlite" else open_catalog_writer
     connection = writer(drive / name)
     connection.execute("PRAGMA user_version=99")

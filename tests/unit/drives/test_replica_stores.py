@@ -1,4 +1,4 @@
-"""When a drive's catalogue may be opened under its name; the rest is in `test_replicas` and `test_drive_watch`."""
+"""Opening a drive's replica store under its ID. `test_local_catalog` and `test_monitor` cover the rest."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.model.names import DriveId
 
 
-def test_a_store_joins_leaves_and_is_missed_when_it_is_gone(tmp_path):
-    """One that began anew under the same name would have forgotten its votes (trap T2)."""
+def test_replica_store_with_deleted_file_does_not_rejoin(tmp_path):
+    """An empty store under the same ID would have forgotten its promises (trap T2)."""
 
     async def scenario():
         host = ReplicaHost({}, {})
         stores = ReplicaStores(host, LocalTransport())
-        site = DataDirectory(tmp_path, DriveId("drive"), drive=object())
-        stores.join(site, is_new=True)
+        data_dir = DataDirectory(tmp_path, DriveId("drive"), drive=object())
+        stores.join(data_dir, is_new=True)
         assert [store.replica for store in host.stores] == ["drive"]
-        stores.leave(site.drive_id, DriveUnavailable("unplugged"))
-        while not stores.is_released(site.drive_id):  # noqa: ASYNC110 - a thread ends
+        stores.leave(data_dir.drive_id, DriveUnavailable("unplugged"))
+        while not stores.is_released(data_dir.drive_id):  # noqa: ASYNC110 - waits for a thread to end
             await asyncio.sleep(0.01)
         (tmp_path / CATALOG_FILE_NAME).unlink()
-        stores.join(site, is_new=False)
+        stores.join(data_dir, is_new=False)
         assert host.stores == ()
-        assert isinstance(stores.fault_of(site.drive_id), CorruptRecord)
+        assert isinstance(stores.fault_of(data_dir.drive_id), CorruptRecord)
 
     asyncio.run(scenario())

@@ -17,7 +17,7 @@ GOOD, BAD, SHORT = bytes(range(32)), bytes(range(1, 33)), b""
 
 @pytest.fixture
 def earlier_store(tmp_path):
-    """Run a story on a store with these copies of the key, and with one user for each of the sealing keys."""
+    """Run a scenario on a store with these copies of the key, and with one user for each of the sealing keys."""
 
     def run(story, copies, sealing):
         directories = [tmp_path / str(number) for number in range(len(copies))]
@@ -49,8 +49,8 @@ def earlier_store(tmp_path):
     ],
     ids=["intact", "one copy", "majority", "secrets outvote", "both in use", "emptied"],
 )
-def test_every_secret_survives_the_migration(earlier_store, copies, sealing):
-    """Earlier versions sealed with the first copy, so secrets of before and after its damage have different keys."""
+def test_key_migration_preserves_every_secret(earlier_store, copies, sealing):
+    """Earlier versions sealed with the first copy, so secrets from before and after its damage have different keys."""
 
     async def story(control, directories):
         assert (await open_store_key(control, directories)).reveal() == GOOD.hex()
@@ -68,7 +68,7 @@ def test_every_secret_survives_the_migration(earlier_store, copies, sealing):
     earlier_store(story, copies, sealing)
 
 
-def test_a_truncated_key_stays_in_use_while_secrets_depend_on_it(earlier_store):
+def test_truncated_key_stays_in_use_while_secrets_depend_on_it(earlier_store):
     """Such a store worked with earlier versions, and has no better copy."""
 
     async def story(control, directories):
@@ -79,7 +79,7 @@ def test_a_truncated_key_stays_in_use_while_secrets_depend_on_it(earlier_store):
 
 
 @pytest.mark.parametrize("copies", [[None], [BAD], [SHORT, None, BAD]])
-def test_no_key_is_made_or_trusted_that_opens_nothing(earlier_store, copies):
+def test_startup_fails_if_no_key_copy_opens_the_secrets(earlier_store, copies):
     """Recording its fingerprint would make the loss permanent while the right file may still be found."""
 
     async def story(control, directories):
@@ -94,7 +94,7 @@ def test_no_key_is_made_or_trusted_that_opens_nothing(earlier_store, copies):
     earlier_store(story, copies, [GOOD])
 
 
-def test_a_lost_key_that_turns_up_after_a_reset_recovers_its_secrets(earlier_store):
+def test_key_found_after_a_reset_recovers_its_secrets(earlier_store):
     """A reset deactivates the access keys and destroys nothing."""
 
     async def story(control, directories):
@@ -107,7 +107,7 @@ def test_a_lost_key_that_turns_up_after_a_reset_recovers_its_secrets(earlier_sto
     earlier_store(story, [None, None], [GOOD])
 
 
-def test_a_full_store_starts_without_recording_the_fingerprint(earlier_store, monkeypatch):
+def test_full_store_starts_without_recording_the_fingerprint(earlier_store, monkeypatch):
     """It has to serve deletes to get space back."""
 
     async def full(*_arguments, **_options):

@@ -1,4 +1,4 @@
-"""What a start knows of fenced times."""
+"""Reading the write fence from the catalogs at startup."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from objstore.model.instant import Instant
 from objstore.model.names import BucketId, OpId, PartitionId
 
 
-def test_the_newest_fence_of_all_directories_counts(tmp_path) -> None:
-    """Also beside the server, as workers read it; a directory without a catalogue says nothing."""
+def test_write_fence_is_the_latest_of_all_catalogs(tmp_path) -> None:
+    """It can be read while the writer is open. Directories without a catalog are skipped."""
     one, other = tmp_path / "one", tmp_path / "other"
 
     async def scenario() -> None:

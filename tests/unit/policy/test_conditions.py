@@ -1,4 +1,4 @@
-"""Every operator of conditions, against what a request may say."""
+"""The condition operators of the policy language."""
 
 from __future__ import annotations
 
@@ -37,9 +37,9 @@ NOW = "2026-03-01T12:00:00Z"
         ("ArnLike", ["arn:aws:*:1:user/a"], "no ARN", "arn:aws:iam::1:user/a"),
     ],
 )
-def test_operators_and_their_negation(operator, wanted, matching, other) -> None:
-    """One operator that reads its values otherwise opens or closes a bucket unseen (s3 rule 6.3.6)."""
-    if operator == "ArnLike":  # a wildcard does not reach beyond a colon
+def test_operator_and_its_negation_give_opposite_results(operator, wanted, matching, other) -> None:
+    """s3 rule 6.3.6."""
+    if operator == "ArnLike":  # a wildcard does not match a colon
         matching, wanted = "arn:aws:iam::1:user/a", ["arn:aws:*:*:1:user/a"]
         other = "arn:aws:iam:x:y:1:user/a"
     negated = {"IpAddress": "NotIpAddress"}.get(
@@ -67,23 +67,24 @@ def test_operators_and_their_negation(operator, wanted, matching, other) -> None
         ("ForAnyValue:StringEqualsIfExists", True, True, False),
     ],
 )
-def test_no_value_and_several(operator, missing, one_of_two, none_of_two) -> None:
-    """Most holes in policies are keys that a request does not have (s3 rule 6.3.6)."""
+def test_operator_handles_missing_and_multivalued_keys(
+    operator, missing, one_of_two, none_of_two
+) -> None:
+    """Missing keys cause most policy mistakes (s3 rule 6.3.6)."""
     condition = compile_condition(operator, "K", ["a"], has_variables=False)
     assert condition.holds({}.get) is missing
     assert condition.holds({"k": ("a", "b")}.get) is one_of_two
     assert condition.holds({"k": ("b", "c")}.get) is none_of_two
 
 
-def test_null_asks_whether_a_key_is_there() -> None:
-    """How policies demand a header."""
+def test_null_operator_tests_for_the_presence_of_a_key() -> None:
+    """Policies use it to require a header."""
     is_missing = compile_condition("Null", "k", ["true"], has_variables=False)
     assert is_missing.holds({}.get)
     assert not is_missing.holds({"k": ("",)}.get)
 
 
-def test_values_can_be_those_of_the_request() -> None:
-    """`home/${aws:username}/*` is one policy for everybody."""
+def test_condition_values_substitute_policy_variables() -> None:
     condition = compile_condition(
         "StringLike", "s3:prefix", ["home/${aws:username}/*"], has_variables=True
     )
@@ -91,5 +92,5 @@ def test_values_can_be_those_of_the_request() -> None:
     assert condition.holds(said.get)
     assert not condition.holds(
         {**said, "s3:prefix": ("home/ab/x",)}.get
-    )  # his name has no wildcards
+    )  # a `*` in the user name is not a wildcard
     assert not condition.holds({"s3:prefix": ("home//x",)}.get)

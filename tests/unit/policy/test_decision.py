@@ -1,4 +1,4 @@
-"""What the order of decision means for people; `tests/properties/test_policy_decisions.py` has the rest."""
+"""Examples of the policy evaluation order. `tests/properties/test_policy_decisions.py` covers it exhaustively."""
 
 from __future__ import annotations
 
@@ -35,16 +35,15 @@ def ask(principal, action="s3:getobject", **rights):
     return decide(question, Rights(owner_account=OWNER, **rights))
 
 
-def test_without_any_policy_buckets_belong_to_their_owner() -> None:
-    """What holds where nobody ever writes a policy."""
+def test_without_policies_only_the_owner_and_administrator_are_allowed() -> None:
     assert ask(ACCOUNT) == (True, Source.OWNER, None)
     assert ask(ROOT) == (True, Source.ADMINISTRATOR, None)
     assert [ask(who).is_allowed for who in (USER, STRANGER, NOBODY)] == [False] * 3
 
 
 @pytest.mark.parametrize("who", [ACCOUNT, ROOT])
-def test_an_owner_can_always_mend_his_policy(who) -> None:
-    """A Deny for everybody would lock a bucket for ever (s3 rule 7.4.4)."""
+def test_owner_can_always_change_the_bucket_policy(who) -> None:
+    """A Deny for all principals would otherwise lock the bucket permanently (s3 rule 7.4.4)."""
     everybody = policy("Deny", principal="*")
     assert not ask(who, resource=everybody).is_allowed
     for action in ("s3:getbucketpolicy", "s3:putbucketpolicy", "s3:deletebucketpolicy"):
@@ -52,15 +51,14 @@ def test_an_owner_can_always_mend_his_policy(who) -> None:
         assert not ask(STRANGER, action, resource=everybody).is_allowed
 
 
-def test_a_refusal_names_its_statement() -> None:
-    """Whoever is refused wants to know by what."""
+def test_explicit_deny_names_its_statement() -> None:
     decision = ask(USER, identity=(policy(), policy("Deny", "s3:Get*")))
     assert decision.source is Source.IDENTITY
     assert not decision.statement.is_allow
 
 
-def test_a_boundary_limits_what_others_allow() -> None:
-    """Whoever may write policies for others must not get more than he has (s3 rule 7.4.2)."""
+def test_permissions_boundary_limits_identity_and_resource_policies() -> None:
+    """The exception is a resource policy that names the user (s3 rule 7.4.2)."""
     allowed = {"identity": (policy(),), "boundary": policy(action="s3:PutObject")}
     assert ask(USER, "s3:putobject", **allowed).is_allowed
     assert ask(USER, **allowed) == (False, Source.BOUNDARY, None)
@@ -68,15 +66,15 @@ def test_a_boundary_limits_what_others_allow() -> None:
     assert ask(USER, resource=policy(principal={"AWS": ANN}), **allowed).is_allowed
 
 
-def test_trusting_an_account_is_not_trusting_its_users() -> None:
-    """The account says who of them may (s3 rule 6.3.3)."""
+def test_account_principal_does_not_allow_users_without_an_identity_policy() -> None:
+    """s3 rule 6.3.3."""
     trusted = policy(principal={"AWS": OWNER})
     assert not ask(USER, resource=trusted).is_allowed
     assert ask(USER, resource=trusted, identity=(policy(),)).is_allowed
 
 
-def test_a_block_of_public_access_shuts_strangers_out() -> None:
-    """One switch against every policy that is too wide (s3 rule 6.2.3)."""
+def test_restrict_public_buckets_denies_other_accounts() -> None:
+    """s3 rule 6.2.3."""
     public = policy(principal="*")
     for who in (STRANGER, NOBODY):
         assert ask(who, resource=public).is_allowed

@@ -1,4 +1,4 @@
-"""Documents of policies: what is refused, in whose words, and what is the same said otherwise."""
+"""Parsing of policy documents: errors, their messages, and equivalent spellings."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ NOT_JSON = "Policies must be valid JSON and the first byte must be '{'"
 
 
 def document(statement=None, **changes):
-    """Return a policy of one statement; a change to None leaves the member out."""
+    """Return a policy with one statement. A member that is set to None is omitted."""
     merged = {**GOOD, **(statement or {}), **changes}
     members = {name: value for name, value in merged.items() if value is not None}
     return json.dumps({"Version": "2012-10-17", "Statement": [members]}).encode()
@@ -68,8 +68,8 @@ def refusal(text, *, bucket="box"):
         (document(Condition=[]), "Invalid policy syntax.", "Statement[0].Condition"),
     ],
 )
-def test_a_malformed_policy_names_its_element(text: bytes, message: str, element: str) -> None:
-    """Whoever wrote forty statements has to find the one that is wrong (s3 rule 6.3.1)."""
+def test_malformed_policy_error_names_the_element(text: bytes, message: str, element: str) -> None:
+    """The author of a long policy must be able to find the mistake (s3 rule 6.3.1)."""
     assert refusal(text) == (message, element)
 
 
@@ -113,21 +113,20 @@ def test_a_malformed_policy_names_its_element(text: bytes, message: str, element
         (condition("StringEquals", "aws:username", []), "Invalid policy syntax."),
     ],
 )
-def test_what_could_never_apply_is_refused(text: bytes, message: str) -> None:
-    """A policy that is stored and does nothing is found out when data has leaked."""
+def test_statement_that_can_never_apply_is_rejected(text: bytes, message: str) -> None:
+    """A policy that silently does nothing could leak data."""
     assert refusal(text)[0] == message
 
 
-def test_a_policy_has_room_for_twenty_kibibytes() -> None:
-    """One byte more is refused, and nothing is cut off (s3 rule 6.3.1)."""
+def test_bucket_policy_above_20_kib_is_rejected() -> None:
+    """s3 rule 6.3.1."""
     text = document()
     full = text[:-1] + b" " * (20 * 1024 - len(text)) + b"}"
     assert compile_bucket_policy(full, "box")
     assert refusal(full + b" ")[0] == "Policy exceeds the maximum allowed document size."
 
 
-def test_two_statements_cannot_have_one_name() -> None:
-    """A refusal that names a statement must mean one."""
+def test_duplicate_statement_id_is_rejected() -> None:
     text = json.dumps({"Statement": [GOOD, GOOD]}).encode()
     assert refusal(text)[1] == "Sid"
 
@@ -149,13 +148,12 @@ def test_two_statements_cannot_have_one_name() -> None:
         },
     ],
 )
-def test_everything_that_s3_takes_is_taken(changes) -> None:
-    """Tools write the same in many ways (s3 rules 6.3.2 to 6.3.4)."""
+def test_all_forms_that_s3_accepts_compile(changes) -> None:
+    """Tools write the same policy in many ways (s3 rules 6.3.2 to 6.3.4)."""
     assert compile_bucket_policy(document(**changes), "box").statements
 
 
-def test_the_policy_of_a_user_means_him_and_any_service() -> None:
-    """Those documents are the ones of IAM: no principal, resources of everything."""
+def test_identity_policy_has_no_principal_and_may_name_any_service() -> None:
     text = document(Principal=None, Action=["s3:*", "iam:*", "*"], Resource="*")
     assert compile_identity_policy(text).statements[0].principals is None
     with pytest.raises(MalformedPolicy, match="should not specify a principal"):

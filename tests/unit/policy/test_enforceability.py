@@ -102,7 +102,7 @@ SUPPORTED = [
 
 
 @pytest.mark.parametrize(("statement", "name"), UNSUPPORTED)
-def test_a_part_that_would_be_ignored_loads_but_cannot_be_saved(statement, name):
+def test_unenforceable_policy_loads_but_cannot_be_saved(statement, name):
     """Older versions stored such policies, and their authors believe that they are enforced."""
     policy = compiled(statement)
     (warning,) = policy.unsupported
@@ -113,18 +113,18 @@ def test_a_part_that_would_be_ignored_loads_but_cannot_be_saved(statement, name)
 
 
 @pytest.mark.parametrize("statement", SUPPORTED)
-def test_ordinary_policies_are_accepted(statement):
+def test_enforceable_policy_has_no_warnings(statement):
     """Policies that are shared with AWS mention other services and actions that this server lacks."""
     assert compiled(statement).unsupported == ()
 
 
-def test_a_variable_needs_the_version_that_has_variables():
+def test_variable_without_the_2012_version_is_reported():
     """With the 2008 version, which is the default, the variable would be compared as plain text."""
     (warning,) = compiled(deny("s3:*", f"{S3}box/${{aws:username}}/*"), "2008-10-17").unsupported
     assert "2012-10-17" in warning
 
 
-def test_mutated_policies_are_accepted_or_rejected_with_a_printable_error():
+def test_mutated_policy_is_accepted_or_rejected_with_a_printable_error():
     """Any other exception would be a 500, or would keep a stored policy from loading."""
     samples = [json.dumps(one) for one in (*SUPPORTED, *(one for one, _ in UNSUPPORTED))]
     pieces = ["${", "}", "*", ":", "/", '"', "[", "Not", "\\ud800", "\\u0000", '":[],"', "null", ""]

@@ -1,4 +1,4 @@
-"""Wildcards and variables."""
+"""Wildcards and variables in policy patterns."""
 
 from __future__ import annotations
 
@@ -31,27 +31,27 @@ SAID = {"aws:username": ("Ann",), "aws:tagkeys": ("a", "b")}
         ("${*}${?}${$}", ["*?$"], ["ab$"]),
     ],
 )
-def test_patterns(pattern, matching, others) -> None:
-    """One character too many is somebody else's folder (s3 rule 6.3.4)."""
+def test_pattern_matches_exactly_the_expected_strings(pattern, matching, others) -> None:
+    """s3 rule 6.3.4."""
     patterns = Patterns(["never", pattern], has_variables=True)
     assert [text for text in matching if not patterns.matches(text, SAID.get)] == []
     assert [text for text in others if patterns.matches(text, SAID.get)] == []
 
 
-def test_old_policies_know_no_variables() -> None:
-    """There `${` is what it looks like (s3 rule 6.3.2)."""
+def test_variable_is_literal_text_if_variables_are_disabled() -> None:
+    """That is the case in policy version 2008-10-17 (s3 rule 6.3.2)."""
     assert Patterns(["${aws:username}"]).matches("${aws:username}", SAID.get)
 
 
-def test_case_does_not_matter_where_it_shall_not() -> None:
-    """Actions are written in every case."""
+def test_case_folding_applies_to_patterns_and_variables() -> None:
+    """Action names are case-insensitive."""
     patterns = Patterns(["S3:Get*", "${aws:username}"], has_variables=True, folds_case=True)
     assert patterns.matches("s3:GETOBJECT", SAID.get)
     assert patterns.matches("ANN", SAID.get)
 
 
-def test_no_pattern_takes_long() -> None:
-    """Twenty kibibytes of stars, and a key made for them, must not hold everybody else up."""
+def test_adversarial_pattern_matches_quickly() -> None:
+    """20 KiB of wildcards and a crafted key must not block the event loop."""
     patterns = Patterns(["a*" * 9000 + "b"])
     started = time.process_time()
     assert not patterns.matches("a" * 1024, SAID.get)

@@ -1,4 +1,4 @@
-"""Names of principals and the ids that they stand for."""
+"""The binding of principal names to IDs."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ def document(**principal):
     return json.dumps({"Statement": [statement | principal]})
 
 
-def test_a_role_made_again_has_nothing_of_the_old_one():
-    """Its sessions have the names of before; policies without ids, from older versions, go by those."""
+def test_recreated_role_does_not_inherit_the_old_roles_access():
+    """Policies from older releases have no IDs, and still match by name."""
     account = CanonicalId("ab" * 32)
     identity = Identity("reader/job", "k", account, AccountId("123456789012"))
     for name, bearer in ((ROLE, "AROAOLD"), (SESSION, "AROAOLD:job")):
@@ -41,8 +41,7 @@ def test_a_role_made_again_has_nothing_of_the_old_one():
             assert decide(question, rights).is_allowed is is_allowed
 
 
-def test_only_principals_get_other_names():
-    """A condition that has the same text keeps it: there the name counts."""
+def test_renaming_changes_principals_but_not_conditions():
     condition = {"ArnEquals": {"aws:PrincipalArn": ROLE}}
     text = document(NotPrincipal={"AWS": [ROLE, SESSION]}, Condition=condition)
     changed = json.loads(renamed(text, {ROLE: "AROAOLD"}))["Statement"][0]

@@ -1,4 +1,4 @@
-"""Which policies S3 calls public."""
+"""Detection of public bucket policies."""
 
 from __future__ import annotations
 
@@ -25,8 +25,10 @@ from objstore.policy.public import is_public
         ("*", {"StringEquals": {"aws:Referer": "https://example.com/"}}, True),
     ],
 )
-def test_a_policy_is_public_unless_tied_to_somebody(principal, condition, expected) -> None:
-    """The block of public access refuses these, and no others (s3 rule 6.2.4)."""
+def test_wildcard_principal_is_public_unless_a_condition_restricts_it(
+    principal, condition, expected
+) -> None:
+    """Block Public Access rejects exactly these policies (s3 rule 6.2.4)."""
     statement = {"Effect": "Allow", "Principal": principal, "Condition": condition}
     assert is_public([{"Effect": "Deny", "Principal": "*"}, statement]) is expected
     assert not is_public([{**statement, "Effect": "Deny"}])

@@ -1,4 +1,4 @@
-"""Room that is ours on a drive, for when somebody else has filled it."""
+"""The ballast file: preallocated space that is released when another program fills the drive."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import apsw
 import pytest
 
 from objstore import machine
-from objstore.sqlite import ballast as kept_room
+from objstore.sqlite import ballast as ballast_module
 from objstore.sqlite.ballast import BallastFile, open_with
 
 SIZE_BYTES = 1024 * 1024
@@ -21,8 +21,8 @@ def taken_bytes(database):
     return database.with_name("a.sqlite-room").stat().st_blocks * 512
 
 
-def test_room_is_taken_given_up_and_taken_again(database, monkeypatch):
-    """Given up once; taken again after a while, not at once: whoever gave it up needs it."""
+def test_ballast_after_release_is_reallocated_only_after_the_retry_interval(database, monkeypatch):
+    """The writer that released it needs the space first."""
     ballast = BallastFile(database, SIZE_BYTES)
     assert ballast.is_kept
     assert ballast.wait_s is None
@@ -33,31 +33,30 @@ def test_room_is_taken_given_up_and_taken_again(database, monkeypatch):
     ballast.take_if_due()
     assert not ballast.is_kept
     assert ballast.wait_s > 0.0
-    monkeypatch.setattr(kept_room, "RETRY_INTERVAL_S", 0.0)
+    monkeypatch.setattr(ballast_module, "RETRY_INTERVAL_S", 0.0)
     ballast.take_if_due()
     assert ballast.is_kept
     ballast.close()
 
 
-def test_room_is_taken_where_nothing_reserves_it(database, monkeypatch):
-    """Musl and some filesystems cannot reserve; what is written is ours as well."""
+def test_ballast_without_fallocate_is_written_as_zeros(database, monkeypatch):
+    """musl and some filesystems cannot preallocate."""
     monkeypatch.setattr(machine, "reserve", lambda *_: False)
     ballast = BallastFile(database, SIZE_BYTES)
     assert taken_bytes(database) >= SIZE_BYTES
     ballast.close()
 
 
-def test_room_is_kept_over_a_restart(database):
-    """It is there before anybody can fill the drive."""
+def test_ballast_after_restart_is_still_allocated(database):
     BallastFile(database, SIZE_BYTES).close()
     ballast = BallastFile(database, SIZE_BYTES)
     assert ballast.is_kept
     ballast.close()
 
 
-def test_nothing_is_made_anew_in_a_directory_that_was_wiped(database, monkeypatch):
-    """The store that goes on for a moment holds the old file; a name would make the directory look used."""
-    monkeypatch.setattr(kept_room, "RETRY_INTERVAL_S", 0.0)
+def test_ballast_in_wiped_directory_is_not_recreated(database, monkeypatch):
+    """A new file would make the wiped directory look used."""
+    monkeypatch.setattr(ballast_module, "RETRY_INTERVAL_S", 0.0)
     ballast = BallastFile(database, SIZE_BYTES)
     database.with_name("a.sqlite-room").unlink()
     assert ballast.give_up()
@@ -66,8 +65,8 @@ def test_nothing_is_made_anew_in_a_directory_that_was_wiped(database, monkeypatc
     ballast.close()
 
 
-def test_a_directory_that_cannot_be_used_has_no_room(tmp_path):
-    """That shows when the database is opened."""
+def test_ballast_in_missing_directory_is_disabled_without_error(tmp_path):
+    """Opening the database reports the error."""
     ballast = BallastFile(tmp_path / "missing" / "a.sqlite", SIZE_BYTES)
     assert not ballast.is_kept
     assert ballast.wait_s is None
@@ -75,15 +74,14 @@ def test_a_directory_that_cannot_be_used_has_no_room(tmp_path):
     ballast.close()
 
 
-def test_nothing_is_made_where_nothing_is_to_be_kept(database):
-    """Stores of one directory keep none."""
+def test_ballast_of_size_zero_creates_no_file(database):
     ballast = BallastFile(database, 0)
     assert not ballast.give_up()
     assert list(database.parent.iterdir()) == []
 
 
-def test_a_file_is_opened_with_the_room_that_was_kept(database):
-    """A start on full drives; without any room it is told as that."""
+def test_database_open_on_full_drive_releases_the_ballast_and_retries(database):
+    """Without a ballast left to release, the error is raised."""
     ballast = BallastFile(database, SIZE_BYTES)
 
     def opened():

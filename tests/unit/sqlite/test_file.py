@@ -1,4 +1,4 @@
-"""Which SQLite libraries are trusted, and how a file is set up."""
+"""Opening SQLite files: library checks, pragmas, file modes, full drives and crash recovery."""
 
 from __future__ import annotations
 
@@ -19,25 +19,23 @@ from objstore.sqlite.file import FullAsSuch, check_library, open_reader, open_wr
 
 
 @pytest.mark.parametrize("version", ["3.40.1", "3.44.5", "3.45.0", "3.50.6", "3.51.2"])
-def test_a_library_with_the_wal_reset_bug_is_refused(version):
-    """It can lose acknowledged commits; refusing to start is the only safe answer."""
+def test_library_check_with_wal_reset_bug_raises(version):
+    """Such a version can lose acknowledged commits."""
     with pytest.raises(InvariantError):
         check_library(version)
 
 
 @pytest.mark.parametrize("version", ["3.44.6", "3.50.7", "3.50.12", "3.51.3", "3.54.1", "4.0.0"])
-def test_fixed_libraries_and_back_ports_are_accepted(version):
-    """The two back-ports carry the fix."""
+def test_library_check_with_fixed_or_backported_version_passes(version):
     check_library(version)
 
 
-def test_the_bundled_library_is_good():
-    """The product never starts otherwise."""
+def test_library_check_with_bundled_sqlite_passes():
     check_library()
 
 
-def test_the_writer_syncs_every_commit_and_maps_nothing(tmp_path):
-    """FULL, WAL, no mmap, no waiting, no automatic checkpoints."""
+def test_writer_pragmas_select_full_sync_and_no_mmap(tmp_path):
+    """Also WAL mode, no busy timeout and no automatic checkpoints."""
     connection = open_writer(tmp_path / "a.sqlite", application_id=7, cache_kib=1024)
     assert connection.pragma("journal_mode") == "wal"
     assert connection.pragma("synchronous") == 2
@@ -51,8 +49,8 @@ def modes(folder):
     return {file.name: stat.S_IMODE(file.stat().st_mode) for file in folder.iterdir()}
 
 
-def test_the_files_are_private_from_the_first_moment(tmp_path, monkeypatch):
-    """They hold objects and keys; whoever opens one before it is closed to others can read what is written later."""
+def test_database_files_are_private_from_creation(tmp_path, monkeypatch):
+    """They hold objects and keys. A user who opened one before a later chmod could read all future writes."""
     path = tmp_path / "a.sqlite"
     names = ("a.sqlite", "a.sqlite-wal", "a.sqlite-shm")
     seen = []
@@ -76,8 +74,8 @@ def test_the_files_are_private_from_the_first_moment(tmp_path, monkeypatch):
     writer.close()
 
 
-def test_a_file_that_cannot_be_made_is_told_as_sqlite_tells_it(tmp_path, monkeypatch):
-    """A reached quota is a full drive, to which room comes back; whoever opens a file knows no other errors."""
+def test_file_creation_error_is_raised_as_a_sqlite_error(tmp_path, monkeypatch):
+    """A reached quota counts as a full drive. Callers handle only SQLite's errors."""
     (tmp_path / "file").touch()
     with pytest.raises(apsw.CantOpenError):
         open_writer(tmp_path / "file" / "a.sqlite", application_id=7, cache_kib=1024)
@@ -90,8 +88,8 @@ def test_a_file_that_cannot_be_made_is_told_as_sqlite_tells_it(tmp_path, monkeyp
         open_writer(tmp_path / "a.sqlite", application_id=7, cache_kib=1024)
 
 
-def test_a_reader_cannot_write(tmp_path):
-    """One connection writes; everything else would risk the WAL-reset race and lost updates."""
+def test_reader_connection_rejects_writes(tmp_path):
+    """A second writer would risk the WAL reset race and lost updates."""
     path = tmp_path / "a.sqlite"
     writer = open_writer(path, application_id=7, cache_kib=1024)
     writer.execute("CREATE TABLE t (a)")
@@ -102,7 +100,7 @@ def test_a_reader_cannot_write(tmp_path):
     writer.close()
 
 
-def test_the_file_of_another_application_is_left_alone(tmp_path):
+def test_writer_rejects_file_of_another_application(tmp_path):
     """A directory mix-up must not end in two formats in one file."""
     path = tmp_path / "a.sqlite"
     open_writer(path, application_id=7, cache_kib=1024).close()
@@ -110,8 +108,8 @@ def test_the_file_of_another_application_is_left_alone(tmp_path):
         open_writer(path, application_id=8, cache_kib=1024)
 
 
-def test_a_reader_that_leaves_last_changes_nothing(tmp_path):
-    """A worker may outlive its killed owner by a moment: only the owner checkpoints, also at the end."""
+def test_reader_closing_last_does_not_checkpoint(tmp_path):
+    """A worker may briefly outlive a killed main process, and only the main process may checkpoint."""
     path = tmp_path / "a.sqlite"
     writer = open_writer(path, application_id=7, cache_kib=1024)
     writer.execute("CREATE TABLE t (a)")
@@ -126,8 +124,8 @@ def test_a_reader_that_leaves_last_changes_nothing(tmp_path):
     assert before[1]
 
 
-def test_statements_are_planned_once(tmp_path):
-    """Planning a join again for each value that is bound to it costs four times the look-up."""
+def test_connections_enable_the_query_planner_stability_guarantee(tmp_path):
+    """Planning a join again for each bound value costs four times as much as the lookup."""
     path = tmp_path / "a.sqlite"
     writer = open_writer(path, application_id=7, cache_kib=1024)
     reader = open_reader(path, cache_kib=1024)
@@ -136,16 +134,16 @@ def test_statements_are_planned_once(tmp_path):
         connection.close()
 
 
-def test_the_index_of_the_wal_has_its_blocks(tmp_path):
-    """Shared memory: a page of it without a block on a full drive would end the process."""
+def test_wal_index_is_preallocated(tmp_path):
+    """The index is memory-mapped, so writing an unallocated page on a full drive would kill the process."""
     path = tmp_path / "a.sqlite"
     writer = open_writer(path, application_id=7, cache_kib=1024)
     assert path.with_name("a.sqlite-shm").stat().st_blocks * 512 >= 128 * 1024
     writer.close()
 
 
-def test_a_file_is_not_opened_on_a_full_drive(tmp_path, monkeypatch):
-    """Its index would be made there, before its blocks can be. One that is there already has some."""
+def test_writer_on_full_drive_opens_only_if_the_wal_index_exists(tmp_path, monkeypatch):
+    """SQLite would map a new index before its blocks could be allocated."""
     full = SimpleNamespace(f_bavail=10, f_frsize=1024)
     path = tmp_path / "a.sqlite"
     with monkeypatch.context() as patch:
@@ -159,8 +157,8 @@ def test_a_file_is_not_opened_on_a_full_drive(tmp_path, monkeypatch):
     first.close()
 
 
-def test_a_file_that_nobody_has_open_is_read_on_a_full_drive(tmp_path, monkeypatch):
-    """A start looks at it first, and took it for lost. An index in shared memory would need room."""
+def test_reader_on_full_drive_works_without_a_shared_wal_index(tmp_path, monkeypatch):
+    """Startup reads the file first, and must not consider it lost."""
     path = tmp_path / "a.sqlite"
     with closing(open_writer(path, application_id=1, cache_kib=64)) as writer:
         writer.execute("CREATE TABLE a (b)")
@@ -170,30 +168,33 @@ def test_a_file_that_nobody_has_open_is_read_on_a_full_drive(tmp_path, monkeypat
         assert not path.with_name("a.sqlite-shm").exists()
 
 
-def test_an_index_that_cannot_grow_is_a_full_drive_and_other_faults_are_not():
-    """SQLite calls it an I/O error, and nothing of the operation has happened."""
-    assert told_as(apsw.IOError("no blocks"), apsw.SQLITE_IOERR_SHMSIZE) is apsw.FullError
-    assert told_as(apsw.IOError("fault")) is apsw.IOError
-    assert told_as(apsw.CorruptError("fault"), system_errno=errno.ENOSPC) is apsw.CorruptError
+def test_io_error_counts_as_full_drive_only_if_the_wal_index_cannot_grow():
+    """SQLite reports this as an I/O error, although the operation had no effect."""
+    assert translated(apsw.IOError("no blocks"), apsw.SQLITE_IOERR_SHMSIZE) is apsw.FullError
+    assert translated(apsw.IOError("fault")) is apsw.IOError
+    assert translated(apsw.CorruptError("fault"), system_errno=errno.ENOSPC) is apsw.CorruptError
 
 
-def test_a_reached_quota_is_a_full_drive_unless_a_sync_finds_it():
-    """SQLite knows full disks only. What a sync could not write may have been acknowledged: only recovery can tell."""
-    assert told_as(apsw.IOError("quota"), system_errno=errno.EDQUOT) is apsw.FullError
-    assert told_as(apsw.CantOpenError("quota"), system_errno=errno.EDQUOT) is apsw.FullError
-    assert told_as(apsw.IOError("s"), apsw.SQLITE_IOERR_FSYNC, errno.EDQUOT) is apsw.IOError
+def test_quota_error_counts_as_full_drive_except_in_fsync():
+    """After a failed sync, only recovery can determine what was written."""
+    assert translated(apsw.IOError("quota"), system_errno=errno.EDQUOT) is apsw.FullError
+    assert translated(apsw.CantOpenError("quota"), system_errno=errno.EDQUOT) is apsw.FullError
+    assert translated(apsw.IOError("s"), apsw.SQLITE_IOERR_FSYNC, errno.EDQUOT) is apsw.IOError
 
 
-def told_as(error, extended=0, system_errno=0):
-    """Return the kind of what becomes of an error of SQLite."""
+def translated(error, extended=0, system_errno=0):
+    """Return the exception type that a SQLite error is translated to."""
     error.extendedresult = extended
-    with pytest.raises(apsw.Error) as told, FullAsSuch(SimpleNamespace(system_errno=system_errno)):
+    with (
+        pytest.raises(apsw.Error) as caught,
+        FullAsSuch(SimpleNamespace(system_errno=system_errno)),
+    ):
         raise error
-    return told.type
+    return caught.type
 
 
-def test_recovery_reads_what_the_drive_has(tmp_path, monkeypatch):
-    """The page cache of a process that died may show commits that were never synced, and bytes that the drive refused."""
+def test_writer_after_crash_syncs_and_evicts_cached_pages_before_recovery(tmp_path, monkeypatch):
+    """After a crash, the page cache may show commits that were never synced, and bytes that the drive rejected."""
     path = tmp_path / "f.sqlite"
     seen = []
     sync, advise = os.fdatasync, os.posix_fadvise
@@ -208,7 +209,7 @@ def test_recovery_reads_what_the_drive_has(tmp_path, monkeypatch):
     writer = open_writer(path, application_id=1, cache_kib=64)
     writer.execute("CREATE TABLE t(a); INSERT INTO t VALUES (1)")
     assert seen == []
-    for name in ("f.sqlite", "f.sqlite-wal"):  # as a process leaves them that is killed
+    for name in ("f.sqlite", "f.sqlite-wal"):  # the files that a killed process leaves
         shutil.copy(tmp_path / name, tmp_path / f"killed-{name}")
     writer.close()
     killed = open_writer(tmp_path / "killed-f.sqlite", application_id=1, cache_kib=64)
@@ -218,8 +219,8 @@ def test_recovery_reads_what_the_drive_has(tmp_path, monkeypatch):
     killed.close()
 
 
-def test_a_file_that_may_be_open_is_left_alone(tmp_path, monkeypatch):
-    """Closing a second descriptor of it drops SQLite's locks; without /proc nobody can tell whether the first is closed."""
+def test_cache_eviction_is_skipped_if_the_file_may_be_open(tmp_path, monkeypatch):
+    """Closing a second descriptor drops SQLite's locks. Without /proc, it is unknown whether the first is still open."""
     monkeypatch.setattr(machine, "descriptors", lambda: None)
     opened = []
     monkeypatch.setattr(os, "fdatasync", opened.append)

@@ -1,4 +1,4 @@
-"""How files change their format: tried with formats that are invented here, before the first real one."""
+"""Format migrations of SQLite files, tested with invented formats."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ TABLE = "CREATE TABLE t (a INTEGER PRIMARY KEY) STRICT"
 
 
 def double(connection):
-    """Format 2 counts in halves."""
+    """Migration to format 2: double all values."""
     connection.execute("UPDATE t SET a=-2*a")
     connection.execute("UPDATE t SET a=-a")
 
 
 def name_them(connection):
-    """Format 3 has another column."""
+    """Migration to format 3: add a column."""
     connection.execute("ALTER TABLE t ADD COLUMN name TEXT NOT NULL DEFAULT 'x'")
 
 
@@ -34,7 +34,7 @@ def of_version(version, steps=STEPS):
 
 
 def opened(path, wanted):
-    """Return what a start with a version finds in the file."""
+    """Open the file with a target format, and return its version and rows."""
     with closing(open_writer(path, application_id=1, cache_kib=64)) as connection:
         bring_up(connection, path, wanted)
         return connection.pragma("user_version"), connection.execute("SELECT * FROM t").fetchall()
@@ -54,13 +54,13 @@ def names(path):
     return sorted(found.name for found in path.parent.iterdir())
 
 
-def test_steps_lead_from_any_format_to_the_newest(path):
-    """Nobody installs every version between."""
+def test_migration_runs_all_steps_up_to_the_newest_format(path):
+    """Operators skip releases."""
     assert opened(path, of_version(3)) == (3, [(2, "x"), (4, "x"), (6, "x")])
 
 
-def test_the_file_of_before_is_kept_until_the_new_one_was_opened_again(path):
-    """Its copy needs nothing but its old name to be what it was."""
+def test_pre_migration_copy_stays_until_the_next_startup(path):
+    """Renaming the copy is enough to downgrade."""
     opened(path, of_version(3))
     assert names(path) == ["x.sqlite", "x.sqlite.format-1"]
     copy = path.with_name("x.sqlite.format-1")
@@ -72,8 +72,8 @@ def test_the_file_of_before_is_kept_until_the_new_one_was_opened_again(path):
     assert opened(path, of_version(1)) == (1, [(1,), (2,), (3,)])
 
 
-def test_a_start_that_is_cut_off_goes_on_where_it_was(path):
-    """Each step is there as a whole or not at all, and is never done twice; the copy stays the one of before them all."""
+def test_interrupted_migration_resumes_at_the_failed_step(path):
+    """Each step is atomic and runs once. The copy is still the one from before the first step."""
 
     def fail_halfway(connection):
         name_them(connection)
@@ -86,8 +86,8 @@ def test_a_start_that_is_cut_off_goes_on_where_it_was(path):
     assert path.with_name("x.sqlite.format-1").read_bytes() == copy
 
 
-def test_without_a_copy_nothing_changes(path, monkeypatch):
-    """On a full drive the version of before still opens the file, and nothing is left of the attempt."""
+def test_migration_without_space_for_the_copy_changes_nothing(path, monkeypatch):
+    """The previous release can still open the file, and no partial copy is left."""
 
     class Full(apsw.Connection):
         def backup(self, *_):
@@ -100,8 +100,8 @@ def test_without_a_copy_nothing_changes(path, monkeypatch):
     assert names(path) == ["x.sqlite"]
 
 
-def test_a_newer_file_is_refused(path):
-    """An old program must not write into what it does not understand."""
+def test_file_in_newer_format_is_rejected_unchanged(path):
+    """An older release must not write to a format that it does not know."""
     opened(path, of_version(2))
     before = path.read_bytes()
     with pytest.raises(UnknownFormat):

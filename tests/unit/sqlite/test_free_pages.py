@@ -1,4 +1,4 @@
-"""Room that was deleted goes back to the filesystem, and nobody's data goes with it."""
+"""Space reclamation: free pages are returned to the filesystem, and live data is never touched."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ def path(tmp_path):
 @pytest.fixture
 def connection(path):
     with closing(open_writer(path, application_id=1, cache_kib=1024)) as connection:
-        connection.execute("PRAGMA synchronous=OFF")  # no power fails here
+        connection.execute("PRAGMA synchronous=OFF")  # durability is not under test
         connection.execute("CREATE TABLE bodies (id INTEGER PRIMARY KEY, data BLOB)")
         yield connection
 
 
 @pytest.fixture
 def scribbled(monkeypatch):
-    """Have what is given back overwritten with rubbish, which SQLite would notice wherever it still reads it."""
+    """Overwrite reclaimed pages with garbage, so that any later read of them by SQLite fails the test."""
     runs = []
 
     def scribble(descriptor, offset, size_bytes):
@@ -44,7 +44,7 @@ def scribbled(monkeypatch):
     return runs
 
 
-def nobody():
+def no_writes():
     return False
 
 
@@ -53,7 +53,7 @@ def write(connection, bodies):
         connection.executemany("INSERT OR REPLACE INTO bodies VALUES (?, ?)", bodies.items())
 
 
-def bring_in(connection):
+def checkpoint(connection):
     connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_RESTART)
 
 
@@ -66,23 +66,23 @@ def blocks_bytes(path):
     return path.stat().st_blocks * 512
 
 
-def test_the_filesystem_has_the_room_again(path, connection):
-    """All but the few pages that are taken next; the rest of the file is as it was."""
+def test_reclaim_after_delete_frees_filesystem_blocks(path, connection):
+    """Only the pages that SQLite will allocate next keep their blocks."""
     pages = FreePages(connection, path)
     bodies = bodies_of(2_000)
     write(connection, bodies)
-    bring_in(connection)
+    checkpoint(connection)
     full_bytes = blocks_bytes(path)
     connection.execute("DELETE FROM bodies WHERE id >= 100")
-    bring_in(connection)
-    pages.reclaim(nobody)
+    checkpoint(connection)
+    pages.reclaim(no_writes)
     assert blocks_bytes(path) < full_bytes - 1_900 * ROW_BYTES + 5 * MIB
     assert pages.reclaimable_bytes <= 4 * MIB + RECLAIM_BYTES_MIN
     assert dict(connection.execute("SELECT * FROM bodies")) == dict(list(bodies.items())[:100])
 
 
-def test_only_free_pages_are_touched(path, connection, scribbled):
-    """Whatever was written and deleted in between, and while somebody reads: every row and the whole file stay right."""
+def test_reclaim_between_random_writes_touches_only_free_pages(path, connection, scribbled):
+    """All rows stay readable for a concurrent reader, and the integrity check passes."""
     rng = random.Random(5)
     pages, expected = FreePages(connection, path), {}
     with closing(open_reader(path, cache_kib=64)) as reader:
@@ -94,19 +94,19 @@ def test_only_free_pages_are_touched(path, connection, scribbled):
             first = rng.randrange(1_000)
             connection.execute("DELETE FROM bodies WHERE id BETWEEN ? AND ?", (first, first + 900))
             expected = {n: body for n, body in expected.items() if not first <= n <= first + 900}
-            bring_in(connection)
+            checkpoint(connection)
             pages.reclaim(lambda: rng.random() < 0.3)
             assert dict(reader.execute("SELECT * FROM bodies")) == expected
     assert connection.pragma("integrity_check") == "ok"
     assert len(scribbled) > 12
 
 
-def test_who_wants_to_write_does_not_wait_for_all_of_it(path, connection, scribbled):
-    """It goes on where it was; each turn brings some room, however busy the store is."""
+def test_reclaim_yields_to_writes_and_resumes(path, connection, scribbled):
+    """Each turn frees some space, however busy the store is."""
     pages = FreePages(connection, path)
     write(connection, bodies_of(4_000))
     connection.execute("DELETE FROM bodies")
-    bring_in(connection)
+    checkpoint(connection)
     turns = []
     while pages.is_due:
         before = len(scribbled)
@@ -116,42 +116,44 @@ def test_who_wants_to_write_does_not_wait_for_all_of_it(path, connection, scribb
     assert all(turns[:-1])
 
 
-def test_what_is_not_in_the_file_yet_is_left_alone(path, connection, scribbled):
-    """The file still has the state before: its free pages are not those of now."""
+def test_reclaim_before_checkpoint_does_nothing(path, connection, scribbled):
+    """The freelist in the database file is outdated."""
     pages = FreePages(connection, path)
     write(connection, bodies_of(2_000))
     connection.execute("DELETE FROM bodies WHERE id < 1000")
-    pages.reclaim(nobody)
+    pages.reclaim(no_writes)
     assert scribbled == []
 
 
-def test_where_a_filesystem_cannot_the_room_is_known(path, connection, monkeypatch):
-    """It is there for small objects; nobody tries again before more was deleted."""
+def test_reclaim_without_hole_punching_reports_the_space_and_stops_trying(
+    path, connection, monkeypatch
+):
+    """Small objects can still use the space."""
     tries = []
     monkeypatch.setattr(machine, "give_back", lambda *_: bool(tries.append(1)))
     pages = FreePages(connection, path)
     write(connection, bodies_of(2_000))
     connection.execute("DELETE FROM bodies")
-    bring_in(connection)
+    checkpoint(connection)
     for _ in range(3):
-        pages.reclaim(nobody)
+        pages.reclaim(no_writes)
     assert len(tries) == 1
     assert not pages.is_due
     assert pages.reclaimable_bytes > 1_900 * ROW_BYTES
 
 
-def test_a_damaged_list_of_free_pages_ends_it(path, connection, scribbled):
-    """A page too much would be somebody's data."""
+def test_reclaim_with_corrupt_freelist_stops(path, connection, scribbled):
+    """One wrong page would destroy data."""
     pages = FreePages(connection, path)
     write(connection, bodies_of(3_000))
     connection.execute("DELETE FROM bodies WHERE id < 2900")
-    bring_in(connection)
+    checkpoint(connection)
     with path.open("rb") as file:
         file.seek(32)
         trunk = int.from_bytes(file.read(4))
         file.seek((trunk - 1) * 4096)
         second = int.from_bytes(file.read(4))
     descriptor = pages._descriptor
-    os.pwrite(descriptor, (1).to_bytes(4), (second - 1) * 4096 + 8)  # the first page of all
-    pages.reclaim(nobody)
+    os.pwrite(descriptor, (1).to_bytes(4), (second - 1) * 4096 + 8)  # page 1, which is never free
+    pages.reclaim(no_writes)
     assert scribbled == []

@@ -1,4 +1,4 @@
-"""Formatted drives and shards to put on them."""
+"""Fixtures for formatted drives and shards."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from objstore.storage.system import SYSTEM
 
 
 class FixedClock:
-    """A clock that stands where the test puts it."""
+    """A clock that only the test advances."""
 
     def __init__(self) -> None:
         self.time = Instant(1_000_000)

@@ -1,4 +1,4 @@
-"""Buffers are aligned, used again, and never while somebody still looks at them."""
+"""The pool of aligned buffers: alignment, reuse and the lifetime of views."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ def address(view):
 
 
 @pytest.mark.parametrize("size", [1, 4096, 64 * KIB, 64 * KIB + 1, MIB, 2 * MIB, 8 * MIB])
-def test_buffer_is_aligned_and_of_the_size_asked_for(size):
-    """A direct transfer takes nothing else."""
+def test_buffer_is_aligned_and_has_the_requested_size(size):
+    """Direct I/O requires that."""
     view = AlignedBuffers(kept_bytes_max=MIB).take(size)
     assert len(view) == size
     assert address(view) % ALIGNMENT_BYTES == 0
     view[-1] = 1
 
 
-def test_memory_is_used_again_once_nobody_refers_to_it():
+def test_buffer_is_reused_after_its_last_reference_is_dropped():
     """Fresh pages cost more than the copy into them."""
     buffers = AlignedBuffers(kept_bytes_max=MIB)
     first = buffers.take(100_000)
@@ -41,10 +41,9 @@ def test_memory_is_used_again_once_nobody_refers_to_it():
 
 
 @pytest.mark.parametrize("left_out", [0, 1])
-def test_any_view_keeps_the_memory(monkeypatch, left_out):
-    """A drive that hangs, or a client that does not read, still needs the bytes: they must not become another body's.
-
-    Interpreters count references differently (CPython 3.14 leaves out what a loop holds), so no count may decide.
+def test_any_view_keeps_the_buffer_leased(monkeypatch, left_out):
+    """A hung drive or a slow client still needs the bytes. Reference counts differ between interpreters, so they must not
+    decide.
     """
     counted = sys.getrefcount
     monkeypatch.setattr(sys, "getrefcount", lambda thing: counted(thing) - 1 - left_out)
@@ -60,7 +59,7 @@ def test_any_view_keeps_the_memory(monkeypatch, left_out):
     assert place in map(address, taken)
 
 
-def test_freed_neighbours_serve_a_larger_buffer():
+def test_adjacent_freed_buffers_serve_a_larger_request():
     buffers = AlignedBuffers(kept_bytes_max=512 * KIB)
     small = [buffers.take(1) for _ in range(8)]
     place = address(small[2])
@@ -78,8 +77,8 @@ def test_buffers_in_use_never_overlap(steps):
         assert all(start + length <= after for (start, length), (after, _) in pairwise(spans))
 
 
-def test_threads_never_share_a_buffer():
-    """Drives read in threads; two takers of one buffer would send the bytes of each other."""
+def test_concurrent_threads_never_share_a_buffer():
+    """Drive threads that shared a buffer would return each other's data."""
     buffers = AlignedBuffers(kept_bytes_max=MIB)
     mixed = []
 
@@ -98,8 +97,8 @@ def test_threads_never_share_a_buffer():
     assert not mixed
 
 
-def test_only_aligned_writable_memory_counts():
-    """What cannot be judged is written the ordinary way."""
+def test_is_aligned_requires_an_aligned_writable_page():
+    """Other buffers are written through the page cache."""
     view = AlignedBuffers(kept_bytes_max=MIB).take(3 * ALIGNMENT_BYTES)
     assert is_aligned(view)
     assert is_aligned(view[ALIGNMENT_BYTES : ALIGNMENT_BYTES + 4097])
@@ -109,7 +108,6 @@ def test_only_aligned_writable_memory_counts():
     assert not is_aligned(bytes(view))
 
 
-def test_empty_buffer_is_a_fault_of_the_caller():
-    """Nothing would ever be read into it."""
+def test_empty_buffer_request_raises():
     with pytest.raises(InvariantError):
         AlignedBuffers(kept_bytes_max=MIB).take(0)

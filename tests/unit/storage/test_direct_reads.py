@@ -36,7 +36,7 @@ def opened(root):
 
 
 @pytest.mark.parametrize(("start", "length"), RANGES)
-def test_a_range_is_cached_only_after_repeated_reads(tmp_path, shard_id, start, length):
+def test_range_is_cached_only_after_repeated_reads(tmp_path, shard_id, start, length):
     drive = opened(tmp_path)
     for _ in range(DIRECT_READS_MAX + 1):
         assert drive.open_files_count == 0
@@ -46,7 +46,7 @@ def test_a_range_is_cached_only_after_repeated_reads(tmp_path, shard_id, start, 
 
 @pytest.mark.parametrize(("start", "length"), RANGES)
 @pytest.mark.parametrize("damage", ["header", "payload", "longer", "shorter", "half", "empty"])
-def test_a_first_read_finds_damage(tmp_path, shard_id, start, length, damage):
+def test_direct_read_detects_corruption(tmp_path, shard_id, start, length, damage):
     path = shard_path(tmp_path, shard_id)
     data = bytearray(path.read_bytes())
     if damage in ("header", "payload"):
@@ -58,7 +58,9 @@ def test_a_first_read_finds_damage(tmp_path, shard_id, start, length, damage):
         opened(tmp_path).read(shard_id, start=start, length=length)
 
 
-def test_a_filesystem_without_direct_io_is_asked_once(tmp_path, shard_id, monkeypatch):
+def test_direct_read_is_not_retried_on_a_filesystem_without_direct_io(
+    tmp_path, shard_id, monkeypatch
+):
     real, refused = os.open, []
 
     def refusing(path, flags, *mode):

@@ -1,12 +1,11 @@
-"""When operations of a drive count as hanging."""
+"""Stall detection for drive operations."""
 
 from __future__ import annotations
 
 from objstore.storage.flow import Flow
 
 
-def test_nothing_under_way_is_no_stall():
-    """An idle drive must never be taken for one that hangs."""
+def test_idle_flow_is_not_stalled():
     flow = Flow()
     assert flow.stalled_s(100.0) == 0.0
     flow.begin(100.0)
@@ -14,16 +13,15 @@ def test_nothing_under_way_is_no_stall():
     assert flow.stalled_s(200.0) == 0.0
 
 
-def test_a_stall_begins_with_the_first_operation():
-    """Time in which nobody asked must not count against the drive."""
+def test_stall_time_counts_from_the_first_pending_operation():
     flow = Flow()
     flow.begin(100.0)
     flow.begin(102.0)
     assert flow.stalled_s(103.0) == 3.0
 
 
-def test_whatever_ends_shows_that_the_drive_works():
-    """A drive with a long queue answers everybody late, but it answers: it is slow and does not hang."""
+def test_any_completion_resets_the_stall_time():
+    """A drive with a long queue is slow, but not hung."""
     flow = Flow()
     for number in range(5):
         flow.begin(100.0 + number)

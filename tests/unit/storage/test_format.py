@@ -1,4 +1,4 @@
-"""The shard file: what one version wrote, every later one reads; what is damaged, nobody takes for data."""
+"""The shard file format: compatibility with stored samples, and detection of corruption."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ def sample_payload() -> bytes:
     return bytes(number * 7 % 251 for number in range(CHUNK_BYTES + 100))
 
 
-def test_sample_of_version_1_still_decodes():
-    """Shards outlive the program that wrote them: the stored file must be readable for ever."""
+def test_version_1_sample_decodes():
+    """Stored shards must stay readable by all later releases."""
     file = SAMPLE.read_bytes()
     prefix = decode_prefix(file[:PREFIX_BYTES])
     assert prefix.header == make(sample_payload()).header
@@ -48,12 +48,12 @@ def test_sample_of_version_1_still_decodes():
     assert file[PREFIX_BYTES:] == sample_payload()
 
 
-def test_encoding_still_makes_the_sample():
+def test_encoding_reproduces_the_sample():
     """A change of the bytes without a new version would make old and new nodes disagree."""
     assert encode_prefix(make(sample_payload())) + sample_payload() == SAMPLE.read_bytes()
 
 
-def test_prefix_says_what_was_put_in():
+def test_prefix_round_trips_and_is_one_page_long():
     """The payload starts at a page, whatever its size, so that ranges of it are ranges of the file."""
     shard = make(b"x" * (3 * CHUNK_BYTES + 1))
     data = encode_prefix(shard)
@@ -64,7 +64,7 @@ def test_prefix_says_what_was_put_in():
     assert prefix.file_bytes == PREFIX_BYTES + 3 * CHUNK_BYTES + 1
 
 
-def test_largest_payload_fits_the_table():
+def test_largest_payload_fits_the_checksum_table():
     """The limit is what the table holds; a larger shard must not lose checksums silently."""
     prefix = decode_prefix(encode_prefix(make(bytes(SHARD_PAYLOAD_BYTES_MAX))))
     assert len(prefix.checksums) == SHARD_PAYLOAD_BYTES_MAX // CHUNK_BYTES * 8
@@ -73,30 +73,28 @@ def test_largest_payload_fits_the_table():
 
 
 @pytest.mark.parametrize("payload", [b"", b"longer than the header says"])
-def test_payload_must_be_what_the_header_says(payload):
+def test_encoding_rejects_payload_of_the_wrong_length(payload):
     """A header with a wrong length would make a good shard unreadable."""
     header = ShardHeader(SAMPLE_ID, Scheme(1, 0), 5, 5)
     with pytest.raises(InvariantError):
         encode_prefix(NewShard(header, payload))
 
 
-def test_another_magic_is_no_shard():
-    """A foreign file under a shard's name is damage, not data."""
+def test_wrong_magic_number_is_corruption():
     data = bytearray(encode_prefix(make(b"x")))
     data[:4] = b"ELF!"
     with pytest.raises(CorruptShard, match="magic"):
         decode_prefix(data)
 
 
-def test_short_file_is_damaged():
-    """A file that was cut within its prefix must not raise anything but the damage."""
+def test_truncated_prefix_is_corruption():
     with pytest.raises(CorruptShard, match="shorter"):
         decode_prefix(encode_prefix(make(b"x"))[:-1])
 
 
 @pytest.mark.parametrize(("offset", "value"), [(9, 2), (11, 1), (13, 9)])
-def test_newer_format_is_told_apart_from_damage(offset, value):
-    """Damage is repaired, which replaces the file; what a newer version wrote must be left alone."""
+def test_newer_format_is_not_reported_as_corruption(offset, value):
+    """Repair replaces corrupt files, and must not replace those of a newer release."""
     data = bytearray(encode_prefix(make(b"x")))
     data[offset] = value
     data[120:128] = xxhash.xxh3_64_digest(bytes(data[:120]))
@@ -104,8 +102,8 @@ def test_newer_format_is_told_apart_from_damage(offset, value):
         decode_prefix(data)
 
 
-def test_shard_of_another_name_is_refused():
-    """Catches a write that a drive put into the wrong file (reliability 4.5)."""
+def test_shard_with_another_id_is_corruption():
+    """This detects misdirected writes."""
     prefix = decode_prefix(encode_prefix(make(b"x")))
     other = ShardId(SAMPLE_ID.data_id, 7, 258, 4)
     with pytest.raises(CorruptShard, match="a different shard"):
@@ -113,15 +111,14 @@ def test_shard_of_another_name_is_refused():
 
 
 @pytest.mark.parametrize("difference", [-1, 1])
-def test_wrong_length_is_refused(difference):
-    """A cut file is damage even where the range that is read is still there."""
+def test_wrong_file_length_is_corruption(difference):
+    """Even if the requested range is still present."""
     prefix = decode_prefix(encode_prefix(make(b"xyz")))
     with pytest.raises(CorruptShard, match="length"):
         check_identity(prefix, SAMPLE_ID, prefix.file_bytes + difference)
 
 
-def test_chunks_are_checked_at_their_place():
-    """Right chunks at the wrong place are wrong data."""
+def test_chunk_at_the_wrong_offset_is_corruption():
     payload = b"a" * CHUNK_BYTES + b"b" * CHUNK_BYTES
     prefix = decode_prefix(encode_prefix(make(payload)))
     check_chunks(prefix, first_chunk=1, data=payload[CHUNK_BYTES:])
@@ -131,7 +128,7 @@ def test_chunks_are_checked_at_their_place():
         check_chunks(prefix, first_chunk=2, data=b"c")
 
 
-def test_name_and_id_are_one():
+def test_shard_name_parses_to_its_id():
     """The checker finds a shard's id from its file name alone."""
     assert parse_name(SAMPLE_ID.name) == SAMPLE_ID
 
@@ -149,8 +146,8 @@ def test_name_and_id_are_one():
         "00" * 16 + "-4294967296-0-0",
     ],
 )
-def test_other_names_are_nobodys(name):
-    """One id has one name: a second spelling would be a second file of the same shard."""
+def test_invalid_shard_name_parses_to_none(name):
+    """Each ID has exactly one spelling, or a shard could have two files."""
     assert parse_name(name) is None
 
 

@@ -1,4 +1,4 @@
-"""Room that stays free, on drives of every size."""
+"""The free-space reserve for drives of different sizes."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from objstore.storage.headroom import default_reserve_bytes, usage_of
     ("total", "reserve"),
     [(64 * MIB, 64 * MIB // 10), (20 * GIB, 1 * GIB), (1000 * GIB, 20 * GIB)],
 )
-def test_reserve_follows_the_size(total, reserve):
-    """A tenth of a small filesystem, one GiB of a usual one, 2 % of a large one."""
+def test_default_reserve_scales_with_the_filesystem_size(total, reserve):
+    """10% of a small filesystem, 1 GiB of a medium one, 2% of a large one."""
     assert default_reserve_bytes(total) == reserve
 
 
-def test_files_run_out_too():
-    """Many small objects use up the inodes first (users 2.3)."""
+def test_write_is_rejected_at_the_inode_or_byte_reserve():
+    """Many small objects use up the inodes first."""
     usage = DriveUsage(1000, 900, 10, 100, 1, 1)
     assert not usage.takes(1)
     assert DriveUsage(1000, 900, 10, 100, 2, 1).takes(1)
@@ -27,8 +27,7 @@ def test_files_run_out_too():
     assert not DriveUsage(1000, 900, 10, 0, 0, 0).takes(891)
 
 
-def test_setting_wins_over_the_rule(tmp_path):
-    """An operator may want more, a test less."""
+def test_configured_reserve_overrides_the_default(tmp_path):
     assert usage_of(tmp_path, 5).reserve_bytes == 5
     usage = usage_of(tmp_path, None)
     assert usage.reserve_bytes == default_reserve_bytes(usage.total_bytes)

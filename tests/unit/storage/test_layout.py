@@ -1,4 +1,4 @@
-"""Whose directory it is: nothing that is not ours is ever formatted or served (users 2.8)."""
+"""Formatting and identity of data directories. Foreign content is never formatted or served."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from objstore.storage.node_mark import write_node
 from objstore.storage.system import System
 
 
-def test_format_makes_a_drive(tmp_path, identity):
-    """A new directory, even with missing parents, becomes a drive with its fan-out made in advance."""
+def test_format_creates_the_identity_and_all_fan_out_directories(tmp_path, identity):
+    """Missing parent directories are created too."""
     directory = tmp_path / "a" / "b"
     format_drive(directory, identity)
     assert read_identity(directory) == identity
@@ -22,7 +22,7 @@ def test_format_makes_a_drive(tmp_path, identity):
     assert (directory / "objstore-drive.json").stat().st_mode & 0o077 == 0
 
 
-def test_mount_point_with_lost_and_found_is_blank(tmp_path, identity):
+def test_directory_with_only_filesystem_entries_is_blank(tmp_path, identity):
     """A fresh ext4 filesystem is not empty."""
     for name in ("lost+found", "@eaDir", ".snapshots"):
         (tmp_path / name).mkdir()
@@ -30,14 +30,14 @@ def test_mount_point_with_lost_and_found_is_blank(tmp_path, identity):
     format_drive(tmp_path, identity)
 
 
-def test_a_directory_that_was_emptied_under_a_node_is_blank(tmp_path, identity):
-    """What the node writes a moment later says whose the directory is, and would keep it out of service for ever."""
+def test_wiped_directory_with_a_new_node_mark_is_blank(tmp_path, identity):
+    """A running node may write its mark just after the wipe, which must not block the reformat."""
     write_node(tmp_path, "store", NodeId("node"))
     assert read_identity(tmp_path) is None
     format_drive(tmp_path, identity)
 
 
-def test_subdirectories_are_content_only_if_they_contain_files(tmp_path):
+def test_subdirectories_count_as_content_only_if_they_contain_files(tmp_path):
     (tmp_path / "photos" / "2026").mkdir(parents=True)
     assert read_identity(tmp_path) is None
     (tmp_path / "photos" / "2026" / "a.jpg").touch()
@@ -46,8 +46,8 @@ def test_subdirectories_are_content_only_if_they_contain_files(tmp_path):
 
 
 @pytest.mark.parametrize("name", ["photos", "shards/00/something", "objstore-drive.json.bak"])
-def test_foreign_content_is_never_formatted(tmp_path, identity, name):
-    """A typo in a path must not turn somebody's home into a drive, nor a drive without identity into a new one."""
+def test_directory_with_foreign_files_is_never_formatted(tmp_path, identity, name):
+    """A mistyped path, or a drive that lost its identity file, must not become a new drive."""
     path = tmp_path / name
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(b"precious")
@@ -59,7 +59,7 @@ def test_foreign_content_is_never_formatted(tmp_path, identity, name):
     assert not (tmp_path / "objstore-drive.json").exists()
 
 
-def test_drive_is_not_formatted_again(tmp_path, identity):
+def test_formatted_drive_is_not_formatted_again(tmp_path, identity):
     """A second identity would orphan everything on the drive."""
     format_drive(tmp_path, identity)
     with pytest.raises(DriveUnavailable):
@@ -68,7 +68,7 @@ def test_drive_is_not_formatted_again(tmp_path, identity):
 
 
 class StopsAt(System):
-    """Power fails at the nth call; from then on nothing works."""
+    """Simulates a power failure at the nth system call."""
 
     def __init__(self, nth):
         self.left = nth
@@ -96,7 +96,7 @@ class StopsAt(System):
 
 
 @pytest.mark.parametrize("nth", [*range(1, 12), 100, 263, 264, 265, 266, 267, 268])
-def test_interrupted_formatting_can_be_repeated(tmp_path, identity, nth):
+def test_interrupted_format_can_be_repeated(tmp_path, identity, nth):
     """The identity comes last, so a crash leaves a blank directory or a whole drive."""
     directory = tmp_path / "drive"
     system = StopsAt(nth)
@@ -108,8 +108,8 @@ def test_interrupted_formatting_can_be_repeated(tmp_path, identity, nth):
     assert len(list((directory / "shards").iterdir())) == 256
 
 
-def test_changed_identity_is_not_believed(tmp_path, identity):
-    """Whoever edits the drive id by hand would serve one drive's shards as another's."""
+def test_edited_identity_file_is_rejected(tmp_path, identity):
+    """With an edited drive ID, one drive's shards would be served as another's."""
     format_drive(tmp_path, identity)
     path = tmp_path / "objstore-drive.json"
     record = json.loads(path.read_text())
@@ -124,8 +124,7 @@ def test_changed_identity_is_not_believed(tmp_path, identity):
         read_identity(tmp_path)
 
 
-def test_directory_that_cannot_be_made_says_why(tmp_path, identity):
-    """A file in the way is an error of the operator's, told in words."""
+def test_format_below_a_regular_file_raises_drive_unavailable(tmp_path, identity):
     (tmp_path / "file").write_bytes(b"")
     with pytest.raises(DriveUnavailable):
         format_drive(tmp_path / "file" / "drive", identity)

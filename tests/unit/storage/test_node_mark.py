@@ -1,4 +1,4 @@
-"""The name of a node in its directories: made once, and believed only where it is whole and of the same store."""
+"""The node mark, which records the node ID in each data directory."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from objstore.storage.layout import NODE_NAME, format_drive
 from objstore.storage.node_mark import read_node, write_node
 
 
-def test_a_name_is_read_back_in_its_own_store_only(tmp_path, identity):
-    """A directory that is given to another store must not bring a name that a node there may have."""
+def test_node_mark_is_valid_only_for_its_own_store(tmp_path, identity):
+    """A directory that moves to another store must not bring a node ID with it."""
     format_drive(tmp_path, identity)
     assert read_node(tmp_path, identity.cluster_id) == ""
     write_node(tmp_path, identity.cluster_id, "n1")
@@ -15,8 +15,8 @@ def test_a_name_is_read_back_in_its_own_store_only(tmp_path, identity):
     assert read_node(tmp_path, "another store") == ""
 
 
-def test_the_file_of_version_1_is_read_and_a_damaged_one_is_not(tmp_path):
-    """Names in it are looked for as long as the format is supported; a wrong bit would make another node of it."""
+def test_version_1_node_mark_is_read_and_a_corrupt_one_is_ignored(tmp_path):
+    """A flipped bit would otherwise turn into another node's ID."""
     path = tmp_path / NODE_NAME
     old = (
         b'{"format_version": 1, "cluster_id": "c", "node_id": "0123456789abcdef", '

@@ -1,4 +1,4 @@
-"""A drive that cannot be reached says so to everything that is asked of it."""
+"""The placeholder for an offline drive."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ OPERATIONS = sorted(
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
-def test_every_operation_of_the_port_refuses_with_the_cause(operation):
-    """The store then takes the other drives, and an operator reads why; nothing is formatted or healed onto it."""
+def test_every_drive_operation_raises_with_the_cause(operation):
+    """The store then uses other drives, and the operator sees the cause."""
     drive = OfflineDrive(DriveId("d7"), "directory lost its identity")
     named = {"start": 0, "length": 1} if operation == "read" else {}
     positional = (None,) if operation == "read" else ARGUMENTS.get(operation, ())
@@ -42,12 +42,12 @@ def test_every_operation_of_the_port_refuses_with_the_cause(operation):
     assert caught.value.detail["drive"] == "d7"
 
 
-def test_has_nothing_at_hand():
-    """Then `read` is asked, which says why."""
+def test_cached_read_returns_none():
+    """The caller falls back to `read`, which reports the cause."""
     drive = OfflineDrive(DriveId("d7"), "away")
     assert drive.read_cached(None, start=0, length=1) is None
 
 
-def test_keeps_its_id():
-    """Rings and extents name the drive; offline, it must not look like another one."""
+def test_offline_drive_keeps_its_id():
+    """Rings and extents refer to the drive by it."""
     assert OfflineDrive(DriveId("d7"), "away").drive_id == "d7"

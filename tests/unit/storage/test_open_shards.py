@@ -1,4 +1,4 @@
-"""Shard files that stay open: never a byte that their name would not give, and never a file that is kept for nothing."""
+"""The open file cache: cached reads return the same bytes as reads by name, and idle files are closed."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def root(tmp_path):
 
 @pytest.fixture
 def now(monkeypatch):
-    """The clock of the drive; it stands until a test moves it."""
+    """The drive's monotonic clock, which only the test advances."""
     time = [1000.0]
     monkeypatch.setattr(shard_directory, "monotonic", lambda: time[0])
     return time
@@ -43,7 +43,7 @@ def drive(root, now):
 
 @pytest.fixture
 def shard(drive, make_shard):
-    """A shard that was read often enough to be at hand."""
+    """A shard that has been read often enough to be cached."""
     made = make_shard(PAYLOAD)
     drive.write([made])
     shard_id = made.header.shard_id
@@ -59,7 +59,7 @@ def path_of(root, shard_id):
 
 
 def open_files(root):
-    """Return what this process has open below a directory, removed files included."""
+    """Return the files below a directory that this process has open, including deleted ones."""
     found = []
     for name in os.listdir("/proc/self/fd"):
         try:
@@ -83,20 +83,19 @@ def open_files(root):
         (0, len(PAYLOAD)),
     ],
 )
-def test_range_at_hand_is_the_range_under_the_name(drive, shard, start, length):
-    """Ranges that begin, end and cross anywhere."""
+def test_cached_read_returns_the_requested_range(drive, shard, start, length):
     assert drive.read_cached(shard, start=start, length=length) == PAYLOAD[start : start + length]
 
 
-def test_range_beyond_the_end_is_left_to_read(drive, shard):
-    """A reference that does not fit its shard is damage, which `read` reports."""
+def test_cached_read_beyond_the_end_falls_back_to_read(drive, shard):
+    """`read` reports the shard as corrupt."""
     assert drive.read_cached(shard, start=len(PAYLOAD) - 1, length=2) is None
     with pytest.raises(CorruptShard, match="shorter than the requested range"):
         drive.read(shard, start=len(PAYLOAD) - 1, length=2)
 
 
-def test_only_what_is_in_memory_is_asked_for(drive, shard, monkeypatch):
-    """The event loop never waits for a drive: the kernel answers from its pages, or that it would have to wait."""
+def test_cached_read_uses_nowait(drive, shard, monkeypatch):
+    """The event loop must never wait for a drive."""
     asked = []
 
     def preadv(descriptor, rooms, offset, flags=0):
@@ -109,8 +108,8 @@ def test_only_what_is_in_memory_is_asked_for(drive, shard, monkeypatch):
     assert asked == [os.RWF_NOWAIT]
 
 
-def test_filesystem_without_reads_that_do_not_wait_is_asked_once(drive, shard, monkeypatch):
-    """On a network filesystem even the size of an open file may wait, and the event loop with it."""
+def test_cached_read_is_not_retried_on_a_filesystem_without_nowait(drive, shard, monkeypatch):
+    """On a network filesystem, even `fstat` could block the event loop."""
     asked = []
 
     def refuse(*_):
@@ -124,8 +123,7 @@ def test_filesystem_without_reads_that_do_not_wait_is_asked_once(drive, shard, m
     assert drive.read(shard, start=0, length=1) == PAYLOAD[:1]
 
 
-def test_page_that_is_not_there_now_may_be_there_later(drive, shard, monkeypatch):
-    """Only a filesystem that cannot do it is not asked again."""
+def test_cached_read_is_retried_after_a_page_cache_miss(drive, shard, monkeypatch):
 
     def not_there(*_):
         raise BlockingIOError(errno.EAGAIN, "Resource temporarily unavailable")
@@ -137,8 +135,8 @@ def test_page_that_is_not_there_now_may_be_there_later(drive, shard, monkeypatch
 
 
 @pytest.mark.parametrize("keeps_time", [False, True], ids=["noticed", "silent"])
-def test_damage_of_an_open_file_is_found(drive, shard, root, keeps_time):
-    """Every read verifies, also where the file was opened and judged before the damage."""
+def test_payload_corruption_in_a_cached_file_is_detected(drive, shard, root, keeps_time):
+    """Every read verifies, even if the file was opened before the corruption."""
     path = path_of(root, shard)
     before = path.stat()
     with path.open("r+b") as file:
@@ -152,8 +150,8 @@ def test_damage_of_an_open_file_is_found(drive, shard, root, keeps_time):
     assert drive.read(shard, start=0, length=CHUNK_BYTES) == PAYLOAD[:CHUNK_BYTES]
 
 
-def test_damaged_prefix_of_an_open_file_is_found(drive, shard, root):
-    """The prefix is decoded once for each opening, so that a file written over must be opened again."""
+def test_header_corruption_in_a_cached_file_is_detected(drive, shard, root):
+    """The header is decoded once per open, so an overwritten file must be reopened."""
     with path_of(root, shard).open("r+b") as file:
         file.seek(20)
         file.write(b"\xff")
@@ -162,8 +160,8 @@ def test_damaged_prefix_of_an_open_file_is_found(drive, shard, root):
         drive.read(shard, start=0, length=1)
 
 
-def test_sound_file_under_the_name_of_a_damaged_open_one_is_read(drive, shard, root):
-    """Another process repaired it: what this one has open is in quarantine."""
+def test_corrupt_cached_file_is_replaced_by_the_repaired_one(drive, shard, root):
+    """Another process has repaired the shard, and the open descriptor refers to the quarantined file."""
     path = path_of(root, shard)
     sound, status = path.read_bytes(), path.stat()
     with path.open("r+b") as file:
@@ -177,8 +175,8 @@ def test_sound_file_under_the_name_of_a_damaged_open_one_is_read(drive, shard, r
     assert drive.read(shard, start=0, length=1) == PAYLOAD[:1]
 
 
-def test_deleted_shard_answers_until_it_is_purged(drive, shard, root):
-    """A download that began before the delete ends well; then the room is free at once."""
+def test_deleted_shard_is_readable_until_the_trash_is_purged(drive, shard, root):
+    """A download that began before the delete can finish. The purge frees the space immediately."""
     drive.delete([shard], at_once=False, now=Instant(5_000))
     assert drive.read(shard, start=0, length=10) == PAYLOAD[:10]
     drive.purge_trash(None)
@@ -188,8 +186,7 @@ def test_deleted_shard_answers_until_it_is_purged(drive, shard, root):
     assert open_files(root / "trash") == []
 
 
-def test_shard_deleted_at_once_is_gone(drive, shard, root):
-    """Without the trash there is nothing left to answer with."""
+def test_shard_deleted_without_trash_is_missing(drive, shard, root):
     drive.delete([shard], at_once=True, now=Instant(5_000))
     assert drive.read_cached(shard, start=0, length=1) is None
     with pytest.raises(ShardMissing):
@@ -197,8 +194,8 @@ def test_shard_deleted_at_once_is_gone(drive, shard, root):
     assert open_files(root / "shards") == []
 
 
-def test_file_removed_behind_the_back_is_missing(drive, shard, root):
-    """Somebody emptied the directory: open descriptors must not hide what repair has to know."""
+def test_externally_removed_file_is_missing_despite_the_cache(drive, shard, root):
+    """Open descriptors must not hide a loss from repair."""
     path_of(root, shard).unlink()
     assert drive.read_cached(shard, start=0, length=1) is None
     with pytest.raises(ShardMissing):
@@ -206,8 +203,8 @@ def test_file_removed_behind_the_back_is_missing(drive, shard, root):
     assert open_files(root / "shards") == []
 
 
-def test_directory_that_was_taken_away_is_noticed(drive, shard, root, now):
-    """Open files go on working in it; the drive must not, for longer than its word holds."""
+def test_removed_drive_directory_is_detected_despite_the_cache(drive, shard, root, now):
+    """Open files keep working, but the drive must fail at its next identity check."""
     root.rename(root.with_name("away"))
     now[0] += 0.2
     assert drive.read_cached(shard, start=0, length=1) is None
@@ -215,8 +212,7 @@ def test_directory_that_was_taken_away_is_noticed(drive, shard, root, now):
         drive.read(shard, start=0, length=1)
 
 
-def test_nothing_is_at_hand_after_a_failed_sync(root, now, make_shard):
-    """A drive that is out of service answers nothing."""
+def test_cached_read_after_failed_fsync_returns_none(root, now, make_shard):
 
     class Failing(System):
         fails = False
@@ -240,8 +236,7 @@ def test_nothing_is_at_hand_after_a_failed_sync(root, now, make_shard):
         drive.read(shard.header.shard_id, start=0, length=1)
 
 
-def test_files_that_nobody_reads_are_closed(drive, shard, root):
-    """Two generations without a read, and the descriptor is gone; with one, it stays."""
+def test_idle_files_are_closed_after_two_generations(drive, shard, root):
     drive.close_idle()
     assert drive.read_cached(shard, start=0, length=1) == PAYLOAD[:1]
     drive.close_idle()
@@ -252,8 +247,7 @@ def test_files_that_nobody_reads_are_closed(drive, shard, root):
     assert drive.read(shard, start=0, length=9) == PAYLOAD[:9]
 
 
-def test_open_files_are_bounded(drive, root, make_shard):
-    """However many shards are read."""
+def test_open_file_count_is_bounded(drive, root, make_shard):
     shards = [make_shard(b"x", block=block) for block in range(3 * GENERATION_MAX)]
     for start in range(0, len(shards), 64):
         drive.write(shards[start : start + 64])
@@ -263,8 +257,8 @@ def test_open_files_are_bounded(drive, root, make_shard):
     assert len(open_files(root / "shards")) <= 2 * GENERATION_MAX
 
 
-def test_file_in_use_outlives_its_place(tmp_path):
-    """Closing under a thread that reads could hand the number to another file."""
+def test_evicted_file_stays_open_while_it_is_in_use(tmp_path):
+    """If it were closed during a read, its descriptor number could be reused for another file."""
     (tmp_path / "f").write_bytes(b"x")
     cache, shard_id = OpenShards(), object()
     opened = OpenShard(os.open(tmp_path / "f", os.O_RDONLY))
@@ -276,8 +270,7 @@ def test_file_in_use_outlives_its_place(tmp_path):
     assert open_files(tmp_path) == []
 
 
-def test_process_without_free_descriptors_reads_all_the_same(drive, shard, monkeypatch, make_shard):
-    """Files that are only kept for speed make room."""
+def test_read_without_free_descriptors_empties_the_cache(drive, shard, monkeypatch, make_shard):
     other = make_shard(b"y", block=1)
     drive.write([other])
     real, opened = os.open, []

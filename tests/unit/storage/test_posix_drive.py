@@ -1,4 +1,4 @@
-"""Who may serve a directory, and how a drive starts and ends."""
+"""The local drive: locking, opening, suspension, read deadlines and closing."""
 
 from __future__ import annotations
 
@@ -23,8 +23,7 @@ from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import System
 
 
-def test_two_processes_never_serve_one_directory(open_drive, tmp_path):
-    """Both would believe that the room and the names are theirs."""
+def test_second_open_of_a_directory_is_rejected(open_drive, tmp_path):
     drive = open_drive()
     with pytest.raises(DriveUnavailable, match="another process"):
         open_drive()
@@ -32,8 +31,7 @@ def test_two_processes_never_serve_one_directory(open_drive, tmp_path):
     open_drive()
 
 
-def test_lock_holds_against_another_process(open_drive, tmp_path):
-    """The lock is the kernel's, not a variable of this process."""
+def test_directory_lock_blocks_another_process(open_drive, tmp_path):
     open_drive()
     script = "import fcntl,sys;f=open(sys.argv[1]);fcntl.flock(f,fcntl.LOCK_EX|fcntl.LOCK_NB)"
     path = tmp_path / "drive" / "objstore-drive.json"
@@ -43,8 +41,8 @@ def test_lock_holds_against_another_process(open_drive, tmp_path):
     assert b"BlockingIOError" in result.stderr
 
 
-def test_a_directory_that_cannot_be_locked_is_refused(open_drive, monkeypatch):
-    """Two nodes that serve it would destroy each other's data, so the filesystem has to keep them apart."""
+def test_filesystem_without_locks_is_rejected(open_drive, monkeypatch):
+    """Two nodes serving one directory would destroy each other's data."""
 
     def refuse(*_):
         raise OSError(errno.ENOLCK, "no locks available")
@@ -54,20 +52,20 @@ def test_a_directory_that_cannot_be_locked_is_refused(open_drive, monkeypatch):
         open_drive()
 
 
-def test_drive_of_another_cluster_is_refused(open_drive):
+def test_drive_of_another_cluster_is_rejected(open_drive):
     """A disk that was moved between clusters keeps its data."""
     with pytest.raises(DriveUnavailable, match="another cluster"):
         open_drive(cluster_id="cluster-2")
 
 
 def test_blank_directory_is_not_opened(tmp_path, clock):
-    """A mount that is missing looks blank; only the caller knows whether to format."""
+    """A missing mount looks blank, so only the caller may decide to format."""
     with pytest.raises(DriveUnavailable, match="not an objstore data directory"):
         PosixDrive.open(tmp_path, cluster_id="c", clock=clock, settings=DriveSettings())
 
 
-def test_leftovers_of_a_crash_are_removed_at_start(open_drive, tmp_path, identity):
-    """Temporary files of filesystems without O_TMPFILE must not eat the room."""
+def test_open_removes_temporary_files_of_a_crash(open_drive, tmp_path, identity):
+    """Filesystems without O_TMPFILE leave them behind."""
     drive = open_drive()
     drive.close()
     (tmp_path / "drive" / "tmp" / "half").write_bytes(b"x")
@@ -75,15 +73,14 @@ def test_leftovers_of_a_crash_are_removed_at_start(open_drive, tmp_path, identit
     assert list((tmp_path / "drive" / "tmp").iterdir()) == []
 
 
-def test_reserve_of_the_settings_is_kept(open_drive, make_shard):
-    """The drive refuses while there still is room for deletes (users 2.3)."""
+def test_write_into_the_configured_reserve_is_rejected(open_drive, make_shard):
+    """Space must remain for deletes."""
     drive = open_drive(reserve_bytes=2**60)
     with pytest.raises(StorageFull, match="reserve"):
         anyio.run(drive.write, [make_shard()])
 
 
 def test_shards_survive_a_restart(open_drive, make_shard):
-    """What was acknowledged is there for the next process."""
     drive, shard = open_drive(), make_shard(b"kept")
     anyio.run(drive.write, [shard])
     drive.close()
@@ -91,10 +88,9 @@ def test_shards_survive_a_restart(open_drive, make_shard):
     assert anyio.run(again.verify, shard.header.shard_id) == shard.header
 
 
-def test_other_processes_of_the_node_join_what_one_has_opened(
+def test_worker_joins_a_drive_that_the_main_process_has_open(
     open_drive, make_shard, tmp_path, clock
 ):
-    """Gateway workers read and write shards of a drive whose lock is the owner's."""
     drive, shard = open_drive(), make_shard(b"shared")
     settings = DriveSettings(reserve_bytes=0)
     where = {"cluster_id": drive.identity.cluster_id, "clock": clock, "settings": settings}
@@ -106,8 +102,8 @@ def test_other_processes_of_the_node_join_what_one_has_opened(
         open_drive()
 
 
-def test_a_drive_that_nobody_serves_cannot_be_joined(open_drive, tmp_path, clock):
-    """A worker that outlived its owner must not write beside the next one."""
+def test_join_without_a_main_process_is_rejected(open_drive, tmp_path, clock):
+    """A worker that outlived its main process must not write beside the next one."""
     drive = open_drive()
     drive.close()
     where = {"cluster_id": drive.identity.cluster_id, "clock": clock, "settings": DriveSettings()}
@@ -117,7 +113,7 @@ def test_a_drive_that_nobody_serves_cannot_be_joined(open_drive, tmp_path, clock
 
 
 class HangingSystem(System):
-    """Syncs that hang until the test lets them go."""
+    """Blocks every fsync until the test releases it."""
 
     def __init__(self):
         self.reached, self.released = threading.Event(), threading.Event()
@@ -128,8 +124,8 @@ class HangingSystem(System):
         super().sync(fd)
 
 
-def test_nobody_waits_for_a_drive_that_is_suspended(open_drive, make_shard):
-    """A hanging drive must cost those who wait, and those who come, no time: others hold the data."""
+def test_suspension_fails_pending_and_new_calls_immediately(open_drive, make_shard):
+    """Other drives hold the data, so requests must not wait for a hung one."""
     system, shard = HangingSystem(), make_shard(b"late")
     drive = open_drive(system=system)
 
@@ -145,10 +141,10 @@ def test_nobody_waits_for_a_drive_that_is_suspended(open_drive, make_shard):
             await drive.read(shard.header.shard_id, start=0, length=1)
         assert not drive.resume()
         system.released.set()
-        while not drive.resume():  # noqa: ASYNC110 - as the watch does
+        while not drive.resume():  # noqa: ASYNC110 - polls like the drive monitor
             await asyncio.sleep(0)
         assert drive.stalled_s == 0
-        # The write was told as away and happened all the same: nobody would look for it, and it would keep its room.
+        # The write was reported as failed but completed later. Its unreferenced shard must be removed.
         with pytest.raises(ShardMissing):
             await drive.verify(shard.header.shard_id)
         await drive.write([shard])
@@ -158,8 +154,8 @@ def test_nobody_waits_for_a_drive_that_is_suspended(open_drive, make_shard):
 
 
 @pytest.mark.parametrize("is_closed", [False, True])
-def test_a_hung_read_fails_at_its_deadline(open_drive, make_shard, monkeypatch, is_closed):
-    """The last copy of a block is read without a timeout of the caller."""
+def test_hung_read_fails_at_its_deadline(open_drive, make_shard, monkeypatch, is_closed):
+    """The caller sets no timeout when it reads the last copy of a block."""
     monkeypatch.setattr("objstore.storage.posix_drive._IDLE_S", 0.01)
     drive, shard, released = open_drive(), make_shard(), threading.Event()
     monkeypatch.setattr(ShardDirectory, "read", lambda *_, **__: released.wait(600))
@@ -181,8 +177,8 @@ def test_a_hung_read_fails_at_its_deadline(open_drive, make_shard, monkeypatch, 
         released.set()
 
 
-def test_a_drive_that_is_to_be_waited_for_answers_again(open_drive, make_shard):
-    """Where many hang at once there is nobody else to turn to."""
+def test_forced_resume_accepts_calls_again(open_drive, make_shard):
+    """If many drives hang together, there is no other drive to use."""
     drive = open_drive()
     drive.suspend("hangs")
     assert drive.is_suspended
@@ -190,8 +186,8 @@ def test_a_drive_that_is_to_be_waited_for_answers_again(open_drive, make_shard):
     anyio.run(drive.write, [make_shard()])
 
 
-def test_bytes_of_a_read_are_free_without_the_collector(open_drive, make_shard):
-    """The collector runs rarely: a circle of references made a server keep 160 MiB of what it had sent."""
+def test_read_buffer_is_freed_without_the_garbage_collector(open_drive, make_shard):
+    """The collector runs rarely: a reference cycle once made a server retain 160 MiB of sent data."""
 
     async def story():
         drive, shard = open_drive(), make_shard(b"x" * 100_000)
@@ -199,9 +195,7 @@ def test_bytes_of_a_read_are_free_without_the_collector(open_drive, make_shard):
         piece = await drive.read(shard.header.shard_id, start=0, length=100_000)
         seen = weakref.ref(piece)
         del piece
-        for _ in range(
-            1000
-        ):  # the thread may hold the result for a moment after it has passed it on
+        for _ in range(1000):  # the thread may briefly hold the result after passing it on
             if seen() is None:
                 break
             await drive.ping()
@@ -214,8 +208,8 @@ def test_bytes_of_a_read_are_free_without_the_collector(open_drive, make_shard):
         gc.enable()
 
 
-def test_nothing_is_at_hand_of_a_drive_out_of_service(open_drive, make_shard):
-    """Bytes in the page cache must not make a drive look well that hangs or was given up."""
+def test_cached_read_on_suspended_or_closed_drive_returns_none(open_drive, make_shard):
+    """Cached data must not make such a drive look healthy."""
     drive = open_drive()
     shard = make_shard(b"x" * 100)
 
@@ -237,8 +231,10 @@ def test_nothing_is_at_hand_of_a_drive_out_of_service(open_drive, make_shard):
     assert at_hand() is None
 
 
-def test_files_of_reads_are_closed_some_time_after(open_drive, make_shard, tmp_path, monkeypatch):
-    """Another process of the node may have removed them: their room must come back without a read here."""
+def test_cached_files_are_closed_by_the_maintenance_timer(
+    open_drive, make_shard, tmp_path, monkeypatch
+):
+    """Another process may have deleted them, and their space must be freed without a further read."""
     monkeypatch.setattr("objstore.storage.posix_drive._IDLE_S", 0.5)
     drive = open_drive()
     shard = make_shard(b"x" * 100)

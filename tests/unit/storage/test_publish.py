@@ -1,4 +1,4 @@
-"""Small files are replaced whole or not at all (users 2.1)."""
+"""Atomic, durable writes of small files."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from objstore.storage.system import System
 
 
 class Recorder(System):
-    """Notes the order of calls and stops at the nth."""
+    """Records the order of system calls, and simulates a crash at the nth."""
 
     def __init__(self, stop_at=0):
         self.calls = []
@@ -45,7 +45,7 @@ class Recorder(System):
         super().make_directory(path)
 
 
-def test_replacing_follows_the_recipe(tmp_path):
+def test_replace_file_syncs_before_and_after_the_rename(tmp_path):
     """A rename before the sync can leave an empty file after a power failure."""
     system = Recorder()
     replace_file(tmp_path / "key", b"new", system)
@@ -55,8 +55,8 @@ def test_replacing_follows_the_recipe(tmp_path):
 
 
 @pytest.mark.parametrize("stop_at", [1, 2, 3, 4])
-def test_crash_leaves_old_or_new(tmp_path, stop_at):
-    """Never neither, and a leftover does not block the next try."""
+def test_crash_during_replace_leaves_the_old_or_new_content(tmp_path, stop_at):
+    """A leftover temporary file does not block the next attempt."""
     path = tmp_path / "key"
     path.write_bytes(b"old")
     with pytest.raises(KeyboardInterrupt):
@@ -67,8 +67,8 @@ def test_crash_leaves_old_or_new(tmp_path, stop_at):
     assert [entry.name for entry in tmp_path.iterdir()] == ["key"]
 
 
-def test_creating_never_replaces(tmp_path):
-    """Two processes that format one directory at once: one of them must lose."""
+def test_create_file_never_replaces_an_existing_one(tmp_path):
+    """If two processes format one directory concurrently, one must fail."""
     create_file(tmp_path / "identity", b"first")
     with pytest.raises(FileExistsError):
         create_file(tmp_path / "identity", b"second")
@@ -76,8 +76,8 @@ def test_creating_never_replaces(tmp_path):
     assert [entry.name for entry in tmp_path.iterdir()] == ["identity"]
 
 
-def test_new_directory_syncs_its_parent(tmp_path):
-    """Else the directory, with all that is synced inside, may be gone after a power failure."""
+def test_create_directory_syncs_the_parent(tmp_path):
+    """Otherwise a power failure could lose the directory with everything synced inside it."""
     system = Recorder()
     create_directory(tmp_path / "d", system)
     assert system.calls == ["mkdir", "sync"]
@@ -85,7 +85,6 @@ def test_new_directory_syncs_its_parent(tmp_path):
     assert system.calls == ["mkdir", "sync"]
 
 
-def test_sync_of_a_missing_directory_fails(tmp_path):
-    """A sync that did not happen must not look like one."""
+def test_sync_of_a_missing_directory_raises(tmp_path):
     with pytest.raises(FileNotFoundError):
         sync_directory(tmp_path / "gone")

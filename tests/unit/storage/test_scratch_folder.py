@@ -1,4 +1,4 @@
-"""Temporary folders end with whoever made them, also where he had no time to remove them."""
+"""Scratch folders, which are removed even if their process is killed."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ import tempfile
 from objstore.storage.scratch_folder import ScratchFolder
 
 
-def test_the_next_one_takes_away_what_a_killed_process_left(tmp_path, monkeypatch):
-    """A gateway that is killed every night would fill the drive of the system in a year. What others use stays."""
+def test_new_scratch_folder_removes_only_abandoned_ones(tmp_path, monkeypatch):
+    """A gateway that is killed regularly would otherwise fill the system drive."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     first = ScratchFolder()
     (first.path / "file").touch()

@@ -1,4 +1,4 @@
-"""Crash points, full disks and failing syncs of the real drive's blocking half."""
+"""Blocking shard I/O under power failures, full disks and failed syncs."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ CALLS = (
 
 
 class Power(BaseException):
-    """The power fails: no handler of errors may run after it."""
+    """A simulated power failure. It is a `BaseException` so that no error handler runs."""
 
 
 class Scripted(System):
-    """Counts calls, fails one by number with an error, and knows what is on stable storage."""
+    """Records system calls, injects a failure into one, and tracks which files are synced."""
 
     def __init__(self, *, fail_at=0, error=None, fail_call="", unnamed=True):
         self.number = 0
@@ -75,7 +75,7 @@ class Scripted(System):
 
     def write(self, fd, buffers):
         if self.number + 1 == self.fail_at:
-            # The crash, or the full disk, comes in the middle of the bytes.
+            # The crash or full disk interrupts the write halfway.
             super().write(fd, [buffers[0][:100]])
         self._step("write")
         super().write(fd, buffers)
@@ -115,7 +115,7 @@ class Scripted(System):
 
 @pytest.fixture(scope="module")
 def formatted(tmp_path_factory):
-    """One formatted directory for the module; shards of each test have names of their own."""
+    """One formatted directory for all tests of the module."""
     from objstore.model.instant import Instant
     from objstore.storage import DriveIdentity
 
@@ -144,8 +144,7 @@ def files(directory):
     return sorted(path.name for path in directory.glob("shards/*/*"))
 
 
-def test_recipe_of_one_shard(serve, make_shard):
-    """Sync before the name, directory sync before the answer (reliability 4.5)."""
+def test_write_syncs_the_file_before_the_link_and_the_directory_after(serve, make_shard):
     system = Scripted()
     serve(system).write([make_shard()])
     assert system.calls == ["open_unnamed", "allocate", "write", "sync", "link_unnamed", "sync"]
@@ -153,7 +152,7 @@ def test_recipe_of_one_shard(serve, make_shard):
 
 @pytest.fixture
 def aligned():
-    """Memory as the blocks of an upload lie in."""
+    """Allocates aligned buffers, like those of an upload."""
     buffers = AlignedBuffers(kept_bytes_max=4 * MIB)
 
     def _aligned(size):
@@ -168,8 +167,8 @@ SIZES = [4096, 4097, 65_536, 100_000, 200_704]
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_aligned_memory_is_written_past_the_cache(formatted, serve, make_shard, aligned, size):
-    """The same file as any other way: bytes, length, and the order of sync and name (reliability 4.5)."""
+def test_aligned_payload_is_written_with_direct_io(formatted, serve, make_shard, aligned, size):
+    """The file's contents and the order of syncs are the same as for a buffered write."""
     system = Scripted()
     drive, shard = serve(system), make_shard(aligned(size))
     drive.write([shard])
@@ -188,8 +187,7 @@ def test_aligned_memory_is_written_past_the_cache(formatted, serve, make_shard, 
 
 
 @pytest.mark.parametrize("code", [errno.EINVAL, errno.EOPNOTSUPP])
-def test_filesystem_without_direct_writes_works(serve, make_shard, aligned, code):
-    """Some filesystems always go through the cache; they are asked once."""
+def test_write_without_direct_io_support_falls_back_permanently(serve, make_shard, aligned, code):
     system = Scripted(fail_call="write_direct", error=OSError(code, "not here"))
     drive = serve(system)
     for block in range(2):
@@ -199,8 +197,8 @@ def test_filesystem_without_direct_writes_works(serve, make_shard, aligned, code
     assert system.calls.count("write_direct") == 1
 
 
-def test_rest_of_a_direct_write_that_stopped_is_overwritten(serve, make_shard, aligned):
-    """A filesystem may refuse in the middle, for the alignment of one piece."""
+def test_partial_direct_write_is_overwritten_by_the_fallback(serve, make_shard, aligned):
+    """A filesystem may reject the alignment of a later buffer."""
 
     class Halfway(System):
         def write_direct(self, fd, buffers):
@@ -213,24 +211,22 @@ def test_rest_of_a_direct_write_that_stopped_is_overwritten(serve, make_shard, a
 
 
 @pytest.mark.parametrize("call", ["write_direct", "truncate"])
-def test_full_disk_keeps_nothing_of_a_direct_write(formatted, serve, make_shard, aligned, call):
-    """A write that ran out of room is refused cleanly and leaves no half shard (users 2.3)."""
+def test_direct_write_on_full_disk_leaves_no_file(formatted, serve, make_shard, aligned, call):
     system = Scripted(fail_call=call, error=OSError(errno.ENOSPC, "full"))
     with pytest.raises(StorageFull):
         serve(system).write([make_shard(aligned(10_000))])
     assert files(formatted) == []
 
 
-def test_failing_medium_is_no_missing_feature(serve, make_shard, aligned):
-    """An error of the drive must not be taken for a filesystem that wants another way of writing."""
+def test_io_error_in_direct_write_does_not_trigger_the_fallback(serve, make_shard, aligned):
     system = Scripted(fail_call="write_direct", error=OSError(errno.EIO, "medium error"))
     with pytest.raises(DriveUnavailable):
         serve(system).write([make_shard(aligned(10_000))])
     assert "write" not in system.calls
 
 
-def test_batch_shares_the_directory_sync(serve, make_shard):
-    """Syncs are what a write costs on a real disk."""
+def test_batch_write_syncs_a_shared_directory_once(serve, make_shard):
+    """Syncs dominate the cost of a write on a real disk."""
     system = Scripted()
     serve(system).write([make_shard(block=block) for block in range(4)])
     assert system.calls.count("sync") == 4 + 1
@@ -239,10 +235,9 @@ def test_batch_shares_the_directory_sync(serve, make_shard):
 @pytest.mark.parametrize("unnamed", [True, False], ids=["O_TMPFILE", "named"])
 @pytest.mark.parametrize("is_direct", [True, False], ids=["direct", "cached"])
 @pytest.mark.parametrize("fail_at", range(1, 21))
-def test_power_failure_leaves_nothing_or_whole_shards(
+def test_power_failure_leaves_complete_shards_or_none(
     formatted, serve, make_shard, aligned, fail_at, is_direct, unnamed
 ):
-    """Whatever the moment, a name stands for a whole, valid shard (users 2.1)."""
     payloads = [aligned(5000) if is_direct else bytes([block]) * 5000 for block in range(2)]
     shards = [make_shard(payload, block=block) for block, payload in enumerate(payloads)]
     system = Scripted(fail_at=fail_at, unnamed=unnamed)
@@ -266,8 +261,7 @@ def test_power_failure_leaves_nothing_or_whole_shards(
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EDQUOT])
 @pytest.mark.parametrize("call", ["open_unnamed", "allocate", "write", "sync", "link_unnamed"])
-def test_full_disk_keeps_nothing(formatted, serve, make_shard, call, code):
-    """A write that ran out of room is refused cleanly and leaves no half shard (users 2.3)."""
+def test_write_on_full_disk_leaves_no_file(formatted, serve, make_shard, call, code):
     system = Scripted(fail_call=call, error=OSError(code, "full"))
     drive = serve(system)
     with pytest.raises(StorageFull):
@@ -278,8 +272,8 @@ def test_full_disk_keeps_nothing(formatted, serve, make_shard, call, code):
     assert len(files(formatted)) == 1
 
 
-def test_second_shard_without_room_takes_the_first_back(formatted, serve, make_shard):
-    """A batch that failed must not count as used room for ever."""
+def test_failed_batch_removes_the_shards_it_already_wrote(formatted, serve, make_shard):
+    """They would otherwise use space until the sweep."""
     system = Scripted(fail_at=7, error=OSError(errno.ENOSPC, "full"))
     with pytest.raises(StorageFull):
         serve(system).write([make_shard(block=0), make_shard(block=1)])
@@ -287,8 +281,8 @@ def test_second_shard_without_room_takes_the_first_back(formatted, serve, make_s
 
 
 @pytest.mark.parametrize("fail_at", [4, 6], ids=["file", "directory"])
-def test_failed_sync_retires_the_drive(formatted, serve, make_shard, fail_at):
-    """The next sync would say yes for pages that the kernel dropped, so there is no next one."""
+def test_failed_fsync_disables_the_drive(formatted, serve, make_shard, fail_at):
+    """The next fsync could report success for pages that the kernel has dropped."""
     system = Scripted(fail_at=fail_at, error=OSError(errno.EIO, "medium error"))
     drive = serve(system)
     with pytest.raises(DriveUnavailable, match="out of service"):
@@ -304,8 +298,8 @@ def test_failed_sync_retires_the_drive(formatted, serve, make_shard, fail_at):
             call()
 
 
-def test_other_errors_are_the_drives(serve, make_shard):
-    """A read-only remount is no full disk and no damage."""
+def test_read_only_filesystem_raises_drive_unavailable(serve, make_shard):
+    """It is neither a full disk nor shard corruption."""
     system = Scripted(fail_call="open_unnamed", error=OSError(errno.EROFS, "read-only"))
     drive = serve(system)
     with pytest.raises(DriveUnavailable):
@@ -313,8 +307,8 @@ def test_other_errors_are_the_drives(serve, make_shard):
     assert drive.usage().errors_count == 1
 
 
-def test_filesystem_without_unnamed_files_works(formatted, serve, make_shard):
-    """Some network and FUSE filesystems have no O_TMPFILE; it is asked once only."""
+def test_write_without_o_tmpfile_uses_named_temporary_files(formatted, serve, make_shard):
+    """Some network and FUSE filesystems lack O_TMPFILE. It is tried only once."""
     system = Scripted(unnamed=False)
     drive = serve(system)
     drive.write([make_shard(block=0)])
@@ -324,8 +318,8 @@ def test_filesystem_without_unnamed_files_works(formatted, serve, make_shard):
     assert list(formatted.glob("tmp/*")) == []
 
 
-def test_damaged_shard_goes_to_quarantine(formatted, serve, make_shard):
-    """An operator can look at what a drive made of the bytes; nothing damaged is thrown away."""
+def test_rewrite_quarantines_the_corrupt_shard(formatted, serve, make_shard):
+    """An operator can then inspect it."""
     drive, shard = serve(), make_shard(b"x" * 100)
     drive.write([shard])
     path = formatted / "shards" / directory_name(shard.header.shard_id) / shard.header.shard_id.name
@@ -336,8 +330,8 @@ def test_damaged_shard_goes_to_quarantine(formatted, serve, make_shard):
 
 
 @pytest.mark.parametrize("size", [0, 100, PREFIX_BYTES, PREFIX_BYTES + 99])
-def test_truncated_shard_is_damage(formatted, serve, make_shard, size):
-    """A filesystem check may cut files; that is damage to repair, not an end of data."""
+def test_truncated_shard_is_corrupt(formatted, serve, make_shard, size):
+    """fsck may truncate files, and repair must restore them."""
     drive, shard = serve(), make_shard(b"x" * 100)
     drive.write([shard])
     path = formatted / "shards" / directory_name(shard.header.shard_id) / shard.header.shard_id.name
@@ -350,7 +344,7 @@ def test_truncated_shard_is_damage(formatted, serve, make_shard, size):
         drive.read(shard.header.shard_id, start=0, length=1)
 
 
-def test_shard_that_cannot_be_read_is_damage(formatted, serve, make_shard):
+def test_unreadable_shard_is_corrupt(formatted, serve, make_shard):
     """A bad sector costs one shard, not the drive."""
     drive, shard = serve(), make_shard()
     path = formatted / "shards" / directory_name(shard.header.shard_id) / shard.header.shard_id.name
@@ -362,8 +356,8 @@ def test_shard_that_cannot_be_read_is_damage(formatted, serve, make_shard):
         path.rmdir()
 
 
-def test_replaced_identity_stops_everything(formatted, serve, make_shard):
-    """Another drive mounted over this one must not take its shards."""
+def test_replaced_identity_file_fails_all_operations(formatted, serve, make_shard):
+    """Another drive mounted over this one must not receive its shards."""
     drive = serve()
     drive.write([make_shard()])
     path = formatted / "objstore-drive.json"
@@ -380,8 +374,9 @@ def test_replaced_identity_stops_everything(formatted, serve, make_shard):
     assert len(files(formatted)) == 1
 
 
-def test_mount_that_vanished_is_not_missing_data(formatted, serve, make_shard, tmp_path):
-    """An empty mount point shows no shards; the drive is away, the data is not lost (users 2.8)."""
+def test_vanished_mount_is_an_offline_drive_not_a_missing_shard(
+    formatted, serve, make_shard, tmp_path
+):
     drive = serve()
     away = tmp_path / "away"
     formatted.rename(away)
@@ -399,8 +394,7 @@ def test_mount_that_vanished_is_not_missing_data(formatted, serve, make_shard, t
         drive.read(make_shard().header.shard_id, start=0, length=1)
 
 
-def test_full_drive_empties_its_trash_first(formatted, serve, make_shard):
-    """Deleted bytes must not keep new ones out (users 2.28)."""
+def test_write_at_the_reserve_empties_the_trash_first(formatted, serve, make_shard):
     trash = formatted / "trash" / make_shard(block=7).header.shard_id.name
     with trash.open("wb") as file:
         os.posix_fallocate(file.fileno(), 0, 512 * MIB)
@@ -410,8 +404,8 @@ def test_full_drive_empties_its_trash_first(formatted, serve, make_shard):
     assert len(files(formatted)) == 1
 
 
-def test_folders_of_others_are_left_alone(formatted, serve, make_shard):
-    """A NAS puts its index into every folder, again when removed: it must neither end a start nor keep the trash full."""
+def test_foreign_folders_in_tmp_and_trash_are_ignored(formatted, serve, make_shard):
+    """A NAS re-creates its index folder everywhere. That must not break startup or the purge."""
     indexes = [formatted / name / "@eaDir" for name in ("tmp", "trash")]
     for index in indexes:
         index.mkdir()
@@ -421,11 +415,11 @@ def test_folders_of_others_are_left_alone(formatted, serve, make_shard):
     drive.delete([shard.header.shard_id], at_once=False, now=Instant(1))
     assert drive.purge_trash(None).shards_count == 1
     for index in indexes:
-        index.rmdir()  # the next test has the same folders
+        index.rmdir()  # the next test uses the same directory
 
 
-def test_a_drive_without_files_says_so(monkeypatch, serve, make_shard):
-    """Where small files used up the filesystem `df` shows room, and nobody thinks of `df -i`."""
+def test_inode_exhaustion_is_reported_as_such(monkeypatch, serve, make_shard):
+    """`df` shows free space in that case, so the message points to `df -i`."""
     used_up = DriveUsage(GIB, GIB // 2, MIB, total_files=400, free_files=4, reserve_files=4)
     monkeypatch.setattr(shard_directory, "usage_of", lambda *_: used_up)
     with pytest.raises(StorageFull, match=r"out of inodes.*free_files=4"):
@@ -435,7 +429,7 @@ def test_a_drive_without_files_says_so(monkeypatch, serve, make_shard):
 @pytest.mark.parametrize(
     ("free_bytes", "is_noticed_at_once"), [(2 * GIB, True), (100 * GIB, False)]
 )
-def test_free_space_is_trusted_only_briefly_and_if_ample(
+def test_free_space_check_is_skipped_only_briefly_and_if_space_is_ample(
     monkeypatch, serve, make_shard, free_bytes, is_noticed_at_once
 ):
     state = {"now": 1000.0, "free": free_bytes}

@@ -1,4 +1,4 @@
-"""What a directory says of its store: believed only where it is whole, and its own."""
+"""The store mark, which records a drive's last run."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from objstore.storage.layout import MARK_NAME, format_drive
 from objstore.storage.store_mark import StoreMark, read_mark, write_mark
 
 
-def test_a_mark_is_read_back_and_a_copy_is_known(tmp_path, identity):
-    """A copy of the files cannot say so itself: they are other files."""
+def test_store_mark_round_trips_and_detects_a_copied_directory(tmp_path, identity):
+    """The copy's files have other inodes."""
     drive, copy = tmp_path / "drive", tmp_path / "copy"
     format_drive(drive, identity)
     mark = StoreMark(identity.drive_id, 7, is_closed=True, directories=("/mnt/a", "/mnt/b"))
@@ -19,8 +19,8 @@ def test_a_mark_is_read_back_and_a_copy_is_known(tmp_path, identity):
     assert read_mark(copy, identity.drive_id) == (mark, True)
 
 
-def test_a_mark_that_is_missing_foreign_or_damaged_says_nothing(tmp_path, identity):
-    """Stores of before have none."""
+def test_missing_foreign_or_corrupt_store_mark_is_ignored(tmp_path, identity):
+    """Stores of earlier releases have none."""
     format_drive(tmp_path, identity)
     assert read_mark(tmp_path, identity.drive_id) is None
     write_mark(tmp_path, StoreMark(identity.drive_id, 7, is_closed=True, directories=()))

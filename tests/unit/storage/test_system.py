@@ -1,4 +1,4 @@
-"""The seam of system calls does what the calls do, and nothing is lost between buffers."""
+"""The wrappers of system calls."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from objstore.storage.system import SYSTEM
         [b"x" * 70_000, b"y" * 200_000],
     ],
 )
-def test_all_buffers_are_written_in_order(buffers):
-    """A pipe takes a part at a time, as a disk near its limit does: the rest must follow, once."""
+def test_write_continues_after_short_writes(buffers):
+    """A pipe accepts data in pieces, like a nearly full disk."""
     read_end, write_end = os.pipe()
     os.set_blocking(write_end, True)
     expected = b"".join(buffers)
@@ -42,8 +42,7 @@ def test_all_buffers_are_written_in_order(buffers):
     assert bytes(got) == expected
 
 
-def test_link_never_replaces(tmp_path):
-    """The second writer of a name must learn that it is second."""
+def test_link_never_replaces_an_existing_file(tmp_path):
     fd = SYSTEM.open_unnamed(tmp_path)
     try:
         SYSTEM.write(fd, [b"first"])
@@ -55,8 +54,8 @@ def test_link_never_replaces(tmp_path):
     assert (tmp_path / "name").read_bytes() == b"first"
 
 
-def test_a_filesystem_without_hard_links_is_named(tmp_path, monkeypatch):
-    """On a USB stick with exFAT the start said that the directory cannot be written, which it can."""
+def test_link_error_on_filesystem_without_hard_links_names_the_cause(tmp_path, monkeypatch):
+    """On exFAT, "cannot be written" would be misleading."""
 
     def refuse(*_):
         raise PermissionError(errno.EPERM, "Operation not permitted")
@@ -66,16 +65,16 @@ def test_a_filesystem_without_hard_links_is_named(tmp_path, monkeypatch):
         SYSTEM.link(tmp_path / "a", tmp_path / "b")
 
 
-def test_unnamed_file_vanishes_with_its_descriptor(tmp_path):
-    """What a crash leaves of a write that had no name yet: nothing."""
+def test_unnamed_file_disappears_when_closed(tmp_path):
+    """A crash before the link therefore leaves nothing."""
     fd = SYSTEM.open_unnamed(tmp_path)
     SYSTEM.write(fd, [b"x"])
     SYSTEM.close(fd)
     assert list(tmp_path.iterdir()) == []
 
 
-def test_refused_direct_write_leaves_an_ordinary_file(tmp_path):
-    """What follows a refusal goes through the cache, and needs no alignment any more."""
+def test_rejected_direct_write_restores_buffered_mode(tmp_path):
+    """The fallback write then needs no alignment."""
     fd = SYSTEM.open_unnamed(tmp_path)
     try:
         with pytest.raises(OSError, match="Invalid argument"):

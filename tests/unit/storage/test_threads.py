@@ -16,7 +16,7 @@ def submit(threads, work, on_end=None):
     return call.future
 
 
-def test_results_and_errors_come_from_a_bounded_number_of_threads():
+def test_pool_returns_results_and_errors_from_a_bounded_number_of_threads():
     async def story():
         threads = Threads(2, "test")
         used = await asyncio.gather(*(submit(threads, threading.current_thread) for _ in range(20)))
@@ -31,7 +31,7 @@ def test_results_and_errors_come_from_a_bounded_number_of_threads():
         assert not thread.is_alive()
 
 
-def test_a_blocked_call_does_not_delay_the_next_one():
+def test_blocked_call_does_not_delay_the_next_one():
     async def story():
         threads, gate = Threads(2, "test"), threading.Event()
         await submit(threads, int)
@@ -42,7 +42,7 @@ def test_a_blocked_call_does_not_delay_the_next_one():
     asyncio.run(story())
 
 
-def test_a_cancelled_call_is_skipped_but_reports_its_end():
+def test_cancelled_call_is_skipped_but_reports_its_end():
     async def story():
         threads, gate, ran, ended = Threads(1, "test"), threading.Event(), [], []
         submit(threads, gate.wait)
@@ -55,7 +55,7 @@ def test_a_cancelled_call_is_skipped_but_reports_its_end():
 
 
 @pytest.mark.parametrize("cancels", [False, True])
-def test_closing_runs_or_cancels_queued_calls(cancels):
+def test_close_runs_or_cancels_queued_calls(cancels):
     async def story():
         threads, started, gate = Threads(1, "test"), threading.Event(), threading.Event()
         submit(threads, lambda: started.set() or gate.wait())
@@ -69,7 +69,7 @@ def test_closing_runs_or_cancels_queued_calls(cancels):
     asyncio.run(story())
 
 
-def test_calls_wait_where_no_further_thread_can_start(monkeypatch):
+def test_calls_wait_if_no_further_thread_can_start(monkeypatch):
     def refuse(_thread):
         raise RuntimeError("can't start new thread")
 

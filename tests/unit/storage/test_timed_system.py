@@ -1,4 +1,4 @@
-"""Syncs are timed where they happen."""
+"""Latency metrics for fsync."""
 
 from __future__ import annotations
 
@@ -8,8 +8,7 @@ from objstore.model.histogram import SYNC_BOUNDS_S, Histogram
 from objstore.storage.timed_system import TimedSystem
 
 
-def test_every_sync_is_counted(tmp_path):
-    """A slow disk must show in the metrics before it shows in complaints."""
+def test_every_fsync_is_recorded_in_the_histogram(tmp_path):
     syncs = Histogram(SYNC_BOUNDS_S)
     system = TimedSystem(syncs)
     for number in range(3):

@@ -33,50 +33,50 @@ def assignments(*reports, seconds=10):
     return made
 
 
-def test_nothing_is_decided_without_a_quorum_of_reports():
+def test_no_leader_is_assigned_without_a_quorum_of_reports():
     assert assignments(report("a")) == []
 
 
 @pytest.mark.parametrize(("down", "delay_s"), [("bd", 0.0), ("d", 2.0)])
-def test_a_leader_that_does_not_report_is_replaced(down, delay_s):
+def test_leader_that_does_not_report_is_replaced(down, delay_s):
     """A node that responds to heartbeats may still be stuck in its startup."""
     assert assignments(report("a", down), report("c", down))[0] == (delay_s, "r-a")
 
 
-def test_leadership_leaves_the_ends_of_a_cut_link():
+def test_leadership_leaves_both_ends_of_a_cut_link():
     reports = report("a", "bd"), report("b", serving={0: 1}), report("c", serving={0: 2})
     assert assignments(*reports, seconds=60) == [(1.5, "r-c")]
 
 
-def test_an_isolated_gateway_moves_no_leader():
+def test_isolated_gateway_causes_no_leader_change():
     gateway = NodeReport("g", down=("a", "b", "c", "d"))
     assert assignments(report("a"), report("b", serving={0: 1}), report("c"), gateway) == []
 
 
-def test_each_takeover_gets_twice_the_time_of_the_one_that_timed_out():
+def test_takeover_timeout_doubles_after_each_failure():
     times = [now for now, _ in assignments(*map(report, "abc"), seconds=75)]
     assert [later - earlier for earlier, later in pairwise(times)] == [6.5, 12.5, 24.5, 24.5]
 
 
-def test_the_next_leader_is_a_voter_in_its_own_log():
+def test_new_leader_is_a_voter_in_its_own_log():
     """The ring may be ahead of the partition."""
     actual = {0: Membership(("r-b", "r-c", "r-d"))}
     reports = report("a", "b", blank=(0,)), *(report(node, "b", members=actual) for node in "cd")
     assert {leader for _, leader in assignments(*reports, seconds=20)} == {"r-c", "r-d"}
 
 
-def test_the_outdated_membership_of_an_older_node_does_not_exclude_it():
+def test_outdated_membership_of_an_older_node_does_not_exclude_it():
     outdated = {0: Membership(("r-a", "r-b", "r-d"))}
     reports = (report(node, "bd", members=outdated, ring_version=None) for node in "ac")
     assert assignments(*reports)[0] == (0.0, "r-a")
 
 
-def test_a_node_that_does_not_learn_of_assignments_is_passed_over():
+def test_node_that_misses_assignments_is_skipped():
     reports = report("a", "bd", epochs_sum=0), report("c", "bd")
     assert [leader for _, leader in assignments(*reports, seconds=20)] == ["r-a", "r-c", "r-c"]
 
 
-def test_the_catalog_is_balanced_only_after_every_leader_has_reported_the_wanted_members():
+def test_catalog_is_balanced_only_when_leaders_report_the_target_members():
     """Operators remove a drained node when `objstore_data_in_place` is 1."""
     coordinator = Coordinator(LAYOUT)
     assert not coordinator.is_balanced

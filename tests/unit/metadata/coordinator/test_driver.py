@@ -1,11 +1,11 @@
-"""The steward's work where etcd does not do what it is told."""
+"""The coordinator driver with an etcd that drops writes."""
 
 from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
 
-from objstore.metadata.coordinator import driver as steward_driver
+from objstore.metadata.coordinator import driver as driver_module
 from objstore.metadata.coordinator.driver import CoordinatorDriver
 from tests.kit.fakes.followed import following
 from tests.kit.fakes.memory_etcd import MemoryEtcd
@@ -23,9 +23,9 @@ class Electing(MemoryEtcd):
         return await super().put(*arguments, **options)
 
 
-def test_a_write_that_etcd_dropped_is_made_again(tmp_path, monkeypatch):
-    """A drive that failed took etcd's leader along: nobody was named to lead the catalogue for six seconds."""
-    monkeypatch.setattr(steward_driver, "WRITE_S", 0.1)
+def test_write_dropped_by_etcd_is_retried(tmp_path, monkeypatch):
+    """If a drive failure takes down etcd's leader, partitions must not stay leaderless until etcd times out."""
+    monkeypatch.setattr(driver_module, "WRITE_S", 0.1)
 
     async def scenario():
         async with following(tmp_path, Electing()) as control:

@@ -1,4 +1,4 @@
-"""The office of the steward: who gets it, and that whoever lost it changes nothing."""
+"""The coordinator election, and the fencing of a former coordinator."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ async def has_failed(node):
     return node == "a"
 
 
-def test_whoever_lost_the_office_changes_nothing(tmp_path):
-    """A steward that stood still for a minute goes on with what he had decided before."""
+def test_former_coordinator_cannot_write(tmp_path):
+    """A coordinator that was paused for a minute would otherwise act on outdated decisions."""
 
     async def scenario():
         async with following(tmp_path, MemoryEtcd()) as control:
@@ -27,7 +27,7 @@ def test_whoever_lost_the_office_changes_nothing(tmp_path):
             first = await store.put("a", b"1")
             assert (
                 await store.put("a", b"2", expected_revision=0) is None
-            )  # that is not for the office
+            )  # an ordinary revision conflict, not a lost term
             later = await new.term()
             with pytest.raises(OperationAborted):
                 await store.put("a", b"2", expected_revision=first)
@@ -40,8 +40,8 @@ def test_whoever_lost_the_office_changes_nothing(tmp_path):
     asyncio.run(scenario())
 
 
-def test_another_life_of_the_same_node_begins_a_term_of_its_own(tmp_path):
-    """What the earlier life sent may still be on its way, and must be as void as that of another node."""
+def test_restarted_coordinator_starts_a_new_term(tmp_path):
+    """Writes from before the restart may still be in flight, and must be fenced too."""
 
     async def scenario():
         async with following(tmp_path, MemoryEtcd()) as control:

@@ -1,4 +1,4 @@
-"""Creating the file, refusing foreign and newer ones, and starting without SQLAlchemy."""
+"""The catalog file: its schema, format checks, and startup without SQLAlchemy."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from objstore.metadata.sqlite.schema import generated_files
 from objstore.model.errors import UnknownFormat
 
 SCHEMA_SHA256 = "e427d3aa0d18b369f8841cb65371ab83a35ec6a83393d6bd9775c36820b4eb1c"
-"""Of the file that has created catalogues since format 1: there is no reason to change it."""
+"""Digest of the schema of format 1, which must not change."""
 SCHEMA_FILE = Path(catalog_file.__file__).with_name("catalog-1.sql")
 
 
-def test_the_schema_of_a_format_never_changes():
-    """A changed table under an old format number would meet old files at the first statement: it needs a new number."""
+def test_format_1_schema_is_unchanged():
+    """A changed table needs a new format number, or existing files would fail at the first statement."""
     assert hashlib.sha256(SCHEMA_FILE.read_bytes()).hexdigest() == SCHEMA_SHA256
 
 
@@ -36,8 +36,8 @@ def test_generated_files_match_the_schema():
     assert {path: path.read_text(encoding="utf-8") for path in generated} == generated
 
 
-def test_a_start_does_not_import_sqlalchemy(tmp_path):
-    """Its import takes a quarter of the time that a server may take to start."""
+def test_startup_does_not_import_sqlalchemy(tmp_path):
+    """The import would take a quarter of the startup time budget."""
     path = tmp_path / "catalog.sqlite"
     program = (
         "import sys; from pathlib import Path;"
@@ -49,8 +49,8 @@ def test_a_start_does_not_import_sqlalchemy(tmp_path):
     assert done.returncode == 0
 
 
-def test_a_newer_format_is_refused(tmp_path):
-    """An old program must not write into what it does not understand."""
+def test_catalog_in_newer_format_is_rejected(tmp_path):
+    """An older release must not write to a format that it does not know."""
     path = tmp_path / "catalog.sqlite"
     open_catalog_writer(path).close()
     connection = apsw.Connection(str(path))

@@ -1,4 +1,4 @@
-"""Reading a catalogue file: damage is reported, a reader is only a reader."""
+"""The catalog reader: isolation, read-only access and detection of corruption."""
 
 from __future__ import annotations
 
@@ -38,8 +38,7 @@ def find(reader):
     return reader.find(BUCKET.bucket_id, PARTITION, b"k", None)[1]
 
 
-def test_a_reader_sees_what_is_committed(files):
-    """Also from another process: nothing but the file connects them."""
+def test_reader_sees_only_committed_rows(files):
     writer, reader = files
     assert find(reader).body.data == b"data"
     writer.execute("BEGIN IMMEDIATE")
@@ -49,7 +48,7 @@ def test_a_reader_sees_what_is_committed(files):
     assert find(reader) is None
 
 
-def test_a_lookup_without_data_does_not_read_inline_bytes(files):
+def test_lookup_without_data_does_not_read_inline_bytes(files):
     writer, reader = files
     whole = find(reader)
     writer.execute("DELETE FROM inline")
@@ -57,8 +56,8 @@ def test_a_lookup_without_data_does_not_read_inline_bytes(files):
     assert head == replace(whole, body=InlineBody())
 
 
-def test_a_damaged_record_is_never_absent(files):
-    """Answering 404 for a damaged row would let a sync tool delete the other copy."""
+def test_corrupt_record_raises_instead_of_not_found(files):
+    """A 404 for a damaged row could make a sync tool delete the other copy."""
     writer, reader = files
     writer.execute(
         "UPDATE objects SET record=CAST(substr(record, 1, length(record)-1) || x'7f' AS BLOB)"
@@ -67,8 +66,8 @@ def test_a_damaged_record_is_never_absent(files):
         find(reader)
 
 
-def test_a_row_that_disagrees_with_its_record_is_damaged(files):
-    """A record that is intact but belongs to another version must not be served under this name."""
+def test_row_that_disagrees_with_its_record_is_corrupt(files):
+    """An intact record of another version must not be served under this key."""
     writer, reader = files
     writer.execute("UPDATE objects SET sequence=sequence+1")
     with pytest.raises(CorruptRecord):
@@ -76,23 +75,23 @@ def test_a_row_that_disagrees_with_its_record_is_damaged(files):
 
 
 @pytest.mark.parametrize("change", ["UPDATE inline SET data=x'00'", "DELETE FROM inline"])
-def test_damaged_inline_bytes_are_reported(files, change):
-    """Inline bytes have a checksum of their own: the record does not cover them."""
+def test_corrupt_or_missing_inline_data_raises(files, change):
+    """Inline data has its own checksum, because the record does not cover it."""
     writer, reader = files
     writer.execute(change)
     with pytest.raises(CorruptRecord):
         find(reader)
 
 
-def test_a_reader_cannot_change_the_file(files):
-    """Gateway processes open the same file; only the owner writes."""
+def test_reader_cannot_write(files):
+    """Workers open the same file, and only the main process writes."""
     _, reader = files
     with pytest.raises(apsw.ReadOnlyError):
         reader._connection.execute("DELETE FROM objects")
 
 
-def test_an_unknown_bucket_is_not_an_empty_one(files):
-    """A read with the id of a bucket that was deleted and created anew must fail."""
+def test_unknown_bucket_raises_no_such_bucket(files):
+    """A read with the ID of a deleted and re-created bucket must fail."""
     _, reader = files
     with pytest.raises(NoSuchBucket):
         reader.find(b"other bucket id!", PARTITION, b"k", None)

@@ -1,4 +1,4 @@
-"""The walk over references: what it leaves out is moved to the trash, so it may leave out nothing, whatever moves meanwhile."""
+"""The reference walk. The sweep deletes data that it misses, so it must find every reference despite concurrent writes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ PARTITION = 7
 
 
 class File:
-    """A catalogue file with one partition, its kits by bucket, and a reader."""
+    """A catalog file with one partition, its writer and a reader."""
 
     def __init__(self, path):
         self.connection = open_catalog_writer(path)
@@ -74,7 +74,7 @@ def put(kit, key):
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 1000])
-def test_every_kind_of_reference_is_found(file, limit):
+def test_walk_finds_every_kind_of_reference(file, limit):
     """Objects, old versions, parts of open and finished uploads, garbage, in several buckets; nothing of other partitions."""
     wanted = set()
     for number in (1, 2, 3):
@@ -99,8 +99,7 @@ def test_every_kind_of_reference_is_found(file, limit):
     assert set(found) == wanted
 
 
-def test_deleted_data_is_referred_to_until_the_collector_has_forgotten_it(file):
-    """The queue names the shards that are still to be removed; afterwards they are nobody's."""
+def test_walk_includes_deleted_data_until_it_leaves_the_gc_queue(file):
     kit = file.kit(1)
     command, data_id = put(kit, b"k")
     created = kit.create_upload(b"u")
@@ -115,8 +114,8 @@ def test_deleted_data_is_referred_to_until_the_collector_has_forgotten_it(file):
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_a_version_that_moves_during_the_walk_is_not_missed(file, seed):
-    """A delete makes an old version the object again, a write makes the object an old version: both between two slices."""
+def test_walk_finds_a_version_that_moves_between_tables(file, seed):
+    """Between two slices, a delete can make an old version current, and a write can make the current one noncurrent."""
     chance = random.Random(seed)
     kit = file.kit(1, Versioning.ENABLED)
     keys = [b"a", b"b", b"c"]
@@ -128,7 +127,7 @@ def test_a_version_that_moves_during_the_walk_is_not_missed(file, seed):
     extra = []
 
     def between():
-        """Add a version on top of a key, or take one away again: the versions of before stay."""
+        """Add a version to a key, or delete an added one. The original versions stay."""
         for _ in range(chance.randrange(3)):
             if extra and chance.random() < 0.5:
                 key, version_id = extra.pop()
@@ -144,8 +143,8 @@ def test_a_version_that_moves_during_the_walk_is_not_missed(file, seed):
     assert kept <= set(file.walk(1 + seed % 3, between))
 
 
-def test_a_row_that_cannot_be_read_ends_the_walk(file):
-    """A reference that is damaged is unknown, and what is unknown must not be taken for absent."""
+def test_walk_fails_at_a_corrupt_current_record(file):
+    """Its extent is unknown, and must not be treated as unreferenced."""
     kit = file.kit(1)
     command, _ = put(kit, b"k")
     assert type(command.version.body) is ExtentBody
@@ -159,8 +158,8 @@ def test_a_row_that_cannot_be_read_ends_the_walk(file):
         file.walk()
 
 
-def test_a_walk_goes_on_in_the_file_of_another_replica(file, tmp_path):
-    """Replicas number their shards differently; a position names buckets and keys."""
+def test_walk_continues_on_another_replica(file, tmp_path):
+    """Replicas number their bucket partitions differently, so a position holds bucket IDs and keys."""
     other = File(tmp_path / "other.sqlite")
     commands, wanted = [], set()
     for number in range(1, 5):
@@ -184,8 +183,8 @@ def test_a_walk_goes_on_in_the_file_of_another_replica(file, tmp_path):
     assert set(found) == wanted
 
 
-def test_what_can_be_read_is_walked_without_garbage(file):
-    """A version that becomes the current one while drives are filled must not be missed."""
+def test_walk_without_garbage_finds_versions_that_become_current(file):
+    """A rebuild must not miss them."""
     kit = file.kit(1, Versioning.ENABLED)
     wanted, markers = set(), []
     for number in range(6):
@@ -206,8 +205,8 @@ def test_what_can_be_read_is_walked_without_garbage(file):
     assert set(found) == wanted
 
 
-def test_a_write_that_is_applied_twice_keeps_its_bytes(file):
-    """Its result was forgotten, and it came again: what it would replace are the bytes that it names itself."""
+def test_replayed_write_does_not_free_its_own_extent(file):
+    """Its stored result has expired, and the version that it would replace has the same data."""
     kit = file.kit(1)
     command, data_id = put(kit, b"k")
     (first,) = file.run(command)

@@ -1,4 +1,4 @@
-"""The op-id results: how long a retry is recognised, and that memory stays bounded."""
+"""Stored command results: how long a retry is recognized, and the bound on memory."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ PARTITION = PartitionId(3)
 
 @pytest.fixture
 def connection(tmp_path):
-    """An empty catalogue."""
+    """An empty catalog."""
     opened = open_catalog_writer(tmp_path / "catalog.sqlite")
     yield opened
     opened.close()
@@ -34,8 +34,8 @@ def write(table, index, numbers, at):
     table.write(index, Instant(at))
 
 
-def test_results_are_found_again_after_a_restart(connection):
-    """A gateway may ask again after the leader has restarted (trap T7); refusals are results too."""
+def test_results_survive_a_restart(connection):
+    """A gateway may retry after the leader has restarted (trap T7). Rejections are results too."""
     table = OpResults(connection, PARTITION)
     table.stage(op(1), Done())
     table.stage(op(2), Refused("NoSuchKey", "", {"key": "k"}))
@@ -47,7 +47,7 @@ def test_results_are_found_again_after_a_restart(connection):
     assert OpResults(connection, PartitionId(4)).find(op(1)) is None
 
 
-def test_old_results_go_when_there_are_many(connection, monkeypatch):
+def test_old_results_are_pruned_beyond_the_recent_count(connection, monkeypatch):
     """Age is measured between command times; the newest stay however old they are."""
     monkeypatch.setattr(results, "RECENT_COUNT", 4)
     table = OpResults(connection, PARTITION)
@@ -61,8 +61,8 @@ def test_old_results_go_when_there_are_many(connection, monkeypatch):
     assert connection.execute('SELECT min("index") FROM results').get == 2
 
 
-def test_the_result_of_a_slow_upload_is_kept_as_long_as_others(connection, monkeypatch):
-    """Its command is as old as its first byte; forgotten at once, its retry would undo what was written after it."""
+def test_result_of_a_slow_upload_is_retained_for_the_full_period(connection, monkeypatch):
+    """Its command has the time of its first byte. If it expired early, a retry would overwrite later writes."""
     monkeypatch.setattr(results, "RECENT_COUNT", 2)
     table = OpResults(connection, PARTITION)
     write(table, 1, [1], at=0)
@@ -71,14 +71,14 @@ def test_the_result_of_a_slow_upload_is_kept_as_long_as_others(connection, monke
     assert table.find(op(1)) is not None
 
 
-def test_no_number_of_writes_pushes_out_the_result_of_a_retry():
-    """A call is tried again for so long; 11,000 writes a second were measured."""
+def test_retention_limits_cover_the_retry_timeout():
+    """The highest measured rate is 11,000 writes per second."""
     assert results.RETENTION_MS >= 1_000 * (RETRY_TIMEOUT_S + 5)
     assert results.RETAINED_COUNT_MAX >= 30_000 * RETRY_TIMEOUT_S
 
 
-def test_the_number_of_results_is_bounded(connection, monkeypatch):
-    """Where a clock was set back, nothing would ever be old."""
+def test_result_count_is_bounded(connection, monkeypatch):
+    """If the clock is set back, no result ever expires by age."""
     monkeypatch.setattr(results, "RECENT_COUNT", 2)
     monkeypatch.setattr(results, "RETAINED_COUNT_MAX", 10)
     table = OpResults(connection, PARTITION)

@@ -191,7 +191,7 @@ def test_tables_outside_the_reference_walk_hold_no_extents():
     assert TABLES.keys() == without_extents | walked | {"repair"}
 
 
-def test_due_shares_its_limit_among_the_bucket_partitions_with_due_entries(connection, path):
+def test_due_query_shares_its_limit_among_bucket_partitions(connection, path):
     busy, quiet, later = (bucket_record(number).bucket_id for number in (1, 2, 3))
 
     async def due(until):

@@ -1,4 +1,4 @@
-"""The WAL is bounded, and what it keeps is room for when the drive has none."""
+"""The WAL limiter: checkpoints, and the reuse of WAL blocks on a full drive."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ def size_of(path):
     return path.with_name(path.name + "-wal").stat().st_size
 
 
-def test_blocks_are_kept_and_written_again(path, connection, wal):
-    """Small writes after a large one need no new block: they go on when somebody else has filled the drive."""
+def test_restart_keeps_and_reuses_the_wal_blocks(path, connection, wal):
+    """Small writes then need no new blocks, even if another program fills the drive."""
     write(connection, 1, 300_000)
     before = size_of(path)
     assert before > 300_000
@@ -29,16 +29,15 @@ def test_blocks_are_kept_and_written_again(path, connection, wal):
     assert not wal.restart(), "nothing in it, so that nothing can be gained"
 
 
-def test_truncating_gives_them_back(path, connection, wal):
-    """For whoever has one file only, and after a flood."""
+def test_truncate_releases_the_wal_blocks(path, connection, wal):
     write(connection, 1, 300_000)
     wal.truncate()
     assert size_of(path) == 0
     assert wal.is_empty
 
 
-def test_a_reader_in_the_way_is_no_error_and_no_gain(path, connection, wal):
-    """What it still sees must stay; the next quiet moment tries again."""
+def test_restart_with_a_blocking_reader_returns_false(path, connection, wal):
+    """The next idle period tries again."""
     write(connection, 1, 1_000)
     with closing(open_catalog_reader(path)) as reader:
         reader.execute("BEGIN")
@@ -50,8 +49,7 @@ def test_a_reader_in_the_way_is_no_error_and_no_gain(path, connection, wal):
     assert wal.restart()
 
 
-def test_it_is_known_when_the_wal_begins_anew(connection, wal):
-    """SQLite syncs that page itself: the event loop would wait for the drive if it committed it."""
+def test_is_checkpointed_tracks_writes_and_checkpoints(connection, wal):
     assert wal.is_checkpointed
     write(connection, 1, 100)
     assert not wal.is_checkpointed

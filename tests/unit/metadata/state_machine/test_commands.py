@@ -1,4 +1,4 @@
-"""What logs are made of, as other versions of the program read it."""
+"""Compatibility of log commands with earlier releases."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ KNOWN_FROM_THE_START = {
     *("CreateUpload", "PutPart", "CompleteUpload", "AbortUpload"),
 }
 ONLY_AFTER_GROWTH = {"ReplaceExtent"}
-"""Written when a store was given more directories under this version; docs/operation.md says that there is no way back then."""
+"""Written only after directories are added under this release, which rules out a downgrade (docs/operation.md)."""
 
 
 class FirstSetTags(msgspec.Struct, frozen=True, array_like=True, tag="SetTags"):
-    """As the first version knows it."""
+    """`SetTags` as the first release defines it."""
 
     op_id: bytes
     at: int
@@ -32,15 +32,15 @@ class FirstSetTags(msgspec.Struct, frozen=True, array_like=True, tag="SetTags"):
     tags: tuple[tuple[str, str], ...]
 
 
-def test_no_log_has_commands_that_earlier_versions_cannot_read() -> None:
-    """They take such a log for damaged, and its objects are away: whoever goes back after a bad upgrade loses them."""
+def test_ungated_commands_are_all_known_to_the_first_release() -> None:
+    """An earlier release would treat the log as corrupt, so a downgrade would lose its objects."""
     names = {command.__name__ for command in get_args(AnyCommand)}
     names = {name for name in names if feature_of(name) is None}
     assert names - ONLY_AFTER_GROWTH == KNOWN_FROM_THE_START
 
 
-def test_earlier_versions_find_the_tags_in_a_new_list() -> None:
-    """They know no access control lists, and leave the object as it is."""
+def test_first_release_decodes_set_tags_with_an_acl() -> None:
+    """It does not know ACLs, and leaves the object unchanged."""
     command = SetTags(
         op_id=OpId(b"o" * 16),
         at=Instant(1),
@@ -54,8 +54,8 @@ def test_earlier_versions_find_the_tags_in_a_new_list() -> None:
     assert (read.key, read.tags) == (b"k", (("team", "a"),))
 
 
-def test_a_repair_of_the_first_version_speaks_of_the_ring_that_the_extent_has() -> None:
-    """Such commands stand in logs, and shards would be looked for where another ring has them."""
+def test_move_shards_from_the_first_release_keeps_the_ring_version() -> None:
+    """Stored logs contain such commands. With another ring, the shards would not be found."""
     fields = [b"o" * 16, 1, b"b" * 16, b"k", None, None, b"d" * 16, 0, [[0, 1, None]]]
     old = msgspec.msgpack.encode(["MoveShards", *fields])
     command = msgspec.msgpack.decode(old, type=MoveShards)

@@ -1,4 +1,4 @@
-"""CompleteMultipartUpload's checks and sums, on plain values."""
+"""Validation and checksums of CompleteMultipartUpload."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def listed(number, etag=None, **checksums):
     return CompletePart(number, etag or md5_of(DATA[number]), given)
 
 
-def judge(parts, numbers=(1, 2, 3, 4), algorithm=None, kind=None, **fields):
+def validate(parts, numbers=(1, 2, 3, 4), algorithm=None, kind=None, **fields):
     upload = KIT.create_upload(b"k", checksum_algorithm=algorithm, checksum_type=kind).upload
     command = KIT.complete(upload, [], **fields)
     command = type(command)(
@@ -56,17 +56,17 @@ def judge(parts, numbers=(1, 2, 3, 4), algorithm=None, kind=None, **fields):
     return judge_completion(upload, heads, command)
 
 
-def test_the_etag_is_the_md5_of_md5s_with_the_count():
-    """Clients recompute it to verify their upload (s3 rule 3.6.1); one part too has its `-1`."""
-    done = judge((listed(1), listed(4)))
+def test_multipart_etag_is_the_md5_of_part_md5s_with_the_count():
+    """Clients recompute it to verify their upload (s3 rule 3.6.1). A single part also gets the suffix `-1`."""
+    done = validate((listed(1), listed(4)))
     joined = bytes.fromhex(md5_of(DATA[1]) + md5_of(DATA[4]))
     assert done.etag == hashlib.md5(joined).hexdigest() + "-2"
-    assert judge((listed(4),)).etag.endswith("-1")
+    assert validate((listed(4),)).etag.endswith("-1")
 
 
-def test_runs_and_unlisted_parts():
-    """Parts of one size make one run, gaps are allowed, the rest is garbage (s3 rule 4.11.5)."""
-    done = judge((listed(1), listed(3), listed(4)))
+def test_completion_groups_parts_into_runs_and_reports_unlisted_ones():
+    """Gaps in the part numbers are allowed (s3 rule 4.11.5)."""
+    done = validate((listed(1), listed(3), listed(4)))
     assert done.body.runs == (
         PartRun(1, 1, PART_BYTES_MIN),
         PartRun(3, 1, PART_BYTES_MIN),
@@ -74,7 +74,7 @@ def test_runs_and_unlisted_parts():
     )
     assert done.unlisted == (2,)
     assert done.size == 2 * PART_BYTES_MIN + 3
-    assert judge((listed(1), listed(2), listed(3))).body.runs == (PartRun(1, 3, PART_BYTES_MIN),)
+    assert validate((listed(1), listed(2), listed(3))).body.runs == (PartRun(1, 3, PART_BYTES_MIN),)
 
 
 @pytest.mark.parametrize(
@@ -87,17 +87,17 @@ def test_runs_and_unlisted_parts():
         ((listed(1, etag="0" * 32),), InvalidPart),
     ],
 )
-def test_a_wrong_list_is_refused(parts, error):
-    """An object made of other parts than the client means is silent corruption (s3 rule 4.11.4)."""
+def test_invalid_part_list_is_rejected(parts, error):
+    """An object built from other parts than the client intended would be silent corruption (s3 rule 4.11.4)."""
     with pytest.raises(error):
-        judge(parts)
+        validate(parts)
 
 
-def test_only_the_last_part_may_be_small():
+def test_small_part_before_the_last_is_rejected():
     """s3 rule 4.11.4, with the values that S3 names in the error."""
     DATA[5] = b"more"
     with pytest.raises(EntityTooSmall) as caught:
-        judge((listed(1), listed(4), listed(5)), numbers=(1, 4, 5))
+        validate((listed(1), listed(4), listed(5)), numbers=(1, 4, 5))
     assert caught.value.detail == {
         "proposed_size": 3,
         "min_size_allowed": PART_BYTES_MIN,
@@ -106,55 +106,59 @@ def test_only_the_last_part_may_be_small():
     }
 
 
-def test_full_object_crc_is_that_of_the_bytes():
-    """Combined from the parts' CRCs, it must equal the CRC of the whole (s3 rule 3.2.3)."""
-    done = judge((listed(1), listed(4)), algorithm=CRC32, kind=ChecksumType.FULL_OBJECT)
+def test_full_object_crc_equals_the_crc_of_the_data():
+    """It is combined from the parts' CRCs (s3 rule 3.2.3)."""
+    done = validate((listed(1), listed(4)), algorithm=CRC32, kind=ChecksumType.FULL_OBJECT)
     whole = zlib.crc32(DATA[1] + DATA[4]).to_bytes(4, "big")
     assert done.checksum == Checksum(CRC32, ChecksumType.FULL_OBJECT, whole)
 
 
-def test_an_upload_without_algorithm_gets_crc64nvme():
+def test_upload_without_algorithm_gets_crc64nvme():
     """s3 rule 3.5.9."""
-    done = judge((listed(1), listed(4)))
+    done = validate((listed(1), listed(4)))
     whole = digest_of(CRC64, DATA[1] + DATA[4])
     assert done.checksum == Checksum(CRC64, ChecksumType.FULL_OBJECT, whole)
 
 
-def test_composite_checksums_need_every_part_and_match():
-    """s3 rule 3.5.5: all parts listed with their checksum, else refused."""
+def test_composite_checksum_requires_a_matching_checksum_for_every_part():
+    """s3 rule 3.5.5."""
     good = [listed(n, sha256=digest_of(SHA256, DATA[n])) for n in (1, 4)]
-    done = judge(tuple(good), algorithm=SHA256, kind=ChecksumType.COMPOSITE)
+    done = validate(tuple(good), algorithm=SHA256, kind=ChecksumType.COMPOSITE)
     digest = composite_digest(SHA256, [digest_of(SHA256, DATA[n]) for n in (1, 4)])
     assert done.checksum == Checksum(SHA256, ChecksumType.COMPOSITE, digest, 2)
     with pytest.raises(BadRequestError, match="It was missing for part 4"):
-        judge((good[0], listed(4)), algorithm=SHA256, kind=ChecksumType.COMPOSITE)
+        validate((good[0], listed(4)), algorithm=SHA256, kind=ChecksumType.COMPOSITE)
     with pytest.raises(InvalidPart):
-        judge((good[0], listed(4, sha256=bytes(32))), algorithm=SHA256, kind=ChecksumType.COMPOSITE)
+        validate(
+            (good[0], listed(4, sha256=bytes(32))), algorithm=SHA256, kind=ChecksumType.COMPOSITE
+        )
     with pytest.raises(BadDigest):
-        judge((good[0], listed(4, crc32=bytes(4))), algorithm=SHA256, kind=ChecksumType.COMPOSITE)
+        validate(
+            (good[0], listed(4, crc32=bytes(4))), algorithm=SHA256, kind=ChecksumType.COMPOSITE
+        )
 
 
-def test_a_checksum_that_cannot_be_verified_does_not_pass_for_verified():
-    """s3 rule 3.5.5: an upload without algorithm kept CRC64NVME alone; S3 refuses every checksum there."""
+def test_unverifiable_part_checksum_is_rejected():
+    """An upload without an algorithm stores only CRC64NVME (s3 rule 3.5.5)."""
     right = digest_of(CRC64, DATA[1])
-    assert judge((listed(1, crc64nvme=right),)).checksum.digest == right
+    assert validate((listed(1, crc64nvme=right),)).checksum.digest == right
     for checksums in ({"crc64nvme": bytes(8)}, {"crc32": digest_of(CRC32, DATA[1])}):
         with pytest.raises(InvalidPart):
-            judge((listed(1, **checksums),))
+            validate((listed(1, **checksums),))
 
 
-def test_what_the_client_says_of_the_whole_is_verified():
-    """Type, checksum and size of the whole (s3 rules 3.5.6, 3.5.7, 3.5.8)."""
+def test_object_checksum_type_value_and_size_are_verified():
+    """s3 rules 3.5.6, 3.5.7 and 3.5.8."""
     parts = (listed(1),)
     full = {"algorithm": CRC32, "kind": ChecksumType.FULL_OBJECT}
     with pytest.raises(BadRequestError, match="FULL_OBJECT checksum mode"):
-        judge(parts, **full, checksum_type=ChecksumType.COMPOSITE)
+        validate(parts, **full, checksum_type=ChecksumType.COMPOSITE)
     with pytest.raises(BadRequestError, match="null checksum mode"):
-        judge(parts, checksum_type=ChecksumType.COMPOSITE)
+        validate(parts, checksum_type=ChecksumType.COMPOSITE)
     wrong = Checksum(CRC32, ChecksumType.FULL_OBJECT, bytes(4))
     with pytest.raises(BadDigest):
-        judge(parts, **full, checksum=wrong)
+        validate(parts, **full, checksum=wrong)
     with pytest.raises(BadRequestError, match="header value 7 does not match"):
-        judge(parts, object_size=7)
+        validate(parts, object_size=7)
     right = Checksum(CRC32, ChecksumType.FULL_OBJECT, digest_of(CRC32, DATA[1]))
-    assert judge(parts, **full, checksum=right, object_size=PART_BYTES_MIN).checksum == right
+    assert validate(parts, **full, checksum=right, object_size=PART_BYTES_MIN).checksum == right

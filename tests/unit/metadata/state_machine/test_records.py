@@ -1,4 +1,4 @@
-"""Records of format 1, as they lie in files that exist: they must decode for ever."""
+"""Stored catalog records of format 1, which must always stay decodable."""
 
 from __future__ import annotations
 
@@ -90,14 +90,13 @@ def stored_samples():
 
 
 @pytest.mark.parametrize("name", sorted(EXAMPLES))
-def test_a_stored_record_still_decodes(name):
+def test_stored_record_sample_decodes(name):
     """A field that was moved, retyped or inserted would silently change what old rows mean."""
     codec, record = EXAMPLES[name]
     assert codec.decode(bytes.fromhex(stored_samples()[name])) == record
 
 
 @pytest.mark.parametrize("name", sorted(EXAMPLES))
-def test_a_record_survives_its_envelope(name):
-    """What is written today is read as the same value."""
+def test_record_round_trips_through_its_codec(name):
     codec, record = EXAMPLES[name]
     assert codec.decode(codec.encode(record)) == record

@@ -35,7 +35,7 @@ def versioned():
         (AdvanceVersioning, {"versioning": ENABLED, "generation": 1}),
     ],
 )
-def test_cluster_recognizes_a_replay_only_after_a_command_of_level_2(proof, fields):
+def test_cluster_recognizes_a_replay_only_after_a_level_2_command(proof, fields):
     """Until then the result must be that of the release, which writes a second version."""
     kit, state = versioned()
     early, late = kit.put(b"early", b"x"), kit.put(b"late", b"x")
@@ -47,7 +47,7 @@ def test_cluster_recognizes_a_replay_only_after_a_command_of_level_2(proof, fiel
 
 
 @pytest.mark.parametrize("later_ms", [-5_000, 0, 5_000])
-def test_a_replay_is_recognized_after_an_overwrite_whatever_its_clock(later_ms):
+def test_replay_after_an_overwrite_is_recognized_despite_clock_skew(later_ms):
     kit, state = versioned()
     put, delete = kit.put(b"key", b"x"), kit.delete(b"key")
     first, marker = apply(state, put), apply(state, delete)
@@ -66,7 +66,7 @@ def test_cluster_recognizes_a_replay_whose_time_the_leader_lowered():
     assert apply(state, structs.replace(put, at=put.at + 60_000), is_cluster_entry=True) == first
 
 
-def test_an_ordinary_overwrite_reads_no_noncurrent_version(monkeypatch):
+def test_ordinary_overwrite_reads_no_noncurrent_version(monkeypatch):
     kit, state = versioned()
     monkeypatch.setattr(state, "noncurrent", None)
     for number, command in enumerate([*(kit.put(b"key") for _ in range(3)), kit.delete(b"key")]):

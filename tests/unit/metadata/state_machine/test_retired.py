@@ -1,4 +1,4 @@
-"""Commands of background jobs that name a version which the restore window has retired since."""
+"""Commands of background jobs that refer to a version which has since been retired for the restore window."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def overwrite(state, kit):
     return {"key": b"k", "version_id": "null", "upload_id": None, "data_id": data_id, "part": 0}
 
 
-def test_a_repair_reaches_the_retired_version(state, kit, monkeypatch):
+def test_repair_updates_the_retired_version(state, kit, monkeypatch):
     monkeypatch.setattr(retired, "_SCAN_ROWS", 2)
     apply(state, kit.make(MoveShards, **overwrite(state, kit), misplaced=()))
     is_degraded = [bool(one.body.extent.misplaced) for one in retired_versions(state, kit)]
@@ -55,7 +55,7 @@ def test_a_repair_reaches_the_retired_version(state, kit, monkeypatch):
     assert len(state.repairs) == 5
 
 
-def test_a_replayed_replacement_does_not_discard_the_new_extent(state, kit):
+def test_replayed_replace_extent_keeps_the_new_extent(state, kit):
     named, extent = overwrite(state, kit), kit.extent(100)
     for _ in range(2):
         apply(state, kit.make(ReplaceExtent, **named, extent=extent))
@@ -63,13 +63,13 @@ def test_a_replayed_replacement_does_not_discard_the_new_extent(state, kit):
     assert [garbage.data_id for _, garbage in state.garbage.values()] == [named["data_id"]]
 
 
-def test_writes_within_one_millisecond_leave_no_gap(state, kit):
+def test_writes_within_one_millisecond_leave_no_gap_in_the_history(state, kit):
     overwrite(state, kit)
     versions = retired_versions(state, kit)
     ends = [parse_retired_id(version.version_id)[0] for version in versions]
     assert ends[:-1] == [version.last_modified for version in versions[1:]]
 
 
-def test_the_feature_gate_sees_the_sequence_condition(kit):
+def test_sequence_condition_requires_the_restore_feature(kit):
     assert required_feature(kit.put(b"k", if_sequence=1)) == POINT_IN_TIME_RESTORE
     assert required_feature(kit.delete(b"k", if_sequence=1)) == POINT_IN_TIME_RESTORE
