@@ -21,7 +21,7 @@ NOW = Instant(0)
 
 def found(names: str) -> dict[ReplicaId, PartitionLog]:
     """Return fresh cores, the first of which leads."""
-    state = LogState.founding(*map(ReplicaId, names))
+    state = LogState.initial(*map(ReplicaId, names))
     logs = {
         ReplicaId(name): PartitionLog(LogConfig(replica=ReplicaId(name)), state) for name in names
     }

@@ -21,10 +21,10 @@ from objstore.model.objects import BucketRecord, Identity
 from objstore.policy.caller import Caller, account_caller
 from objstore.policy.condition_keys import actions_with, is_carried_by
 from objstore.policy.conditions import Condition
-from objstore.policy.decision import Rights, decide
+from objstore.policy.decision import ApplicablePolicies, decide
 from objstore.policy.document import BUCKET_ARN
 from objstore.policy.enforceability import listed
-from objstore.policy.statement import ANYBODY, Policy, Question, Statement
+from objstore.policy.statement import EVERYONE, AuthorizationRequest, Policy, Statement
 from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS
 from objstore.s3.access import rights_of
 from objstore.s3.acl import takes_acls
@@ -155,7 +155,7 @@ class _Probe:
         return (_ANY,)
 
     def _grant(
-        self, allow: _Rule, alone: Rights, patterns: Sequence[str], number: int | None
+        self, allow: _Rule, alone: ApplicablePolicies, patterns: Sequence[str], number: int | None
     ) -> PublicGrant | None:
         """Return what is left of an Allow after the Denies that certainly apply."""
         denies = [rule for rule in self._rules if not rule.statement.is_allow]
@@ -165,7 +165,7 @@ class _Probe:
         for pattern in patterns:
             for resource in self._samples(pattern):
                 left = allow.actions & (BUCKET_ACTIONS if resource == self._arn else OBJECT_ACTIONS)
-                question = Question(
+                question = AuthorizationRequest(
                     self._caller.principal, min(left, default=""), resource, self._lookup
                 )
                 if not left or not decide(question, alone).is_allowed:
@@ -186,7 +186,7 @@ class _Probe:
             is_limited=is_limited or any(not one.actions.isdisjoint(actions) for one in denies),
         )
 
-    def _blocks(self, deny: _Rule, question: Question) -> bool:
+    def _blocks(self, deny: _Rule, question: AuthorizationRequest) -> bool:
         """A Deny with `NotResource` may spare keys that no sample has, so it never counts as certain for objects."""
         has_exceptions = deny.statement.excludes_resources and question.resource != self._arn
         return not (deny.is_conditional or has_exceptions) and bool(deny.statement.reach(question))
@@ -250,7 +250,9 @@ def _named_principals(statement: dict[str, Any]) -> dict[str, list[str]]:
     principals = statement.get("Principal")
     if not isinstance(principals, dict):
         return {}
-    named = {kind: [n for n in listed(names) if n != ANYBODY] for kind, names in principals.items()}
+    named = {
+        kind: [n for n in listed(names) if n != EVERYONE] for kind, names in principals.items()
+    }
     return {kind: names for kind, names in named.items() if names}
 
 
@@ -260,7 +262,7 @@ def with_public_read(text: str, bucket: str) -> str:
     statements = _statements(document)
     added = {
         "Effect": "Allow",
-        "Principal": ANYBODY,
+        "Principal": EVERYONE,
         "Action": "s3:GetObject",
         "Resource": f"{BUCKET_ARN}{bucket}/*",
     }

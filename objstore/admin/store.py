@@ -122,9 +122,12 @@ class StoreView:
         names = ("size_bytes", "free_bytes", "reserve_bytes", "errors")
         usage = {name: self.metrics.value(f"objstore_drive_{name}") for name in names}
         sites = self.directories
-        found = [(site.slot, site.path, site.drive is not None, site.cause) for site in sites.sites]
+        found = [
+            (site.slot, site.path, site.drive is not None, site.cause) for site in sites.listed
+        ]
         found += [
-            (slot, path, False, sites.away.get(path, "")) for slot, path in sites.unnamed.items()
+            (slot, path, False, sites.offline.get(path, ""))
+            for slot, path in sites.unlisted.items()
         ]
         return [
             Drive(

@@ -15,7 +15,6 @@ from objstore.consensus.membership import (
     ReplicaId,
     decode_membership,
     encode_membership,
-    make_replica_id,
 )
 from objstore.consensus.messages import Entry, EntryKind, Epoch, Message, Snapshot
 from objstore.consensus.ready import (
@@ -55,5 +54,4 @@ __all__ = [
     "Trace",
     "decode_membership",
     "encode_membership",
-    "make_replica_id",
 ]

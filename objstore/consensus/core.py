@@ -93,7 +93,7 @@ class PartitionLog(Candidate):
             self._on_append_reply(message, now)
             return
         kind = type(message)
-        if kind not in _RESPONSES and self._refuses_epoch(message.epoch):
+        if kind not in _RESPONSES and self._is_stale_epoch(message.epoch):
             self._reject_epoch(message)
         elif type(message) is AppendRequest:
             self._on_append_request(message, now)
@@ -143,9 +143,9 @@ class PartitionLog(Candidate):
             or (self._reads_waiting and not self._rounds)
         ):
             return True
-        return self._may_have_news and self._has_news()
+        return self._may_have_rare_output and self._has_rare_output()
 
-    def _has_news(self) -> bool:
+    def _has_rare_output(self) -> bool:
         """Return whether any of the rare outputs is pending, such as a state change, a snapshot or a trace event."""
         if (
             self._hard_state_changed
@@ -188,7 +188,7 @@ class PartitionLog(Candidate):
         if self._reads:
             reads, self._reads = self._reads, []
         compact_to = self._take_compaction() if self._compacted_to != log.compacted_index else 0
-        if self._may_have_news:
+        if self._may_have_rare_output:
             ready = Ready(
                 self._take_hard_state() if self._hard_state_changed else None,
                 self._snapshot,
@@ -219,7 +219,7 @@ class PartitionLog(Candidate):
         self._entries_wanted = []
         self._traces = []
         self._snapshot, self._transfer_ready = None, NO_REPLICA
-        self._may_have_news = False
+        self._may_have_rare_output = False
 
     def advance(self, ready: Ready) -> None:
         """Acknowledge that the driver has persisted, sent and applied everything in the Ready."""
@@ -266,7 +266,7 @@ class PartitionLog(Candidate):
             # learner to apply entries that the only voter has yet to persist.
             self._durable = self._log.last_index
             self._try_commit()
-            self._confirm_reads_alone()
+            self._confirm_reads_locally()
 
     def _take_hard_state(self) -> HardState:
         self._hard_state_changed = False

@@ -54,7 +54,7 @@ class Follower(ReplicaState):
         return self.membership != NO_MEMBERSHIP
 
     def _on_promise_request(self, message: PromiseRequest, now: Instant) -> None:  # noqa: ARG002 common handler signature
-        granted = self._may_promise() and self._obey(message)
+        granted = self._may_promise() and self._accept_leader(message)
         head = (self.replica, message.source, message.epoch)
         end = (self._log.last_epoch, self._log.last_index)
         if granted and self._may_be_stale:
@@ -62,7 +62,7 @@ class Follower(ReplicaState):
             self._send(PromiseReply(*head, False, *end))
         self._send(PromiseReply(*head, granted, *end))
 
-    def _obey(self, message: Addressed) -> bool:
+    def _accept_leader(self, message: Addressed) -> bool:
         """Accept the sender as leader of the message's epoch, promising that epoch if it is new.
 
         Returns False if the epoch is already promised to another replica. That happens only if the control store assigns an
@@ -86,12 +86,12 @@ class Follower(ReplicaState):
     # --- rule 4: append
 
     def _on_append_request(self, message: AppendRequest, now: Instant) -> None:  # noqa: ARG002 common handler signature
-        if not self._obey(message):
+        if not self._accept_leader(message):
             return
         previous, entries = message.previous_index, message.entries
         if previous < self._commit:
             self._append_overlapping(message)
-        elif self._joins(previous, message.previous_epoch):
+        elif self._matches_at(previous, message.previous_epoch):
             if entries:
                 self._accept_entries(entries)
             self._acknowledge(message, previous + len(entries))
@@ -108,7 +108,7 @@ class Follower(ReplicaState):
             self._accept_entries(fresh)
         self._acknowledge(message, max(self._commit, message.previous_index + len(message.entries)))
 
-    def _joins(self, index: int, epoch: int) -> bool:
+    def _matches_at(self, index: int, epoch: int) -> bool:
         """Log matching check (rule 4): return whether the local entry at `index` has this epoch."""
         return self._log.epoch_at(index) == epoch
 
@@ -116,13 +116,13 @@ class Follower(ReplicaState):
         """Skip entries that are already in the log, truncate it at the first conflict, and append the rest."""
         last_index = self._log.last_index
         for position, entry in enumerate(entries):
-            if entry.index > last_index or not self._holds(entry):
+            if entry.index > last_index or not self._has_entry(entry):
                 if entry.index <= last_index:
                     self._truncate_from(entry.index)
                 self._append(entries[position:] if position else entries)
                 return
 
-    def _holds(self, entry: Entry) -> bool:
+    def _has_entry(self, entry: Entry) -> bool:
         """Return whether the log already has this entry. Entries with the same index and epoch are identical (rule 4)."""
         return self._log.epoch_at(entry.index) == entry.epoch
 
@@ -179,7 +179,7 @@ class Follower(ReplicaState):
             if self._role is CANDIDATE:
                 self._install_snapshot(message)
             return
-        if not self._obey(message):
+        if not self._accept_leader(message):
             return
         self._install_snapshot(message)
         self._send(
@@ -212,7 +212,7 @@ class Follower(ReplicaState):
             return
         index, epoch = message.previous_index, message.previous_epoch
         reply_to = (self.replica, message.source, message.epoch)
-        if self._joins(index, epoch):
+        if self._matches_at(index, epoch):
             entries = self._log.batch_after(
                 index,
                 entries_max=self.config.message_entries_max,
@@ -225,7 +225,7 @@ class Follower(ReplicaState):
             self._send(FetchReply(*reply_to, False, *found))
             return
         self._snapshots_wanted.append(message.source)
-        self._may_have_news = True
+        self._may_have_rare_output = True
         self._send(FetchReply(*reply_to, False, index, epoch, snapshot_follows=True))
 
     # --- state digests

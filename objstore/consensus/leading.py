@@ -56,8 +56,8 @@ class Leader(Follower):
         "_durable",
         "_inflight_bytes",
         "_may_send",
+        "_no_op_index",
         "_now",
-        "_opening_index",
         "_progress",
         "_reads_waiting",
         "_resend_at",
@@ -72,7 +72,7 @@ class Leader(Follower):
     def __init__(self, config: LogConfig, state: LogState) -> None:
         super().__init__(config, state)
         self._durable = self._log.last_index
-        self._opening_index = 0
+        self._no_op_index = 0
         self._progress: dict[ReplicaId, Progress] = {}
         self._inflight_bytes = 0
         self._may_send = False
@@ -157,7 +157,7 @@ class Leader(Follower):
     @property
     def _has_committed_no_op(self) -> bool:
         """Whether this leader has committed the no-op entry of its epoch (rule 3)."""
-        return self._role is LEADER and self._commit >= self._opening_index
+        return self._role is LEADER and self._commit >= self._no_op_index
 
     # --- replication
 
@@ -361,7 +361,7 @@ class Leader(Follower):
 
     def _read_index(self) -> int:
         """Return the index that a read must wait for: the commit index, but at least this epoch's no-op (rules 3 and 6)."""
-        return max(self._commit, self._opening_index)
+        return max(self._commit, self._no_op_index)
 
     def _open_round(self) -> None:
         """Start one read round for all waiting reads, unless a round is already in flight."""
@@ -375,7 +375,7 @@ class Leader(Follower):
             _, index, contexts = self._rounds.popleft()
             self._reads.extend(ReadState(context, index) for context in contexts)
 
-    def _confirm_reads_alone(self) -> None:
+    def _confirm_reads_locally(self) -> None:
         """Confirm all pending reads, because this replica is the only voter and needs no responses (rule 6)."""
         self._confirm_reads()
         self._open_round()
@@ -395,7 +395,7 @@ class Leader(Follower):
         """Append a membership change. It takes effect immediately, and becomes permanent when it is committed."""
         if self._role is not LEADER or self._transfer_target:
             return self._not_leader()
-        reason = self._change_refusal(change)
+        reason = self._change_error(change)
         if reason:
             return OperationAborted(reason, replica=change.replica)
         membership = change.applied_to(self.membership)
@@ -415,7 +415,7 @@ class Leader(Follower):
         self._wake(now)
         return index
 
-    def _change_refusal(self, change: MembershipChange) -> str:
+    def _change_error(self, change: MembershipChange) -> str:
         """Return why a membership change is not allowed now, or "" if it is (rule 7)."""
         if not self.is_replicated and self._applied < self._log.last_index:
             return "entries of the single-replica log are not applied yet"
@@ -439,7 +439,7 @@ class Leader(Follower):
         progress.wait_for_entries()
         if not progress.is_unresponsive:
             self._entries_wanted.append(EntriesWanted(peer, progress.next - 1))
-            self._may_have_news = True
+            self._may_have_rare_output = True
 
     def send_entries(
         self, wanted: EntriesWanted, epoch: int, entries: Sequence[Entry], now: Instant
@@ -500,7 +500,7 @@ class Leader(Follower):
 
     # --- leadership transfer
 
-    def hand_over(self, target: ReplicaId, now: Instant) -> Rejection | None:
+    def transfer_leadership(self, target: ReplicaId, now: Instant) -> Rejection | None:
         """Start a leadership transfer: reject proposals until `target` has caught up, then request its assignment in a Ready.
 
         If the transfer times out, this replica resumes as leader.
@@ -512,7 +512,7 @@ class Leader(Follower):
                 "leadership can only be transferred to another voter", replica=target
             )
         self._transfer_target = target
-        self._transfer_deadline = Instant(now + self.config.handover_ms)
+        self._transfer_deadline = Instant(now + self.config.transfer_ms)
         self._transfer_announced = False
         self._announce_transfer()
         self._wake(now)
@@ -525,7 +525,7 @@ class Leader(Follower):
             return
         if progress.match == self._log.last_index == self._commit:
             self._transfer_ready = self._transfer_target
-            self._may_have_news = True
+            self._may_have_rare_output = True
             self._transfer_announced = True
 
     def _expire_transfer(self, now: Instant) -> None:

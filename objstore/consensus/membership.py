@@ -26,7 +26,6 @@ __all__ = [
     "ReplicaId",
     "decode_membership",
     "encode_membership",
-    "make_replica_id",
 ]
 
 ReplicaId = NewType("ReplicaId", str)
@@ -34,11 +33,6 @@ ReplicaId = NewType("ReplicaId", str)
 
 NO_REPLICA = ReplicaId("")
 """The empty replica ID, for example while the leader is unknown."""
-
-
-def make_replica_id(drive: str, generation: int) -> ReplicaId:
-    """Build a replica ID from a drive and its generation. A wiped drive returns with a new generation (trap T2)."""
-    return ReplicaId(f"{drive}@{generation}")
 
 
 class Membership(msgspec.Struct, frozen=True, array_like=True):

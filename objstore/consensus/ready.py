@@ -63,7 +63,7 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Retransmission timeout. An idle log runs no timer."""
     snapshot_ms: int = 60_000
     """Timeout of a snapshot transfer, after which the follower is probed again."""
-    handover_ms: int = 2_000
+    transfer_ms: int = 2_000
     """Timeout of a leadership transfer, during which proposals are rejected."""
     state_hash_every: int = 10_000
     """Replicas compare digests of their state at every multiple of this index."""
@@ -100,7 +100,7 @@ class LogState(msgspec.Struct, frozen=True, kw_only=True):
     entries: Sequence[Entry] = ()
 
     @classmethod
-    def founding(cls, *voters: ReplicaId) -> LogState:
+    def initial(cls, *voters: ReplicaId) -> LogState:
         """Return the initial state of one of a new partition's first voters.
 
         A store that joins later, or returns empty, starts as `LogState()` under a new ID (trap T2).
@@ -172,7 +172,7 @@ class Ready(msgspec.Struct, frozen=True):
     """Replicas that need a snapshot. The driver creates one and passes it to `PartitionLog.send_snapshot`."""
     compact_to: int = 0
     """Log entries up to this index may be deleted; 0 if that index has not changed."""
-    hand_over_to: ReplicaId = NO_REPLICA
+    transfer_to: ReplicaId = NO_REPLICA
     """The target of a leadership transfer has caught up. The driver has the control store assign it a new epoch."""
     soft_state: SoftState | None = None
     trace: Sequence[Trace] = ()

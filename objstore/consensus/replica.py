@@ -55,7 +55,7 @@ class ReplicaState:
         "_is_replicated",
         "_leader",
         "_log",
-        "_may_have_news",
+        "_may_have_rare_output",
         "_membership",
         "_memberships",
         "_messages",
@@ -98,7 +98,7 @@ class ReplicaState:
         self._soft_state_touched = False
         """Whether the role, epoch or leader was assigned since the last Ready, possibly to the same value."""
         self._snapshot: Snapshot | None = None
-        self._may_have_news = False
+        self._may_have_rare_output = False
         """Whether the next Ready may contain rare output: anything other than messages, entries and confirmed reads."""
         self._messages: list[Message] = []
         self._reads: list[ReadState] = []
@@ -153,10 +153,6 @@ class ReplicaState:
         """Whether the partition has other members. If so, payloads must be `bytes`."""
         return self._is_replicated
 
-    def held_entries(self) -> Sequence[Entry]:
-        """Return the entries in memory, oldest first; for tests, drawings and checkers."""
-        return self._log.between(self._log.compacted_index, self._log.last_index)
-
     def snapshot_point(self, data: object = None) -> Snapshot:
         """Return the snapshot metadata (index, epoch and membership) of the currently applied state."""
         epoch = self._log.epoch_at(self._applied)
@@ -165,7 +161,7 @@ class ReplicaState:
 
     # --- rule 1: epochs
 
-    def _refuses_epoch(self, epoch: int) -> bool:
+    def _is_stale_epoch(self, epoch: int) -> bool:
         """Return whether an epoch is below the promised one, so that its messages must be rejected (rule 1)."""
         return epoch < self._epoch
 
@@ -173,11 +169,11 @@ class ReplicaState:
         """Promise an epoch to a leader. The next Ready persists the promise before any message that depends on it is sent."""
         check(epoch > self._epoch, "promises only rise")
         self._epoch, self._leader = epoch, leader
-        self._hard_state_changed = self._soft_state_touched = self._may_have_news = True
+        self._hard_state_changed = self._soft_state_touched = self._may_have_rare_output = True
 
     def _take_role(self, role: Role) -> None:
         self._role = role
-        self._soft_state_touched = self._may_have_news = True
+        self._soft_state_touched = self._may_have_rare_output = True
 
     def _has_new_soft_state(self) -> bool:
         return self._soft_state_touched and self._soft_state != self._current_soft_state()
@@ -247,7 +243,7 @@ class ReplicaState:
 
     def _trace(self, event: str, **detail: str | int) -> None:
         self._traces.append(Trace(event, detail))
-        self._may_have_news = True
+        self._may_have_rare_output = True
 
     def _become_follower(self, reason: str) -> None:
         """Step down to follower. Pending proposals have an unknown outcome (trap T7)."""

@@ -193,12 +193,12 @@ class Candidate(Leader):
         self._inflight_bytes = 0
         self._progress = {}
         self._reset_progress(probe_next=self._log.last_index + 1)
-        self._append((self._opening_entry(),))
-        self._opening_index = self._log.last_index
-        self._trace("leading", epoch=self._epoch, first=self._opening_index)
+        self._append((self._no_op_entry(),))
+        self._no_op_index = self._log.last_index
+        self._trace("leading", epoch=self._epoch, first=self._no_op_index)
         self._wake(now)
 
-    def _opening_entry(self) -> Entry:
+    def _no_op_entry(self) -> Entry:
         """Return the no-op that starts an epoch. Committing it also commits all older entries (rule 3)."""
         return Entry(self._epoch, self._log.last_index + 1, b"", EntryKind.NO_OP)
 

@@ -34,24 +34,24 @@ class _Directories(Protocol):
     """The part of `DataDirectories` that capacity measurement needs."""
 
     @property
-    def sites(self) -> Sequence[_Directory]: ...
+    def listed(self) -> Sequence[_Directory]: ...
 
     @property
-    def unnamed(self) -> Mapping[DriveId, str]: ...
+    def unlisted(self) -> Mapping[DriveId, str]: ...
 
 
 async def record_capacities(control: ControlStore, directories: _Directories) -> None:
     """Measure the drives that are in service. Drives on one filesystem share it equally; offline drives keep their records."""
-    sizes = await asyncio.gather(*map(_filesystem_bytes, directories.sites))
+    sizes = await asyncio.gather(*map(_filesystem_bytes, directories.listed))
     online = [
-        (data_dir, size) for data_dir, size in zip(directories.sites, sizes, strict=True) if size
+        (data_dir, size) for data_dir, size in zip(directories.listed, sizes, strict=True) if size
     ]
     mounts = await asyncio.to_thread(read_mounts)
     filesystems = await asyncio.to_thread(
         lambda: [_filesystem(data_dir, mounts) for data_dir, _ in online]
     )
     counts = Counter(filesystems)
-    is_complete = all(sizes) and not directories.unnamed
+    is_complete = all(sizes) and not directories.unlisted
     for (data_dir, size), filesystem in zip(online, filesystems, strict=True):
         measured = DriveCapacity(data_dir.drive_id, size, counts[filesystem])
         with suppress(StorageFull):  # The next measurement tries again.

@@ -38,16 +38,16 @@ class CatalogDriveMonitor(Job):
         self.interval_s = POLL_INTERVAL_S
         self._drive = drive
         self._others = others
-        self.is_there = True
+        self.is_online = True
         """Whether the catalog's directory responded to the last ping."""
-        self.others_away = 0
+        self.others_offline = 0
         self._on_fatal = on_fatal
 
     async def work(self) -> JobState:
         if self._drive.is_disabled:
             self._on_fatal(DriveUnavailable(self._drive.failure))
-        self.is_there = await _responds(self._drive)
-        self.others_away = sum([not await _responds(other) for other in self._others])
+        self.is_online = await _responds(self._drive)
+        self.others_offline = sum([not await _responds(other) for other in self._others])
         return JobState.IDLE
 
 

@@ -100,7 +100,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         drives = (drive for drive, _ in self._remote.values())
         return {drive.drive_id for drive in drives if isinstance(drive, RemoteDrive)}
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Poll every node once for its drives. `follow` retries nodes that do not respond."""
         self._track_peers()
         await asyncio.gather(*map(self._refresh, self._nodes.values()))
@@ -138,7 +138,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
 
     async def _refresh(self, node: _Node) -> None:
         with suppress(ObjstoreError):
-            if await node.look():
+            if await node.poll():
                 self._merge()
 
     def _merge(self) -> None:
@@ -180,7 +180,7 @@ class _Node:
     def health(self) -> Health:
         return self._detector.health(self._peer.node_id)
 
-    async def look(self) -> bool:
+    async def poll(self) -> bool:
         """Fetch the node's drive list and return whether it changed. Each incarnation of a drive has a new ID."""
         published = await DIRECTORIES.call(self._peer, self._store)
         if published == self._published:

@@ -20,7 +20,7 @@ async def open_control(
     """Open the replicated control store on the online directories. Raises `StartupError`."""
     paths = {
         str(data_dir.drive_id): data_dir.directory / CONTROL_FILE_NAME
-        for data_dir in directories.sites
+        for data_dir in directories.listed
         if data_dir.drive is not None
     }
     store = ReplicatedControlStore(paths, on_fatal=end_process)

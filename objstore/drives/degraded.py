@@ -13,7 +13,7 @@ from typing import NamedTuple
 from objstore.model.objects import Scheme
 from objstore.replication.scheme import SMALL_BYTES_MAX, scheme_of_class, scheme_of_small
 
-__all__ = ["Availability", "degraded_state", "offline_count", "why_none"]
+__all__ = ["Availability", "degraded_state", "offline_count", "unavailable_reason"]
 
 
 class Availability(NamedTuple):
@@ -27,7 +27,7 @@ class Availability(NamedTuple):
     writable: int = 1
 
 
-def why_none(state: Availability) -> str:
+def unavailable_reason(state: Availability) -> str:
     """Return why no object can be read or no object can be written, or "" if some can."""
     if not state.readable:
         return "no catalog partition is available"

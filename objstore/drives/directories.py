@@ -58,9 +58,9 @@ from objstore.storage.drive import Drive, DriveIdentity
 from objstore.storage.layout import (
     BOOTSTRAP_NAME,
     format_drive,
+    quarantine_files,
     remove_files,
-    renew_identity,
-    set_aside,
+    replace_identity,
 )
 from objstore.storage.node_mark import read_node, write_node
 from objstore.storage.offline_drive import OfflineDrive
@@ -120,18 +120,18 @@ class DataDirectories:
     def __init__(
         self, plan: StartupPlan, clock: Clock, settings: DriveSettings, system: System
     ) -> None:
-        self.sites = [DataDirectory(Path(planned.path)) for planned in plan.places]
+        self.listed = [DataDirectory(Path(planned.path)) for planned in plan.places]
         self.drives: dict[DriveId, Drive] = {}
         self.cluster_id = plan.store or os.urandom(16).hex()
         self.node_id = plan.node or NodeId(os.urandom(8).hex())
         """ID of this node, generated at its first startup."""
-        self.unnamed = dict(plan.unnamed)
+        self.unlisted = dict(plan.unlisted)
         """Last known paths of the store's drives that are in none of the configured directories."""
         self.is_replicated = plan.is_replicated
         """Whether the catalog is replicated. If not, it is in the first directory."""
         self.is_live_copy = plan.is_live_copy
         self._plan = plan
-        self._is_bootstrap = plan.is_founding
+        self._is_bootstrap = plan.is_bootstrap
         self._run = 0
         self._has_run = False
         self.clock = clock
@@ -155,13 +155,13 @@ class DataDirectories:
         return cls(without_layout_changes(plan) if keeps_layout else plan, clock, settings, system)
 
     @property
-    def away(self) -> Mapping[str, str]:
+    def offline(self) -> Mapping[str, str]:
         """The reason why each offline directory is offline, by path."""
-        unnamed = dict.fromkeys(
-            self.unnamed.values(), "belongs to the store, but was not listed at startup"
+        unlisted = dict.fromkeys(
+            self.unlisted.values(), "belongs to the store, but was not listed at startup"
         )
-        return unnamed | {
-            data_dir.path: data_dir.cause for data_dir in self.sites if data_dir.drive is None
+        return unlisted | {
+            data_dir.path: data_dir.cause for data_dir in self.listed if data_dir.drive is None
         }
 
     @property
@@ -173,7 +173,7 @@ class DataDirectories:
 
     def open(self) -> None:
         """Open the store's existing drives, or format all drives of a new store. Raises `StartupError`."""
-        for data_dir, planned in zip(self.sites, self._plan.places, strict=True):
+        for data_dir, planned in zip(self.listed, self._plan.places, strict=True):
             if planned.action is Action.OPEN:
                 self._open(data_dir)
             elif planned.action is Action.FORMAT and self._is_bootstrap:
@@ -181,7 +181,7 @@ class DataDirectories:
             else:
                 data_dir.cause = planned.cause
 
-    async def settle(self, control: ControlStore, adopt: Adopt | None = None) -> set[DriveId]:
+    async def register(self, control: ControlStore, adopt: Adopt | None = None) -> set[DriveId]:
         """Initialize new and replacement drives, and record all drives in the control store. Return the IDs of the new ones.
 
         `adopt` is called for each new drive before anything is stored on it. It receives the ID of the replaced drive, or the
@@ -189,13 +189,13 @@ class DataDirectories:
         """
         check_level(await control.get(LEVEL_KEY))
         records = await self._claim_records(control)
-        for data_dir, planned in zip(self.sites, self._plan.places, strict=True):
+        for data_dir, planned in zip(self.listed, self._plan.places, strict=True):
             known = records.get(planned.replaces)
             if data_dir.drive is None and planned.action in {Action.FORMAT, Action.REINITIALIZE}:
                 self._initialize(data_dir, planned, known)
             self._assign_slot(data_dir, known)
         fresh = set()
-        for data_dir, planned in zip(self.sites, self._plan.places, strict=True):
+        for data_dir, planned in zip(self.listed, self._plan.places, strict=True):
             if data_dir.drive is None:
                 continue
             instead_of = planned.replaces or data_dir.drive_id
@@ -206,7 +206,7 @@ class DataDirectories:
             if instead_of != data_dir.drive_id:
                 await mark_for_rebuild(control, data_dir.slot)
             await self.record(control, data_dir)
-        await self.record_run(control, self.sites)
+        await self.record_run(control, self.listed)
         await record_capacities(control, self)
         with suppress(StorageFull):  # retried at the next startup
             await record_node(control, self.node_id, _with_storage_role)
@@ -287,19 +287,19 @@ class DataDirectories:
     def record_clean_shutdown(self) -> None:
         """Record a clean shutdown on all online drives. Nothing may be written to them afterwards."""
         with suppress(OSError):
-            for data_dir in self.sites:
+            for data_dir in self.listed:
                 if data_dir.drive is not None and self._has_run:
                     self._mark(data_dir, is_closed=True)
 
     def _mark(self, data_dir: DataDirectory, *, is_closed: bool) -> None:
         if read_node(data_dir.directory, self.cluster_id) != self.node_id:
             write_node(data_dir.directory, self.cluster_id, self.node_id)
-        paths = (*(data_dir.path for data_dir in self.sites), *self.unnamed.values())
+        paths = (*(data_dir.path for data_dir in self.listed), *self.unlisted.values())
         write_mark(data_dir.directory, StoreMark(data_dir.drive_id, self._run, is_closed, paths))
 
-    def end_founding(self) -> None:
+    def finish_bootstrap(self) -> None:
         """Remove the bootstrap marker from all drives. Call this before any data is stored. Raises `StartupError`."""
-        for data_dir in self.sites:
+        for data_dir in self.listed:
             try:
                 if data_dir.drive is not None:
                     remove_files(data_dir.directory, [BOOTSTRAP_NAME])
@@ -341,13 +341,13 @@ class DataDirectories:
                 await control.delete(DRIVES + other.drive_id)
 
     def close(self) -> None:
-        for data_dir in self.sites:
+        for data_dir in self.listed:
             if data_dir.drive is not None:
                 data_dir.drive.close()
 
     # --- while running
 
-    def take_out(self, data_dir: DataDirectory, cause: str) -> None:
+    def take_offline(self, data_dir: DataDirectory, cause: str) -> None:
         """Take a directory's drive out of service and close it."""
         drive, data_dir.drive, data_dir.cause = data_dir.drive, None, cause
         self.drives[data_dir.slot] = OfflineDrive(data_dir.slot, cause)
@@ -357,7 +357,7 @@ class DataDirectories:
     def format(self, data_dir: DataDirectory) -> None:
         """Format a blank directory as a new drive and open it. Blocks; raises `StartupError` or `DriveUnavailable`."""
         identity = DriveIdentity(self.cluster_id, DriveId(os.urandom(8).hex()), self.clock.now())
-        format_drive(data_dir.directory, identity, is_founding=self._is_bootstrap)
+        format_drive(data_dir.directory, identity, is_bootstrap=self._is_bootstrap)
         data_dir.is_suspect = False
         self._open(data_dir)
         if data_dir.drive is None:
@@ -378,8 +378,8 @@ class DataDirectories:
         if data_dir.is_suspect and not data_dir.is_damaged:
             remove_files(data_dir.directory, names)
         else:
-            set_aside(data_dir.directory, names, mark=data_dir.drive_id)
-        renew_identity(data_dir.directory, identity)
+            quarantine_files(data_dir.directory, names, mark=data_dir.drive_id)
+        replace_identity(data_dir.directory, identity)
         data_dir.is_suspect = False
         self._open(data_dir)
         if data_dir.drive is None:

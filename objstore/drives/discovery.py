@@ -27,7 +27,7 @@ from objstore.cluster.rings import DATA_RINGS
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.file_owners import user_name
 from objstore.drives.newer_files import newer_file
-from objstore.drives.startup_plan import NO_NODE, DirectoryProbe, RecordedLayout, most_named
+from objstore.drives.startup_plan import NO_NODE, DirectoryProbe, RecordedLayout, most_common_node
 from objstore.metadata.replicas.log import log_ends
 from objstore.metadata.replicas.partition_members import PartitionMembers
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
@@ -39,7 +39,7 @@ from objstore.storage.layout import BOOTSTRAP_NAME, IDENTITY_NAME, read_identity
 from objstore.storage.node_mark import read_node
 from objstore.storage.store_mark import read_mark
 
-__all__ = ["ControlCopy", "discover_directories", "missing_mount", "read_elsewhere"]
+__all__ = ["ControlCopy", "discover_directories", "missing_mount", "read_remote_control"]
 
 NEIGHBOURS_MAX: Final = 1_000
 _MOUNTS: Final = Path("/proc/self/mountinfo")
@@ -103,11 +103,13 @@ def discover_directories(
 
 def _local_node(drives: Mapping[Path, _Drive], newest: ControlCopy | None) -> NodeId:
     """Return the node ID that the directories record. Restored backups have none, so fall back to the drive records."""
-    named = most_named(_node_in(directory, drive) for directory, drive in drives.items())
+    named = most_common_node(_node_in(directory, drive) for directory, drive in drives.items())
     if named or newest is None:
         return named
     found = {drive.identity.drive_id for drive in drives.values() if drive.identity is not None}
-    return most_named(record.node for record in newest.records.values() if record.drive_id in found)
+    return most_common_node(
+        record.node for record in newest.records.values() if record.drive_id in found
+    )
 
 
 def _node_in(directory: Path, drive: _Drive) -> NodeId:
@@ -168,7 +170,7 @@ def _copy_in(directory: Path) -> ControlCopy | None:
         return None
 
 
-async def read_elsewhere(control: ControlStore) -> ControlCopy:
+async def read_remote_control(control: ControlStore) -> ControlCopy:
     """Read the startup values from a cluster's control store, which needs no local directory."""
     runs = await control.get(RUNS)
     return ControlCopy(
@@ -257,7 +259,7 @@ def _probe(
         is_copied=found is not None and found[1],
         has_control=drive.copy is not None,
         has_catalog=_has_content(directory / CATALOG_FILE_NAME),
-        is_founding=found is None and _exists(directory / BOOTSTRAP_NAME),
+        is_bootstrap=found is None and _exists(directory / BOOTSTRAP_NAME),
         siblings=tuple(near.union(() if found is None else found[0].directories)),
         cluster="" if drive.copy is not None else cluster_known_in(directory),
     )

@@ -15,7 +15,7 @@ from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.startup import StartupError
 from objstore.storage.layout import QUARANTINE_NAME, SHARDS_NAME, TMP_NAME, TRASH_NAME
 
-__all__ = ["foreign_files", "refuse_foreign", "require_readable", "user_name"]
+__all__ = ["foreign_files", "foreign_files_error", "require_readable", "user_name"]
 
 _NAMES: Final = (
     *(
@@ -45,7 +45,7 @@ def require_readable(directories: Sequence[Path]) -> None:
                 )
 
 
-def refuse_foreign(found: Mapping[Path, str]) -> StartupError:
+def foreign_files_error(found: Mapping[Path, str]) -> StartupError:
     """Build the startup error for the result of `foreign_files`."""
     who = user_name(os.geteuid())
     where = shlex.join(map(str, found))

@@ -42,7 +42,7 @@ class NodeReplicas(ReplicaStores):
         control: ControlStore,
         *,
         node: NodeId = _STANDALONE,
-        unnamed: Sequence[DriveId] = (),
+        unlisted: Sequence[DriveId] = (),
         clock: Clock | None = None,
         keeps_ring: bool = False,
     ) -> None:
@@ -50,11 +50,11 @@ class NodeReplicas(ReplicaStores):
         self._control = control
         self._node = node
         self._clock = clock
-        self._unlisted = unnamed
+        self._unlisted = unlisted
         self._keeps_ring = keeps_ring
         self._ring: Ring | None = None
         self.coordinator = LocalCoordinator(control, {})
-        self.coordinator.away = frozenset(map(ReplicaId, unnamed))
+        self.coordinator.away = frozenset(map(ReplicaId, unlisted))
         self.catalog = ReplicatedCatalog(self.coordinator)
         super().__init__(self.coordinator, LocalTransport())
 

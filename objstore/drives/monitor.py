@@ -54,12 +54,18 @@ from objstore.storage.publish import replace_file
 from objstore.storage.system import FAILURES
 from objstore.tasks import gather, shielded
 
-__all__ = ["DriveMonitor", "DriveState", "check_directory", "guard_drives", "verify_writable"]
+__all__ = [
+    "DriveMonitor",
+    "DriveState",
+    "check_directory",
+    "suspend_hung_drives",
+    "verify_writable",
+]
 
 T = TypeVar("T")
 _Step: TypeAlias = Callable[[DataDirectory], Awaitable[None]]
 
-LOOK_EVERY_S: Final = 0.5
+POLL_INTERVAL_S: Final = 0.5
 FAST_POLL_S: Final = 0.05
 NEAR_RESERVE_BYTES: Final = 32 * MIB
 """Poll faster when less than this is free above the reserve. Small objects could use it up between two normal polls."""
@@ -164,8 +170,10 @@ class DriveMonitor:
         """The last logged recovery error of each path, to avoid repeating it."""
 
     async def run(self) -> None:
-        data_dirs = self._dirs.sites
-        await gather([guard_drives(self._in_service, len(data_dirs)), *map(self._watch, data_dirs)])
+        data_dirs = self._dirs.listed
+        await gather(
+            [suspend_hung_drives(self._in_service, len(data_dirs)), *map(self._watch, data_dirs)]
+        )
 
     async def _watch(self, data_dir: DataDirectory) -> None:
         thread = ThreadPool(1, thread_name_prefix=f"watch {data_dir.directory.name}")
@@ -189,7 +197,7 @@ class DriveMonitor:
                 is_near_reserve = health.is_near_reserve or (
                     health.lacks_room and count < FAST_POLLS
                 )
-                await asyncio.sleep(FAST_POLL_S if is_near_reserve else LOOK_EVERY_S)
+                await asyncio.sleep(FAST_POLL_S if is_near_reserve else POLL_INTERVAL_S)
         finally:
             thread.shutdown(wait=False)
 
@@ -265,12 +273,12 @@ class DriveMonitor:
         )
 
     def _in_service(self) -> list[PosixDrive]:
-        return [data_dir.drive for data_dir in self._dirs.sites if data_dir.drive is not None]
+        return [data_dir.drive for data_dir in self._dirs.listed if data_dir.drive is not None]
 
     def _take_offline(self, data_dir: DataDirectory, cause: str) -> None:
         failure = DriveUnavailable(cause, drive=data_dir.path)
         _log.error("drive_lost", directory=data_dir.path, drive=data_dir.drive_id, cause=cause)
-        self._dirs.take_out(data_dir, cause)
+        self._dirs.take_offline(data_dir, cause)
         self._replicas.leave(data_dir.drive_id, failure)
         self._control.lose(data_dir.drive_id)
 
@@ -346,10 +354,10 @@ class DriveMonitor:
                 await mark_for_rebuild(control, data_dir.slot)
             await self._dirs.record(control, data_dir)
             await self._dirs.record_run(control, [data_dir])
-            await replicas.place([other.drive_id for other in self._dirs.sites])
+            await replicas.place([other.drive_id for other in self._dirs.listed])
         except BaseException as error:
             # A partly admitted drive is unusable. Take it offline, so that the monitor retries it.
-            self._dirs.take_out(data_dir, str(error))
+            self._dirs.take_offline(data_dir, str(error))
             if instead_of != data_dir.drive_id or control.has_majority:
                 control.lose(data_dir.drive_id)
             # Otherwise keep its control store copy open: after all drives were offline, they must rejoin one by one to reach
@@ -364,7 +372,9 @@ class DriveMonitor:
         )
 
 
-async def guard_drives(in_service: Callable[[], Sequence[PosixDrive]], drives_count: int) -> None:
+async def suspend_hung_drives(
+    in_service: Callable[[], Sequence[PosixDrive]], drives_count: int
+) -> None:
     """Suspend hung drives and resume those that have recovered. Runs until cancelled."""
     lag = SchedulingLag()
     while True:

@@ -27,7 +27,7 @@ class PublishedDirectory(msgspec.Struct, frozen=True, array_like=True):
 
 
 def published_directories(directories: DataDirectories) -> list[PublishedDirectory]:
-    return [_shared(directories.drives[data_dir.slot], data_dir) for data_dir in directories.sites]
+    return [_shared(directories.drives[data_dir.slot], data_dir) for data_dir in directories.listed]
 
 
 def _shared(drive: Drive, data_dir: DataDirectory) -> PublishedDirectory:

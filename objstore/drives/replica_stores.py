@@ -16,7 +16,7 @@ from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId
-from objstore.sqlite.ballast import KEPT_BYTES
+from objstore.sqlite.ballast import BALLAST_BYTES
 
 __all__ = ["ReplicaStores"]
 
@@ -96,7 +96,7 @@ class ReplicaStores:
                 self._transport,
                 on_report=self._host.on_report,
                 on_failure=self._host.on_failure,
-                kept_bytes=KEPT_BYTES,
+                kept_bytes=BALLAST_BYTES,
             )
         except (apsw.Error, ObjstoreError, OSError) as error:
             _log.error("replica_store_unusable", directory=data_dir.path, cause=str(error))

@@ -36,7 +36,7 @@ __all__ = [
     "RecordedLayout",
     "StartupPlan",
     "decide",
-    "most_named",
+    "most_common_node",
     "without_layout_changes",
 ]
 
@@ -81,7 +81,7 @@ class DirectoryProbe(Struct, frozen=True, kw_only=True):
     has_control: bool = False
     """The directory holds a readable copy of the control store."""
     has_catalog: bool = False
-    is_founding: bool = False
+    is_bootstrap: bool = False
     """The drive was formatted by a bootstrap that did not finish."""
     is_of_other_user: bool = False
     """The directory is unusable because it or its identity file belongs to another user."""
@@ -149,12 +149,12 @@ class StartupPlan(Struct, frozen=True, kw_only=True):
     """This node's ID; empty if it has none yet."""
     run: int = 1
     """Lower bound for the run number of this startup."""
-    is_founding: bool = False
+    is_bootstrap: bool = False
     """The store is being bootstrapped and has never held data."""
     is_replicated: bool
     places: tuple[DirectoryPlan, ...]
     """One entry for each configured directory. An unreplicated catalog is in the first."""
-    unnamed: Mapping[DriveId, str] = field(default_factory=dict)
+    unlisted: Mapping[DriveId, str] = field(default_factory=dict)
     """Last known paths of the store's drives that are in none of the configured directories."""
     is_live_copy: bool = False
     """All drives are copies that were made while the store was running, so objects may be missing."""
@@ -172,17 +172,17 @@ def decide(
     store = _one_store(probes, wanted)
     if known is not None and known.cluster:
         raise _cluster_error(probes)
-    node = most_named(s.node for s in probes) or (NO_NODE if known is None else known.node)
+    node = most_common_node(s.node for s in probes) or (NO_NODE if known is None else known.node)
     if known is None or not known.is_complete:
         return replace(_bootstrap(probes, store, known), node=node)
-    places, unnamed = _assign(probes, known)
+    places, unlisted = _assign(probes, known)
     plan = StartupPlan(
         store=store,
         node=node,
         run=1 + max(known.run, *(s.run for s in probes)),
         is_replicated=known.is_replicated,
         places=places,
-        unnamed=unnamed,
+        unlisted=unlisted,
         is_live_copy=all(_is_live_copy(s) for s in probes if s.drive in known.members),
     )
     if known.is_replicated:
@@ -193,7 +193,9 @@ def decide(
 
 def without_layout_changes(plan: StartupPlan) -> StartupPlan:
     """Restrict a plan for an admin command, which never adds, formats or reinitializes a drive. Raises `StartupError`."""
-    if new := [planned.path for planned in plan.places if plan.is_founding or not planned.replaces]:
+    if new := [
+        planned.path for planned in plan.places if plan.is_bootstrap or not planned.replaces
+    ]:
         raise StartupError(
             f"{_list(new)}: not part of the store, and only a server adds directories",
             next_step="list only the store's directories, or start the server with all of them first",
@@ -209,7 +211,7 @@ def without_layout_changes(plan: StartupPlan) -> StartupPlan:
     return replace(plan, places=tuple(places))
 
 
-def most_named(nodes: Iterable[NodeId]) -> NodeId:
+def most_common_node(nodes: Iterable[NodeId]) -> NodeId:
     """Return the most frequent node ID, or the first in a tie. A drive moved from another node thus joins this one."""
     counts = Counter(node for node in nodes if node)
     return max(counts, key=counts.__getitem__, default=NO_NODE)
@@ -283,13 +285,13 @@ def _bootstrap(
     ]
     is_replicated = len(probes) >= REPLICATED_MIN or (known is not None and known.is_replicated)
     return StartupPlan(
-        store=store, is_founding=True, is_replicated=is_replicated, places=tuple(places)
+        store=store, is_bootstrap=True, is_replicated=is_replicated, places=tuple(places)
     )
 
 
 def _reject_partial_store(probes: Sequence[DirectoryProbe]) -> None:
     """Reject drives of an existing store whose control store is in none of the directories."""
-    lost = [s for s in probes if s.drive and not s.is_founding]
+    lost = [s for s in probes if s.drive and not s.is_bootstrap]
     if not lost:
         return
     if any(s.cluster for s in lost):

@@ -42,7 +42,7 @@ from objstore.iam.sealing import KEY_BYTES, Sealer
 from objstore.model.errors import Corrupt, CorruptRecord, DriveUnavailable, StorageFull, Unavailable
 from objstore.model.startup import StartupError
 from objstore.model.versioned import RecordCodec
-from objstore.storage.layout import set_aside
+from objstore.storage.layout import quarantine_files
 from objstore.storage.publish import create_file
 
 __all__ = [
@@ -242,7 +242,7 @@ def _lost(copies: Sequence[_Copy], sealed_count: int) -> StartupError:
 def _repair(copy: _Copy, key: bytes) -> bool:
     try:
         if copy.problem != _MISSING:
-            set_aside(copy.path.parent, [STORE_KEY_FILE], mark=secrets.token_hex(4))
+            quarantine_files(copy.path.parent, [STORE_KEY_FILE], mark=secrets.token_hex(4))
         create_file(copy.path, f"{key.hex()}\n".encode("ascii"))
     except (DriveUnavailable, OSError) as error:
         _log.error("store_key_not_written", file=str(copy.path), cause=str(error))

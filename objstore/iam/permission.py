@@ -16,7 +16,7 @@ from objstore.model.objects import Tags
 from objstore.observability import audit
 from objstore.policy.condition_keys import is_carried_by
 from objstore.policy.decision import decide
-from objstore.policy.statement import Question
+from objstore.policy.statement import AuthorizationRequest
 from objstore.s3.dates import iso_date
 
 __all__ = ["question_of", "require", "require_on"]
@@ -62,11 +62,11 @@ def require_on(call: IamCall, action: str, resource: Resource) -> None:
         )
 
 
-def question_of(call: IamCall, action: str, resource: Resource) -> Question:
+def question_of(call: IamCall, action: str, resource: Resource) -> AuthorizationRequest:
     """Return the question whether a request may perform an action on a resource."""
     action = action.lower()
     lookup = partial(_values, call, action, resource)
-    return Question(call.caller.principal, action, resource.arn, lookup, call.alias)
+    return AuthorizationRequest(call.caller.principal, action, resource.arn, lookup, call.alias)
 
 
 def _values(call: IamCall, action: str, resource: Resource, key: str) -> tuple[str, ...] | None:

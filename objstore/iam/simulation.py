@@ -19,7 +19,7 @@ from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.policy.caller import Caller
 from objstore.policy.decision import Source, decide
-from objstore.policy.statement import Question
+from objstore.policy.statement import AuthorizationRequest
 from objstore.s3.access import rights_of, rights_on
 from objstore.s3.acl import takes_acls
 
@@ -116,7 +116,7 @@ class SimulationActions:
         name, _, key = resource.removeprefix(_BUCKET_ARN).partition("/")
         bucket = await self._find_bucket(name) if resource.startswith(_BUCKET_ARN) else None
         facts = {**context, **caller.facts}
-        question = Question(caller.principal, action.lower(), resource, facts.get)
+        question = AuthorizationRequest(caller.principal, action.lower(), resource, facts.get)
         rights = rights_of(caller, bucket)
         version = await self._version(call, bucket, key)
         if bucket is not None and version is not None:

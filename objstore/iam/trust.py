@@ -6,10 +6,10 @@ from objstore.iam.call import IamCall
 from objstore.iam.directory import Role
 from objstore.iam.permission import question_of
 from objstore.iam.resources import Resource
-from objstore.policy.decision import Rights, decide
+from objstore.policy.decision import ApplicablePolicies, decide
 from objstore.policy.document import compile_trust_policy
-from objstore.policy.principals import meaning
-from objstore.policy.statement import Policy, Question
+from objstore.policy.principals import bind_principals
+from objstore.policy.statement import AuthorizationRequest, Policy
 
 __all__ = ["trusts_caller", "trusts_provider"]
 
@@ -31,7 +31,7 @@ def trusts_caller(call: IamCall, role: Role, action: str) -> bool:
 
 def trusts_provider(call: IamCall, role: Role, action: str, provider: str) -> bool:
     """Tell whether a web identity may perform an STS action on a role: an Allow has to name its OIDC provider."""
-    rights = Rights(owner_account=role.account, resource=_trust_of(role))
+    rights = ApplicablePolicies(owner_account=role.account, resource=_trust_of(role))
     decision = decide(_question(call, role, action), rights)
     statement = decision.statement
     return (
@@ -42,9 +42,9 @@ def trusts_provider(call: IamCall, role: Role, action: str, provider: str) -> bo
     )
 
 
-def _question(call: IamCall, role: Role, action: str) -> Question:
+def _question(call: IamCall, role: Role, action: str) -> AuthorizationRequest:
     return question_of(call, action, Resource(role.arn, role.arn, role.record.tags))
 
 
 def _trust_of(role: Role) -> Policy:
-    return meaning(compile_trust_policy(role.record.trust.encode()), role.record.trust_ids)
+    return bind_principals(compile_trust_policy(role.record.trust.encode()), role.record.trust_ids)

@@ -162,7 +162,7 @@ class ClusterCheck:
         address = next(view.address for view in self._peers.views() if view.state == "self")
         sites = [
             *((site.slot, site.drive_id, site.directory) for site in self._drives.others()),
-            *((site.slot, site.drive_id, f"{address} {site.path}") for site in self._sites.sites),
+            *((site.slot, site.drive_id, f"{address} {site.path}") for site in self._sites.listed),
         ]
         return {name: place for slot, drive, place in sites for name in (slot, drive)}
 
@@ -195,7 +195,7 @@ class ClusterCheck:
     async def _read_replicas(self, partition: PartitionId) -> dict[DriveId, ReplicaReading]:
         files = {
             site.drive_id: site.directory / CATALOG_FILE_NAME
-            for site in self._sites.sites
+            for site in self._sites.listed
             if site.drive is not None
         }
         history = history_of(await self._superseded.page(), SystemClock().now())

@@ -49,7 +49,7 @@ async def open_catalog(
     stack.push_async_callback(replicas.close)
     stores = await replicas.open()
     logs = {store.replica: store.log_ends for store in stores}
-    await rebuild_if_rolled_back(patient, peers.others, logs, [site.slot for site in sites.sites])
+    await rebuild_if_rolled_back(patient, peers.others, logs, [site.slot for site in sites.listed])
     register_acknowledged(peers.router, node.host)
     node.register(peers.router)
     replicas.register(peers.router)

@@ -107,7 +107,7 @@ def asked_by_worker(
 
 def _buffers() -> TakeBuffer:
     """Return where shards from other nodes land: a drive writes from there without a copy."""
-    return AlignedBuffers(kept_bytes_max=_BUFFERS_KEPT_BYTES_MAX).take
+    return AlignedBuffers(arena_bytes=_BUFFERS_KEPT_BYTES_MAX).take
 
 
 def _local_node(

@@ -34,9 +34,9 @@ from objstore.cluster.nodes import (
 from objstore.config.nodes import own_node
 from objstore.config.settings import ClusterSettings, Settings
 from objstore.drives.directories import DataDirectories
-from objstore.drives.discovery import discover_directories, missing_mount, read_elsewhere
+from objstore.drives.discovery import discover_directories, missing_mount, read_remote_control
 from objstore.drives.file_limit import drive_settings
-from objstore.drives.startup_plan import DirectoryProbe, StartupPlan, decide, most_named
+from objstore.drives.startup_plan import DirectoryProbe, StartupPlan, decide, most_common_node
 from objstore.membership.gateways import register_gateway
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import DriveUnavailable
@@ -82,7 +82,7 @@ def owner_of(directories: Sequence[Path]) -> DriveOwner:
                     DriveOwner(identity.cluster_id, read_node(directory, identity.cluster_id))
                 )
     store = next((owner.store for owner in found), "")
-    return DriveOwner(store, most_named(owner.node for owner in found))
+    return DriveOwner(store, most_common_node(owner.node for owner in found))
 
 
 def had_catalog_replica(directories: Sequence[Path]) -> bool:
@@ -97,7 +97,7 @@ async def open_local_drives(
     """Open the directories of a node as drives of the store, and record them there. Raises `StartupError`."""
     cluster, directories = settings.cluster, settings.storage.dirs
     replaced = await _replaced_nodes(control, owner.node, cluster)
-    known = await read_elsewhere(control)
+    known = await read_remote_control(control)
     former = {node.node_id for node in replaced}
     inherited = {
         drive: replace(record, node=owner.node)
@@ -128,7 +128,7 @@ async def open_local_drives(
         await control.put(DRIVES + drive, msgspec.json.encode(record))
     for node in replaced:
         await control.delete(NODES + node.node_id)
-    await sites.settle(control)
+    await sites.register(control)
     return sites
 
 

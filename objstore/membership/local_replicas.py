@@ -45,7 +45,7 @@ class LocalReplicas(ReplicaStores):
         self.node = node
         self._control = control
         self._sites = sites
-        for site in sites.sites:
+        for site in sites.listed:
             site.databases = (CATALOG_FILE_NAME,)
 
     def register(self, router: Router) -> None:
@@ -76,7 +76,7 @@ class LocalReplicas(ReplicaStores):
     async def open(self) -> list[ReplicaStore]:
         """Open the stores of all drives in service; one that had a store and has none is left to the watch."""
         stores = []
-        for site in self._sites.sites:
+        for site in self._sites.listed:
             is_new = await self._control.get(STORES + site.drive_id) is None
             if (store := self.open_store(site, is_new=is_new)) is not None:
                 stores.append(store)

@@ -72,14 +72,14 @@ class StandaloneStore:
     @property
     def directories(self) -> Sequence[Path]:
         """Those that are there, first the one with the catalogue."""
-        return [site.directory for site in self.sites.sites if site.drive is not None]
+        return [site.directory for site in self.sites.listed if site.drive is not None]
 
     async def content(self) -> dict[str, bytes]:
         """Return what the control store of the cluster begins with."""
         await asyncio.to_thread(self._keep_name)
         content = content_of(await self.control.list(""), self.node, self.home)
         if RUNS in content:
-            there = {site.drive_id for site in self.sites.sites if site.drive is not None}
+            there = {site.drive_id for site in self.sites.listed if site.drive is not None}
             content[RUNS] = _without(there, content[RUNS])
         return content
 
@@ -143,7 +143,7 @@ async def standalone_store(
         if is_replicated and await control.get(FOUNDED) is None:
             raise _unfinished("its conversion to a replicated catalog is unfinished")
         yield StandaloneStore(
-            sites, control, DriveId("") if is_replicated else sites.sites[0].drive_id
+            sites, control, DriveId("") if is_replicated else sites.listed[0].drive_id
         )
 
 
@@ -158,7 +158,7 @@ def _look(directories: Sequence[Path], wanted: str) -> tuple[StartupPlan, bool]:
     seen, known = discover_directories(directories)
     known = known and replace(known, cluster="")  # a start that was cut off goes on
     opening = decide(seen, known, wanted=wanted)
-    if known is None or opening.is_founding:
+    if known is None or opening.is_bootstrap:
         raise _unfinished("its first start was interrupted")
     if opening.is_live_copy:
         raise _unfinished("it was copied while its server was running")
@@ -173,7 +173,7 @@ def _unfinished(why: str) -> StartupError:
 
 
 async def _open_in_home(stack: AsyncExitStack, sites: DataDirectories) -> ControlStore:
-    home = sites.sites[0]
+    home = sites.listed[0]
     if home.drive is None:
         raise StartupError(
             f"{home.directory} cannot be used: {home.cause}",

@@ -36,7 +36,7 @@ from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.queues import Queue, oldest
 from objstore.metadata.sqlite.reader import BucketPartitionView, CatalogReader
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
-from objstore.metadata.sqlite.statements import SHARDS_AT_ONCE
+from objstore.metadata.sqlite.statements import MERGED_PARTITIONS_MAX
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import UPLOAD_CODEC, RepairItem, RepairPosition
 from objstore.metadata.stores import FixedStores, Store, Stores
@@ -270,7 +270,7 @@ class SqlCatalog:
         states = []
         for group in self._by_file(bucket):
             try:
-                views = self._reader(group).shards(bucket.bucket_id, group)
+                views = self._reader(group).buckets(bucket.bucket_id, group)
             except NoSuchBucket as error:
                 raise _no_bucket(bucket) from error
             states += [
@@ -339,7 +339,7 @@ class SqlCatalog:
         limit: int,
     ) -> Sequence[tuple[ObjectKey, VersionId, int]]:
         reader = self._stores.at(partition).reader
-        numbers = [reader.shard(bucket_id, partition).number]
+        numbers = [reader.bucket(bucket_id, partition).number]
         rows = reader.scan_versions(numbers, Position(*(after or (b"",))), KEY_END, limit)
         return [(row[0], row[8], row[-1]) for row in rows]
 
@@ -359,7 +359,7 @@ class SqlCatalog:
         count = 0
         for reader, partition in self._stores.scans():
             if reader not in by_file:
-                by_file[reader] = reader.due_shards(lane, until)
+                by_file[reader] = reader.due_buckets(lane, until)
             count += len(by_file[reader].get(partition, ()))
         if not count:
             return []
@@ -388,7 +388,7 @@ class SqlCatalog:
     def _view(self, bucket: BucketRecord, partition: PartitionId) -> BucketPartitionView:
         try:
             reader = self._stores.at(partition).reader
-            return reader.shard(bucket.bucket_id, partition)
+            return reader.bucket(bucket.bucket_id, partition)
         except NoSuchBucket as error:
             raise _no_bucket(bucket) from error
 
@@ -406,7 +406,7 @@ class SqlCatalog:
         reader = self._reader(partitions)
         try:
             return _PartitionsCursor(
-                scan, reader, reader.shard_numbers(bucket.bucket_id, partitions)
+                scan, reader, reader.bucket_numbers(bucket.bucket_id, partitions)
             )
         except NoSuchBucket as error:
             raise _no_bucket(bucket) from error
@@ -424,9 +424,9 @@ class SqlCatalog:
         for partition in self._among or partitions_of(bucket.bucket_id, bucket.spread):
             files.setdefault(self._stores.at(partition).reader, []).append(partition)
         return [
-            group[start : start + SHARDS_AT_ONCE]
+            group[start : start + MERGED_PARTITIONS_MAX]
             for group in files.values()
-            for start in range(0, len(group), SHARDS_AT_ONCE)
+            for start in range(0, len(group), MERGED_PARTITIONS_MAX)
         ]
 
 

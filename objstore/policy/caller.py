@@ -11,8 +11,8 @@ import msgspec
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity, Tags
-from objstore.policy.decision import Rights
-from objstore.policy.statement import ANYBODY, Policy, Principal, Reach, UnknownClaim
+from objstore.policy.decision import ApplicablePolicies
+from objstore.policy.statement import EVERYONE, Policy, Principal, Reach, UnknownClaim
 
 __all__ = [
     "Caller",
@@ -62,11 +62,15 @@ class Caller:
         has_limits = bool(self.policies) or self.boundary is not None or self.session is not None
         object.__setattr__(self, "has_limits", has_limits)
 
-    def rights(self, owner_account: str | None, resource: Policy | None = None) -> Rights:
+    def rights(
+        self, owner_account: str | None, resource: Policy | None = None
+    ) -> ApplicablePolicies:
         """Return the policies that apply when this caller acts on a resource of an account."""
-        return Rights(owner_account, self.policies, self.boundary, self.session, resource)
+        return ApplicablePolicies(
+            owner_account, self.policies, self.boundary, self.session, resource
+        )
 
-    def surely_may(self, action: str, resource: str) -> bool:
+    def allows_unconditionally(self, action: str, resource: str) -> bool:
         """Authorization fast path: return whether the identity policies allow an action unconditionally.
 
         False means that a full evaluation must decide. Resource policies are not considered.
@@ -101,14 +105,14 @@ class Caller:
 def account_caller(identity: Identity) -> Caller:
     """Return the caller for an account's root credentials, or for an anonymous request."""
     if identity.is_anonymous:
-        principal = Principal(account="", names={ANYBODY: Reach.ANYBODY})
+        principal = Principal(account="", names={EVERYONE: Reach.EVERYONE})
         return Caller(identity=identity, principal=principal, facts=_ANONYMOUS)
     account = identity.account_id
     arn = f"arn:aws:iam::{account}:root"
     named = (arn, f"arn:aws:iam::{account}:user/{identity.name}", identity.canonical_id)
     principal = Principal(
         account=identity.canonical_id,
-        names={ANYBODY: Reach.ANYBODY, **dict.fromkeys(named, Reach.ITSELF)},
+        names={EVERYONE: Reach.EVERYONE, **dict.fromkeys(named, Reach.ITSELF)},
         is_account=True,
         is_administrator=identity.is_root,
     )
@@ -131,7 +135,7 @@ def user_caller(
     principal = Principal(
         account=identity.canonical_id,
         names={
-            ANYBODY: Reach.ANYBODY,
+            EVERYONE: Reach.EVERYONE,
             f"arn:aws:iam::{account}:root": Reach.ACCOUNT,
             identity.canonical_id: Reach.ACCOUNT,
             arn: Reach.ITSELF,
@@ -166,11 +170,11 @@ def role_caller(
     principal = Principal(
         account=identity.canonical_id,
         names={
-            ANYBODY: Reach.ANYBODY,
+            EVERYONE: Reach.EVERYONE,
             f"arn:aws:iam::{account}:root": Reach.ACCOUNT,
             identity.canonical_id: Reach.ACCOUNT,
-            role_arn: Reach.ANYBODY,
-            role_id: Reach.ANYBODY,
+            role_arn: Reach.EVERYONE,
+            role_id: Reach.EVERYONE,
             arn: Reach.ITSELF,
             f"{role_id}:{session}": Reach.ITSELF,
         },
@@ -204,7 +208,7 @@ def federated_caller(account: CanonicalId, account_id: str, *, provider: str) ->
     """Return the caller for an OIDC token. It can only assume roles of the given account."""
     return Caller(
         identity=Identity(provider.partition("/")[2].lower(), "", account, AccountId(account_id)),
-        principal=Principal(account="", names={ANYBODY: Reach.ANYBODY, provider: Reach.ITSELF}),
+        principal=Principal(account="", names={EVERYONE: Reach.EVERYONE, provider: Reach.ITSELF}),
         facts={"aws:principaltype": ("FederatedUser",), "aws:principalarn": (provider,)},
     )
 

@@ -18,9 +18,9 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from objstore.policy.statement import Policy, Question, Reach, Statement
+from objstore.policy.statement import AuthorizationRequest, Policy, Reach, Statement
 
-__all__ = ["Decision", "Rights", "Source", "decide"]
+__all__ = ["ApplicablePolicies", "Decision", "Source", "decide"]
 
 _POLICY_ACTIONS: Final = frozenset(
     {"s3:getbucketpolicy", "s3:putbucketpolicy", "s3:deletebucketpolicy"}
@@ -39,7 +39,7 @@ class Source(Enum):
     SESSION = "session policy"
 
 
-class Rights(NamedTuple):
+class ApplicablePolicies(NamedTuple):
     """All policies that apply to one principal's request for one resource."""
 
     owner_account: str | None = None
@@ -76,7 +76,7 @@ class _Match(Struct, frozen=True):
 _NO_MATCH: Final = _Match()
 
 
-def decide(request: Question, rights: Rights) -> Decision:
+def decide(request: AuthorizationRequest, rights: ApplicablePolicies) -> Decision:
     """Allow or deny a request. This runs for every request, so it must be fast."""
     principal = request.principal
     of_resource = rights.lists if rights.resource is None else (rights.resource, *rights.lists)
@@ -103,7 +103,7 @@ def decide(request: Question, rights: Rights) -> Decision:
 
 
 def _same_account(
-    request: Question, resource: _Match, identity: _Match, limit: Decision | None
+    request: AuthorizationRequest, resource: _Match, identity: _Match, limit: Decision | None
 ) -> Decision:
     """Evaluate a same-account request that no statement explicitly denies."""
     if resource.reach is Reach.ITSELF:
@@ -112,13 +112,13 @@ def _same_account(
         return limit or Decision(True, Source.OWNER, None)
     if identity.allow:
         return limit or Decision(True, Source.IDENTITY, identity.allow)
-    if resource.reach >= Reach.ANYBODY:
+    if resource.reach >= Reach.EVERYONE:
         return limit or Decision(True, Source.RESOURCE, resource.allow)
     return Decision(False, Source.IDENTITY, None)
 
 
 def _cross_account(
-    request: Question, resource: _Match, identity: _Match, limit: Decision | None
+    request: AuthorizationRequest, resource: _Match, identity: _Match, limit: Decision | None
 ) -> Decision:
     """Evaluate a cross-account or anonymous request that no statement explicitly denies."""
     principal = request.principal
@@ -129,7 +129,7 @@ def _cross_account(
     return limit or Decision(True, Source.RESOURCE, resource.allow)
 
 
-def _limit(request: Question, rights: Rights) -> Decision | None:
+def _limit(request: AuthorizationRequest, rights: ApplicablePolicies) -> Decision | None:
     """Return the denial by the permissions boundary or the session policies, if any. Only an explicit Deny has a statement."""
     denial = None
     for source, policies in (
@@ -146,7 +146,7 @@ def _limit(request: Question, rights: Rights) -> Decision | None:
     return denial
 
 
-def _match(policies: Iterable[Policy], request: Question) -> _Match:
+def _match(policies: Iterable[Policy], request: AuthorizationRequest) -> _Match:
     """Return the first matching Deny, or else the matching Allow that names the principal most directly."""
     allow: Statement | None = None
     closest = _NO_MATCH.reach

@@ -21,7 +21,7 @@ from objstore.policy.enforceability import actions_matching, fits, listed, unenf
 from objstore.policy.minio import is_admin_action
 from objstore.policy.patterns import Patterns, no_values
 from objstore.policy.public import is_public
-from objstore.policy.statement import ANYBODY, Policy, Statement
+from objstore.policy.statement import EVERYONE, Policy, Statement
 from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS
 
 __all__ = [
@@ -263,8 +263,8 @@ class _StatementReader:
         if is_inverse and "Principal" in self._statement:
             _fail(_SYNTAX, self._element(name))
         found = self._required(name)
-        if found == ANYBODY:
-            return frozenset({ANYBODY})
+        if found == EVERYONE:
+            return frozenset({EVERYONE})
         if not isinstance(found, dict) or not found:
             self._fail_principal(name, found)
         names: set[str] = set()
@@ -277,7 +277,7 @@ class _StatementReader:
                 # Older versions stored `"Federated": "*"`, which must not admit IAM principals.
                 is_inert = (kind, value, self._statement["Effect"]) == (
                     "Federated",
-                    ANYBODY,
+                    EVERYONE,
                     "Allow",
                 )
                 names.add("" if is_inert and not is_inverse else canonical)
@@ -361,7 +361,7 @@ class _TrustStatement(_StatementReader):
 
 def _aws(value: str) -> str | None:
     """Normalize an `AWS` principal: an account ID becomes its root ARN. Return None if it is invalid."""
-    if value == ANYBODY or _AWS_PRINCIPAL.fullmatch(value):
+    if value == EVERYONE or _AWS_PRINCIPAL.fullmatch(value):
         return value
     return f"arn:aws:iam::{value}:root" if _ACCOUNT.fullmatch(value) else None
 

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeAlias
 from objstore.policy.condition_keys import MULTIVALUED_KEYS, actions_with, is_claim
 from objstore.policy.conditions import Condition
 from objstore.policy.patterns import Patterns, no_values, variables_in
-from objstore.policy.statement import ANYBODY, Statement
+from objstore.policy.statement import EVERYONE, Statement
 from objstore.policy.vocabulary import BUCKET_ACTIONS, KNOWN_ACTIONS, OBJECT_ACTIONS, SERVED_ACTIONS
 
 __all__ = ["actions_matching", "fits", "listed", "unenforceable_parts"]
@@ -105,7 +105,7 @@ def _principals(
             elif kind == "Federated":
                 is_supported = is_trust and _OIDC_PROVIDER.fullmatch(value) is not None
             else:
-                is_arn = value != ANYBODY and value.startswith("arn:")
+                is_arn = value != EVERYONE and value.startswith("arn:")
                 is_supported = not is_arn or _NAMED_PRINCIPAL.fullmatch(value) is not None
             if not is_supported:
                 yield f"{element}.{kind}", f"No request can come from the principal {value}"

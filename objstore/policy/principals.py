@@ -14,7 +14,7 @@ import msgspec
 
 from objstore.policy.statement import Policy
 
-__all__ = ["meaning", "names_in", "renamed"]
+__all__ = ["bind_principals", "names_in", "renamed"]
 
 
 def names_in(policy: Policy) -> frozenset[str]:
@@ -22,7 +22,7 @@ def names_in(policy: Policy) -> frozenset[str]:
     return frozenset().union(*(statement.principals or () for statement in policy.statements))
 
 
-def meaning(policy: Policy, ids: Iterable[tuple[str, str]]) -> Policy:
+def bind_principals(policy: Policy, ids: Iterable[tuple[str, str]]) -> Policy:
     """Return the policy with principal names replaced by their bound IDs. Names without an ID stay."""
     known = dict(ids)
     if not known:

@@ -10,7 +10,7 @@ import ipaddress
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from objstore.policy.statement import ANYBODY
+from objstore.policy.statement import EVERYONE
 
 __all__ = ["is_public"]
 
@@ -45,10 +45,10 @@ def is_public(statements: Iterable[Mapping[str, Any]]) -> bool:
 
 
 def _is_wildcard(principal: Any) -> bool:
-    if principal == ANYBODY:
+    if principal == EVERYONE:
         return True
     named = principal.get("AWS", ())
-    return named == ANYBODY or (isinstance(named, list) and ANYBODY in named)
+    return named == EVERYONE or (isinstance(named, list) and EVERYONE in named)
 
 
 def _is_restricted(conditions: Mapping[str, Mapping[str, Any]]) -> bool:

@@ -13,9 +13,17 @@ from objstore.model.errors import AccessDenied
 from objstore.policy.conditions import Condition
 from objstore.policy.patterns import Lookup, Patterns, no_values
 
-__all__ = ["ANYBODY", "Policy", "Principal", "Question", "Reach", "Statement", "UnknownClaim"]
+__all__ = [
+    "EVERYONE",
+    "AuthorizationRequest",
+    "Policy",
+    "Principal",
+    "Reach",
+    "Statement",
+    "UnknownClaim",
+]
 
-ANYBODY: Final = "*"
+EVERYONE: Final = "*"
 
 
 _ACTIONS_MAX: Final = 256
@@ -32,7 +40,7 @@ class Reach(IntEnum):
     NOT = 0
     ACCOUNT = 1
     """It names the account. An identity policy must allow the request as well."""
-    ANYBODY = 2
+    EVERYONE = 2
     """It names everyone, or the role of a session. The boundary and the session policy apply."""
     PARENT = 3
     """It names the user or account that a scoped session was made from. The boundary and the session policy apply."""
@@ -59,7 +67,7 @@ class Principal(Struct, frozen=True):
     """As on AWS, `NotPrincipal` never exempts a principal with a permissions boundary from a Deny."""
 
 
-class Question(Struct, frozen=True):
+class AuthorizationRequest(Struct, frozen=True):
     """An authorization request: a principal, one action, one resource and the request context."""
 
     principal: Principal
@@ -97,7 +105,7 @@ class Statement(Struct, frozen=True, kw_only=True):
             return True
         return self.actions.matches(action, no_values) != self.excludes_actions
 
-    def reach(self, request: Question) -> Reach:
+    def reach(self, request: AuthorizationRequest) -> Reach:
         """Match the principal, resource and conditions. Return how directly the principal is named, or `NOT` for no match."""
         lookup = request.lookup
         reach = _ITSELF if self.principals is None else self._match_principal(request.principal)
@@ -121,11 +129,11 @@ class Statement(Struct, frozen=True, kw_only=True):
                 reach = found
         if not self.excludes_principals:
             return reach
-        if self.is_allow or ANYBODY in (self.principals or ()):
-            return _NOT if reach else Reach.ANYBODY
+        if self.is_allow or EVERYONE in (self.principals or ()):
+            return _NOT if reach else Reach.EVERYONE
         # Naming an account or a role does not exempt its users or sessions from a Deny.
         is_exempt = reach >= Reach.PARENT and not principal.has_boundary
-        return _NOT if is_exempt else Reach.ANYBODY
+        return _NOT if is_exempt else Reach.EVERYONE
 
 
 @dataclass(frozen=True, slots=True)

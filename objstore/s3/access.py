@@ -18,10 +18,10 @@ from objstore.model.errors import AccessDenied, InvalidBucketOwnerAccountId
 from objstore.model.names import CanonicalId
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.policy.caller import Caller
-from objstore.policy.decision import Decision, Rights, decide
+from objstore.policy.decision import ApplicablePolicies, Decision, decide
 from objstore.policy.document import compile_bucket_policy
-from objstore.policy.principals import meaning
-from objstore.policy.statement import Policy, Question, Statement
+from objstore.policy.principals import bind_principals
+from objstore.policy.statement import AuthorizationRequest, Policy, Statement
 from objstore.s3.acl import WITH_LISTS, lists_of, owner_of, takes_acls
 from objstore.s3.auth_context import AuthorizationContext, Fact, FactAway, actions_of, resource_of
 from objstore.s3.operation import Access
@@ -78,7 +78,9 @@ def _is_surely_allowed(asked: AuthorizationContext, action: str) -> bool:
     caller, bucket = asked.caller, asked.bucket
     if bucket is None or bucket.policy or bucket.owner != caller.principal.account:
         return False
-    return bucket.ownership not in WITH_LISTS and caller.surely_may(action, resource_of(asked))
+    return bucket.ownership not in WITH_LISTS and caller.allows_unconditionally(
+        action, resource_of(asked)
+    )
 
 
 def require(asked: AuthorizationContext, action: str) -> None:
@@ -134,7 +136,9 @@ def may_read_tags(
 
 def decision_on(asked: AuthorizationContext, action: str) -> Decision:
     """Decide on one permission, given in lower case."""
-    question = Question(asked.caller.principal, action, resource_of(asked), asked.lookup)
+    question = AuthorizationRequest(
+        asked.caller.principal, action, resource_of(asked), asked.lookup
+    )
     rights = rights_of(asked.caller, asked.bucket, asked.object_acl or "")
     if asked.bucket is not None and takes_acls(asked.bucket) and _is_on_object(asked, action):
         if asked.object_owner is None:
@@ -159,7 +163,7 @@ _ACTIONS_ON_OBJECTS: Final = (
 _CHANGES_OF_OBJECTS: Final = frozenset({"PutObjectAcl", "PutObjectTagging", "DeleteObjectTagging"})
 
 
-def _of_writer(rights: Rights, owner: CanonicalId) -> Rights:
+def _of_writer(rights: ApplicablePolicies, owner: CanonicalId) -> ApplicablePolicies:
     """Return what speaks of an object that belongs to its writer: a bucket's policy only refuses there (s3 rule 6.2.2)."""
     policy = rights.resource
     denials = None if policy is None else dataclasses.replace(policy, statements=_denials(policy))
@@ -170,12 +174,14 @@ def _denials(policy: Policy) -> tuple[Statement, ...]:
     return tuple(statement for statement in policy.statements if not statement.is_allow)
 
 
-def rights_of(caller: Caller, bucket: BucketRecord | None, object_acl: str = "") -> Rights:
+def rights_of(
+    caller: Caller, bucket: BucketRecord | None, object_acl: str = ""
+) -> ApplicablePolicies:
     """Gather everything that speaks about a caller and a bucket."""
     if bucket is None:
         return caller.rights(None)
     block = bucket.public_access_block
-    return Rights(
+    return ApplicablePolicies(
         bucket.owner,
         caller.policies,
         caller.boundary,
@@ -186,7 +192,9 @@ def rights_of(caller: Caller, bucket: BucketRecord | None, object_acl: str = "")
     )
 
 
-def rights_on(caller: Caller, bucket: BucketRecord, action: str, version: ObjectVersion) -> Rights:
+def rights_on(
+    caller: Caller, bucket: BucketRecord, action: str, version: ObjectVersion
+) -> ApplicablePolicies:
     """Gather the same about an object that is there; the action is in lower case."""
     rights, owner = rights_of(caller, bucket, version.acl), owner_of(bucket, version)
     is_of_owner = owner == bucket.owner or not action.startswith(_ACTIONS_ON_OBJECTS)
@@ -214,7 +222,7 @@ def _require_administrator(caller: Caller) -> None:
 @lru_cache(maxsize=1024)
 def _compiled(text: bytes, bucket: str, ids: tuple[tuple[str, str], ...]) -> Policy:
     """Compile what is stored: it was judged when it came."""
-    return meaning(compile_bucket_policy(text, bucket), ids)
+    return bind_principals(compile_bucket_policy(text, bucket), ids)
 
 
 def is_unrestricted(caller: Caller, bucket: BucketRecord | None) -> bool:

@@ -166,7 +166,7 @@ def _pausable(lifecycle_jobs: Iterator[Job], pauses: Pauses) -> Iterator[Job]:
 
 def _backend_gauges(backend: Backend) -> Iterator[Gauge]:
     peers, directories = backend.peers, backend.directories
-    has_replicas = directories.is_replicated if peers is None else bool(directories.sites)
+    has_replicas = directories.is_replicated if peers is None else bool(directories.listed)
     yield Gauge(
         "objstore_metadata_partitions",
         "Partitions of the replicated catalog; 0 on a gateway and with fewer than three directories.",

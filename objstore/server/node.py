@@ -140,7 +140,7 @@ async def open_node(
             metrics,
             console,
             workers,
-            len(backend.directories.away),
+            len(backend.directories.offline),
             runner.jobs,
             backend.replica_statistics,
             path.gateway.targets,
@@ -324,7 +324,7 @@ def _notices(backend: Backend, folders: BucketDirectories | None, pauses: Pauses
         for directory, cause in ephemeral_directories(settings.storage.dirs).items():
             _log.warning("data_will_not_last", directory=str(directory), cause=cause)
             yield f"TEMPORARY     {directory} {cause}"
-    for name, cause in backend.directories.away.items():
+    for name, cause in backend.directories.offline.items():
         yield f"OFFLINE       {name}: {cause}"
     for folder, cause in folders.rejected.items() if folders else ():
         yield f"NOT SERVED    {folder} {cause}"

@@ -37,7 +37,7 @@ def open_scrub(
             drives=backend.drives,
             locations=backend.rings,
             repairer=repairer,
-            sites=backend.directories.sites,
+            sites=backend.directories.listed,
             host=host,
             writer=cast("SingleBackend", backend).store.writer if host is None else None,
             peers=None if peers is None else peers.others,

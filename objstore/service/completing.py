@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from objstore.encryption.cipher import DataKey
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import CompletedUpload, CompleteUpload
-from objstore.metadata.state_machine.completion import judge_completion
+from objstore.metadata.state_machine.completion import validate_completion
 from objstore.metadata.state_machine.records import PartHead
 from objstore.model.encryption import Encryption, EncryptionMode, EncryptionRequest
 from objstore.model.errors import InvariantError, NoSuchUpload
@@ -61,7 +61,7 @@ class UploadCompleter:
         if upload.encryption is None:
             return await self._submit(call, command), None
         heads = await self._part_heads(call.bucket, upload, key)
-        checksum = judge_completion(replace(upload, encryption=None), heads, command).checksum
+        checksum = validate_completion(replace(upload, encryption=None), heads, command).checksum
         command = replace(_without_checksums(command), checksum=stored_checksum(checksum, key))
         return replace(await self._submit(call, command), checksum=checksum), upload.encryption
 

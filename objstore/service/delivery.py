@@ -23,7 +23,7 @@ from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, Identity, SystemMetadata
 from objstore.policy.author import Author, author_of
 from objstore.policy.caller import Caller
-from objstore.policy.statement import ANYBODY, Principal, Reach
+from objstore.policy.statement import EVERYONE, Principal, Reach
 from objstore.s3.access import about, decision_on, require
 from objstore.s3.auth_context import AuthorizationContext, FactAway
 from objstore.s3.errors import error_code
@@ -176,7 +176,7 @@ def _context(route: Route, bucket: BucketRecord, key: str, now: Instant) -> Auth
         "aws:sourceaccount": (route.source.owner_account,),
         "aws:principalisawsservice": ("true",),
     }
-    principal = Principal("", {ANYBODY: Reach.ANYBODY, route.service: Reach.ITSELF})
+    principal = Principal("", {EVERYONE: Reach.EVERYONE, route.service: Reach.ITSELF})
     caller = Caller(identity=_identity(route.service, bucket), principal=principal, facts=facts)
     headers = {"x-amz-acl": "bucket-owner-full-control"}
     raw, name = RawRequest("PUT", b"/", b"", (), "https", "1.3"), ObjectKey(key.encode())

@@ -21,11 +21,11 @@ import apsw
 from objstore import machine
 from objstore.model.limits import MIB
 
-__all__ = ["KEPT_BYTES", "BallastFile", "open_with"]
+__all__ = ["BALLAST_BYTES", "BallastFile", "open_with_ballast"]
 
 T = TypeVar("T")
 
-KEPT_BYTES: Final = 8 * MIB
+BALLAST_BYTES: Final = 8 * MIB
 
 SUFFIX: Final = "-room"
 """Suffix that is appended to the database's file name."""
@@ -42,7 +42,7 @@ class BallastFile:
         self._file = -1
         self._size_bytes = size_bytes
         self._attempted_at = -RETRY_INTERVAL_S
-        self.is_kept = False
+        self.is_allocated = False
         if not size_bytes:
             return
         try:
@@ -51,19 +51,19 @@ class BallastFile:
             status = os.fstatvfs(self._file)
             drive_bytes = status.f_blocks * status.f_frsize
             self._size_bytes = min(size_bytes, drive_bytes // SMALL_DRIVE_SHARE)
-            self.is_kept = os.fstat(self._file).st_blocks * 512 >= self._size_bytes
+            self.is_allocated = os.fstat(self._file).st_blocks * 512 >= self._size_bytes
         except OSError:
             return
-        self.take_if_due()
+        self.allocate_if_due()
 
     @property
     def wait_s(self) -> float | None:
         """Seconds until the next allocation attempt; None if the space is allocated or the file is not open."""
-        if self.is_kept or self._file < 0:
+        if self.is_allocated or self._file < 0:
             return None
         return max(0.0, self._attempted_at + RETRY_INTERVAL_S - monotonic())
 
-    def take_if_due(self) -> None:
+    def allocate_if_due(self) -> None:
         """Allocate the space if the retry interval has passed and twice its size is free."""
         if self.wait_s != 0.0:
             return
@@ -73,13 +73,13 @@ class BallastFile:
             if status.f_bavail * status.f_frsize >= 2 * self._size_bytes:
                 if not machine.reserve(self._file, self._size_bytes):
                     os.pwrite(self._file, bytes(self._size_bytes), 0)
-                self.is_kept = True
+                self.is_allocated = True
         except OSError:
             self._deallocate()
 
-    def give_up(self) -> bool:
+    def release(self) -> bool:
         """Free the space and sync, so that other files can use it. Return whether it was allocated."""
-        was_allocated, self.is_kept = self.is_kept, False
+        was_allocated, self.is_allocated = self.is_allocated, False
         if was_allocated:
             self._attempted_at = monotonic()
             self._deallocate()
@@ -99,11 +99,11 @@ class BallastFile:
             return
 
 
-def open_with(ballast: BallastFile, open_database: Callable[[], T]) -> T:
+def open_with_ballast(ballast: BallastFile, open_database: Callable[[], T]) -> T:
     """Open a database. If the drive is full, release the ballast and try once more."""
     try:
         return open_database()
     except apsw.FullError:
-        if not ballast.give_up():
+        if not ballast.release():
             raise
         return open_database()

@@ -30,7 +30,7 @@ from objstore import machine
 from objstore.model.errors import InvariantError, UnknownFormat
 
 __all__ = [
-    "FullAsSuch",
+    "FullErrorTranslator",
     "check_library",
     "descriptors_of",
     "forget_cached",
@@ -47,7 +47,7 @@ INDEX_BYTES: Final = 128 * 1024
 """Size of the index of a 64 MiB WAL. The WAL stays smaller unless a reader blocks checkpoints."""
 STATEMENT_CACHE_SIZE: Final = 256
 """Size of the writer's prepared statement cache. Multi-row statements need an entry for each row count."""
-NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT)
+NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 _SYNC_ERRORS: Final = (apsw.SQLITE_IOERR_FSYNC, apsw.SQLITE_IOERR_DIR_FSYNC)
 READER_BUSY_MS: Final = 2_000
 """Busy timeout of readers. They wait only while the WAL is being recovered or initialized."""
@@ -85,7 +85,7 @@ def open_writer(
         str(path), flags=flags, vfs=vfs, statementcachesize=STATEMENT_CACHE_SIZE
     )
     try:
-        with FullAsSuch(connection):
+        with FullErrorTranslator(connection):
             _prepare(connection, path, application_id=application_id, cache_kib=cache_kib)
             _allocate_index(path)
     except (apsw.FullError, UnknownFormat):
@@ -138,7 +138,7 @@ def _make_private(path: Path) -> bool:
                 sidecar.chmod(stat.S_IMODE(sidecar.stat().st_mode & mode))
         return False
     except OSError as error:
-        if error.errno in NO_ROOM:
+        if error.errno in NO_SPACE:
             raise apsw.FullError("not enough free space for a database") from error
         return False  # SQLite will report the same error
     return True
@@ -188,7 +188,7 @@ def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:
     return connection
 
 
-class FullAsSuch:
+class FullErrorTranslator:
     """Context manager that converts SQLite's other out-of-space errors to `apsw.FullError`, which is safe to retry.
 
     SQLite reports a full disk as such, but reports an I/O error if a quota is reached or the WAL index cannot grow.
@@ -213,7 +213,7 @@ class FullAsSuch:
         kind = getattr(error, "extendedresult", 0)
         if kind in _SYNC_ERRORS:
             return False  # a failed sync may have lost earlier writes, so recovery must run
-        return kind == apsw.SQLITE_IOERR_SHMSIZE or self._connection.system_errno in NO_ROOM
+        return kind == apsw.SQLITE_IOERR_SHMSIZE or self._connection.system_errno in NO_SPACE
 
 
 def _has_space(path: Path) -> bool:
@@ -255,7 +255,7 @@ def _allocate(descriptor: int) -> None:
     try:
         machine.reserve(descriptor, INDEX_BYTES)
     except OSError as error:
-        if error.errno in NO_ROOM:
+        if error.errno in NO_SPACE:
             raise apsw.FullError("not enough free space for the WAL index") from error
 
 

@@ -22,9 +22,9 @@ import structlog
 from msgspec import Struct, field
 
 from objstore.model.errors import UnknownFormat, check
-from objstore.sqlite.file import FullAsSuch, sync_directory
+from objstore.sqlite.file import FullErrorTranslator, sync_directory
 
-__all__ = ["FileFormat", "Step", "bring_up", "extend", "format_of"]
+__all__ = ["FileFormat", "Step", "extend", "format_of", "migrate"]
 
 _log = structlog.get_logger("objstore.format")
 
@@ -54,7 +54,7 @@ class FileFormat(Struct, frozen=True):
         return max((self.version, *self.extensions))
 
 
-def bring_up(connection: apsw.Connection, path: Path, target: FileFormat) -> None:
+def migrate(connection: apsw.Connection, path: Path, target: FileFormat) -> None:
     """Create the schema of a new database, or migrate an older one to the current format version.
 
     Raises `UnknownFormat` for a newer format, and `apsw.FullError` if there is no space for the pre-migration copy.
@@ -127,7 +127,7 @@ def _copy(connection: apsw.Connection, copy: Path) -> None:
     part.unlink(missing_ok=True)
     try:
         os.close(os.open(part, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, stat.S_IRUSR | stat.S_IWUSR))
-        with closing(apsw.Connection(str(part))) as target, FullAsSuch(target):
+        with closing(apsw.Connection(str(part))) as target, FullErrorTranslator(target):
             with target.backup("main", connection, "main") as backup:
                 while not backup.done:
                     backup.step(COPY_PAGES)

@@ -33,11 +33,11 @@ _UNIT_BYTES: Final = 64 * KIB
 class AlignedBuffers:
     """Allocates aligned buffers from a fixed-size arena."""
 
-    def __init__(self, *, kept_bytes_max: int) -> None:
-        self._arena = _map(kept_bytes_max)
-        self._used = bytearray(kept_bytes_max // _UNIT_BYTES)
+    def __init__(self, *, arena_bytes: int) -> None:
+        self._arena = _map(arena_bytes)
+        self._used = bytearray(arena_bytes // _UNIT_BYTES)
         """One byte per unit: 1 while it is leased."""
-        self._lease: Any = type("Lease", (_Lease, ctypes.c_ubyte * kept_bytes_max), {})
+        self._lease: Any = type("Lease", (_Lease, ctypes.c_ubyte * arena_bytes), {})
         self._lock = Lock()
 
     def take(self, size: int) -> memoryview:
@@ -81,5 +81,5 @@ def _map(size: int) -> mmap.mmap:
     return region
 
 
-BUFFERS: Final = AlignedBuffers(kept_bytes_max=64 * MIB)
+BUFFERS: Final = AlignedBuffers(arena_bytes=64 * MIB)
 """The pool that the uploads, downloads and drives of a process share."""

@@ -45,10 +45,10 @@ __all__ = [
     "complete_drive",
     "foreign_directories",
     "format_drive",
+    "quarantine_files",
     "read_identity",
     "remove_files",
-    "renew_identity",
-    "set_aside",
+    "replace_identity",
     "shard_path",
 ]
 
@@ -119,7 +119,7 @@ def format_drive(
     identity: DriveIdentity,
     system: System = SYSTEM,
     *,
-    is_founding: bool = False,
+    is_bootstrap: bool = False,
 ) -> None:
     """Format a blank directory as a drive, durably. Creates the directory if necessary.
 
@@ -131,7 +131,7 @@ def format_drive(
         for path in (*reversed(directory.parents), directory):
             create_directory(path, system)
         _check_blank(directory)
-        if is_founding:
+        if is_bootstrap:
             replace_file(directory / BOOTSTRAP_NAME, b"", system)
         _create_directories(directory, system)
         create_file(directory / IDENTITY_NAME, _encode_identity(identity), system)
@@ -148,7 +148,9 @@ def complete_drive(directory: Path, system: System = SYSTEM) -> None:
         raise _unavailable("drive cannot be written", directory, error) from error
 
 
-def set_aside(directory: Path, names: Iterable[str], *, mark: str, system: System = SYSTEM) -> None:
+def quarantine_files(
+    directory: Path, names: Iterable[str], *, mark: str, system: System = SYSTEM
+) -> None:
     """Move files into the drive's quarantine, in order and durably. Missing files are skipped.
 
     `mark` is prefixed to their names to make them unique. Raises `DriveUnavailable`.
@@ -177,7 +179,7 @@ def remove_files(directory: Path, names: Iterable[str], system: System = SYSTEM)
         raise _unavailable("files cannot be removed", directory, error) from error
 
 
-def renew_identity(directory: Path, identity: DriveIdentity, system: System = SYSTEM) -> None:
+def replace_identity(directory: Path, identity: DriveIdentity, system: System = SYSTEM) -> None:
     """Durably replace a drive's identity file. Its shards stay. Raises `DriveUnavailable`."""
     try:
         replace_file(directory / IDENTITY_NAME, _encode_identity(identity), system)

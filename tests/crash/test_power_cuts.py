@@ -38,10 +38,10 @@ TELL_EVERY = 50
 NEVER = 1 << 60
 ROOM_BYTES = 65_536
 SEEN = SMALL | {
-    "objstore.server.backends.single.KEPT_BYTES": ROOM_BYTES,
-    "objstore.drives.replica_stores.KEPT_BYTES": ROOM_BYTES,
-    "objstore.cluster.control.sqlite_store.KEPT_BYTES": ROOM_BYTES,
-    "objstore.cluster.control.copy.KEPT_BYTES": ROOM_BYTES,
+    "objstore.server.backends.single.BALLAST_BYTES": ROOM_BYTES,
+    "objstore.drives.replica_stores.BALLAST_BYTES": ROOM_BYTES,
+    "objstore.cluster.control.sqlite_store.BALLAST_BYTES": ROOM_BYTES,
+    "objstore.cluster.control.copy.BALLAST_BYTES": ROOM_BYTES,
 }
 """Nobody fills these drives, so that little has to be kept for when somebody does."""
 RECORDED = SEEN | {

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.system
 MIB = 1024 * 1024
 REDUCED = "REDUCED_REDUNDANCY"
 SOON = {
-    "objstore.drives.monitor.LOOK_EVERY_S": 0.05,
+    "objstore.drives.monitor.POLL_INTERVAL_S": 0.05,
     "objstore.jobs.gc._IDLE_S": 0.1,
     "objstore.jobs.repair._IDLE_S": 0.1,
     "objstore.jobs.rebuild._IDLE_S": 0.1,

@@ -197,13 +197,13 @@ def test_missing_changes_are_a_gap(run, cause):
 def test_deletion_trims_a_long_log_in_steps(run, monkeypatch):
     for module in ("metadata.state_machine.changes", "service.change_log"):
         monkeypatch.setattr(f"objstore.{module}.TRIMMED_ROWS_MAX", 3)
-    drop, left = SqlState.drop_shard, []
+    drop, left = SqlState.drop_bucket, []
 
     def count_and_drop(state, shard):
         left.append(shard.log.end - shard.log.state.trimmed)
         drop(state, shard)
 
-    monkeypatch.setattr(SqlState, "drop_shard", count_and_drop)
+    monkeypatch.setattr(SqlState, "drop_bucket", count_and_drop)
 
     async def story(web):
         token = await start(web)

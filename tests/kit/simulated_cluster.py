@@ -278,7 +278,7 @@ class Node:
         await coordinator.attempt("step", coordinator.step())
         if coordinator.is_coordinator:
             await coordinator.attempt("probe", coordinator.probe())
-            await coordinator.attempt("duties", coordinator.run_duties(self._duties))
+            await coordinator.attempt("duties", coordinator.run_jobs(self._duties))
 
     def _reach(self, replica: ReplicaId) -> SimulatedStore | None:
         node = self.cluster.homes[replica]

@@ -96,7 +96,7 @@ class History:
         self.actions = Counter()
         self.has_lock = rng.random() < 0.3
         self.submit(self.kit.make(OpenShard))
-        self.shard = self.state.shard(BUCKET)
+        self.shard = self.state.bucket(BUCKET)
         if self.has_lock or rng.random() < 0.5:
             self.submit(self.kit.make(SetVersioning, versioning=Versioning.ENABLED))
         if self.has_lock or rng.random() < 0.5:

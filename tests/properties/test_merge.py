@@ -48,7 +48,7 @@ class Site:
             self.run(SetVersioning, versioning=versioning)
         if is_locked:
             self.run(ApplySettings, settings=BucketSettings(1, lock=LockConfiguration()))
-        self.shard = self.state.shard(BUCKET)
+        self.shard = self.state.bucket(BUCKET)
 
     def run(self, kind, at=NOW, **fields):
         return apply(self.state, replace(self.kit.make(kind, **fields), at=at))

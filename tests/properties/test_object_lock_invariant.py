@@ -55,7 +55,7 @@ class History:
 
     @property
     def configuration(self):
-        shard = self.state.shard(self.kit.bucket_id)
+        shard = self.state.bucket(self.kit.bucket_id)
         return shard and shard.settings and shard.settings.lock
 
     def versions(self):
@@ -206,7 +206,7 @@ def step(history, command):
     for name in after.keys() - before.keys():
         if configuration and configuration.mode and not after[name].is_delete_marker:
             assert after[name].lock.retention is not None, command
-    shard = history.state.shard(history.kit.bucket_id)
+    shard = history.state.bucket(history.kit.bucket_id)
     if configuration and shard is not None:
         assert history.configuration is not None, command
         assert shard.versioning is Versioning.ENABLED, command

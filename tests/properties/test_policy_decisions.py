@@ -12,9 +12,9 @@ from collections import Counter
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity
 from objstore.policy.caller import Temporary, account_caller, in_session, role_caller, user_caller
-from objstore.policy.decision import Rights, decide
+from objstore.policy.decision import ApplicablePolicies, decide
 from objstore.policy.document import compile_bucket_policy, compile_identity_policy
-from objstore.policy.statement import Question
+from objstore.policy.statement import AuthorizationRequest
 
 OWNER, OTHER = "111111111111", "222222222222"
 ANN = f"arn:aws:iam::{OWNER}:user/ann"
@@ -227,7 +227,7 @@ def test_decides_as_the_rules_say() -> None:
             resource = "arn:aws:s3:::box" + draw.choice(["", "/a", "/ab", "/abc", "/b"])
             said = {name: tuple(values) for name, values in context.items()}
             decision = decide(
-                Question(caller.principal, action.lower(), resource, said.get), rights
+                AuthorizationRequest(caller.principal, action.lower(), resource, said.get), rights
             )
             expected = reference_model(who, action, resource, context, statements)
             assert decision.is_allowed == expected, f"seed {seed}: {decision}"
@@ -250,13 +250,15 @@ def test_what_is_surely_allowed_is_allowed_whatever_a_request_says() -> None:
         caller = user_caller(
             identity, path="/", user_id="x", tags=(), policies=(compiled(own),), boundary=None
         )
-        rights = Rights(owner_account=OWNER, identity=caller.policies)
+        rights = ApplicablePolicies(owner_account=OWNER, identity=caller.policies)
         for _ in range(3):
             said = {name: tuple(values) for name, values in drawn_context(draw).items()}
             action = draw.choice(ACTIONS).lower()
             resource = "arn:aws:s3:::box" + draw.choice(["", "/a", "/ab", "/abc", "/b"])
-            is_sure = caller.surely_may(action, resource)
-            question = Question(caller.principal, action, resource, {**said, **caller.facts}.get)
+            is_sure = caller.allows_unconditionally(action, resource)
+            question = AuthorizationRequest(
+                caller.principal, action, resource, {**said, **caller.facts}.get
+            )
             is_allowed = decide(question, rights).is_allowed
             assert is_allowed or not is_sure, f"seed {seed}"
             outcomes[is_sure, is_allowed] += 1

@@ -20,6 +20,7 @@ from objstore.consensus.messages import (
 )
 from objstore.model.errors import InvariantError
 from objstore.model.instant import Instant
+from tests.kit.log_access import held_entries
 from tests.kit.log_search.inbox import Sites
 from tests.kit.log_search.marks import copied_core, frozen
 from tests.kit.log_search.rules import check_together
@@ -179,7 +180,7 @@ class PlainSearch:
         self.marks = {}
 
     def run(self):
-        founding = LogState.founding(*REPLICAS)
+        founding = LogState.initial(*REPLICAS)
         cores = [PartitionLog(LogConfig(replica=name, resend_ms=1), founding) for name in REPLICAS]
         replicas = tuple((core, (), 0, self.mark_of(core)) for core in cores)
         first = (replicas, frozenset(), frozenset(), 0, 0, 0)
@@ -269,7 +270,7 @@ class PlainSearch:
         loaded = LogState(
             hard_state=hard_state,
             applied=applied,
-            membership=LogState.founding(*REPLICAS).membership,
+            membership=LogState.initial(*REPLICAS).membership,
             entries=entries,
         )
         core = PartitionLog(state[0][place][0].config, loaded)
@@ -497,7 +498,7 @@ def test_a_next_leader_that_lacks_what_was_applied_is_told_of():
 def held(place, *entries, applied=0):
     """Return a replica that holds these entries."""
     name = REPLICAS[place]
-    membership = LogState.founding(*REPLICAS).membership
+    membership = LogState.initial(*REPLICAS).membership
     state = LogState(applied=applied, membership=membership, entries=entries)
     return Local(0, PartitionLog(LogConfig(replica=name), state), entries)
 
@@ -507,7 +508,7 @@ def held(place, *entries, applied=0):
 
 def batches_of(core, target):
     """Return every append that a leader could send with its log and commit index, wherever it probes."""
-    entries = core.held_entries()
+    entries = held_entries(core)
     bounds = [(0, 0), *((entry.index, entry.epoch) for entry in entries)]
     for commit in range(core.commit_index + 1):
         for first, before in enumerate(bounds):
@@ -554,7 +555,7 @@ def test_an_append_does_what_its_single_steps_do():
 
 def leader_with_a_read(*, applied_elsewhere):
     """Return a leader that holds its first entry and was asked for a read."""
-    core = PartitionLog(LogConfig(replica=REPLICAS[0]), LogState.founding(*REPLICAS))
+    core = PartitionLog(LogConfig(replica=REPLICAS[0]), LogState.initial(*REPLICAS))
     core.become_leader(Epoch(1), Instant(0))
     core.advance(core.take_ready())
     core.receive(PromiseReply(REPLICAS[1], REPLICAS[0], Epoch(1), True, 0, 0), Instant(0))

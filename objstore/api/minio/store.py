@@ -15,7 +15,7 @@ from objstore.iam.records import account_named
 from objstore.iam.resources import ANY_RESOURCE, Resource
 from objstore.model.errors import NoSuchBucket, Unavailable
 from objstore.model.objects import BucketRecord, Quota, Usage
-from objstore.policy.decision import Rights, decide
+from objstore.policy.decision import ApplicablePolicies, decide
 from objstore.policy.document import BUCKET_ARN
 from objstore.s3.access import rights_of
 from objstore.s3.dates import iso_date
@@ -36,7 +36,9 @@ class _Quota(msgspec.Struct):
     requests: int = 0
 
 
-def _is_allowed(request: AdminRequest, action: str, resource: Resource, rights: Rights) -> bool:
+def _is_allowed(
+    request: AdminRequest, action: str, resource: Resource, rights: ApplicablePolicies
+) -> bool:
     return decide(question_of(request.call, action, resource), rights).is_allowed
 
 

@@ -123,7 +123,7 @@ class RemoteCluster:
     async def drives(self, cluster: str) -> AsyncIterator[ClusterDrives]:
         await self._add_new_nodes()
         drives = ClusterDrives(cluster, self._peers.others, self._peers.watch, {})
-        await drives.look()
+        await drives.poll()
         async with background(drives.follow):
             yield drives
 

@@ -28,8 +28,8 @@ from objstore.cluster.control.store import Change, Item
 from objstore.machine import ThreadPool
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.model.limits import MIB
-from objstore.sqlite.ballast import BallastFile, open_with
-from objstore.sqlite.file import FullAsSuch
+from objstore.sqlite.ballast import BallastFile, open_with_ballast
+from objstore.sqlite.file import FullErrorTranslator
 
 __all__ = ["MEMBERS_KEY", "TERM_KEY", "ControlCopy", "ControlState"]
 
@@ -42,7 +42,7 @@ PRUNE_EVERY: Final = 1_000
 PENDING_MAX: Final = 1_000
 CHECKPOINT_BYTES: Final = MIB
 TRUNCATE_BYTES: Final = 4 * MIB
-KEPT_BYTES: Final = MIB
+BALLAST_BYTES: Final = MIB
 
 
 class ControlState(msgspec.Struct):
@@ -97,9 +97,9 @@ class ControlCopy:
         self.failure: Exception | None = None
         self._path = path
         self._pending = 0
-        self._ballast = BallastFile(path, KEPT_BYTES)
+        self._ballast = BallastFile(path, BALLAST_BYTES)
         self._connection = self._open()
-        self._full_as_such = FullAsSuch(self._connection)
+        self._full_errors = FullErrorTranslator(self._connection)
         self._wal_pages = 0
         self._pruned_at = 0
         self._connection.set_wal_hook(self._on_wal)
@@ -171,7 +171,7 @@ class ControlCopy:
 
     def _open(self) -> apsw.Connection:
         try:
-            return open_with(self._ballast, lambda: open_control_writer(self._path))
+            return open_with_ballast(self._ballast, lambda: open_control_writer(self._path))
         except BaseException:
             self._ballast.close()
             raise
@@ -204,14 +204,14 @@ class ControlCopy:
         try:
             self._commit(write)
         except apsw.FullError:
-            if not (self._ballast.give_up() or self._wal_pages):
+            if not (self._ballast.release() or self._wal_pages):
                 raise
             self._checkpoint()
             self._commit(write)
 
     def _commit(self, write: Callable[[], None]) -> None:
         try:
-            with self._full_as_such:
+            with self._full_errors:
                 self._connection.execute("BEGIN IMMEDIATE")
                 write()
                 self._connection.execute("COMMIT")
@@ -224,13 +224,13 @@ class ControlCopy:
     def _tend(self) -> None:
         if self._wal_pages * 4096 > CHECKPOINT_BYTES:
             self._checkpoint()
-        self._ballast.take_if_due()
+        self._ballast.allocate_if_due()
 
     def _checkpoint(self) -> None:
         """Bring the WAL in, and keep its blocks if they are few; a reader in the way and a full drive are no errors."""
         is_large = self._wal_pages * 4096 > TRUNCATE_BYTES
         mode = apsw.SQLITE_CHECKPOINT_TRUNCATE if is_large else apsw.SQLITE_CHECKPOINT_RESTART
-        with contextlib.suppress(apsw.BusyError, apsw.FullError), self._full_as_such:
+        with contextlib.suppress(apsw.BusyError, apsw.FullError), self._full_errors:
             self._connection.wal_checkpoint(mode=mode)
             self._wal_pages = 0
 

@@ -29,9 +29,9 @@ from objstore.model.errors import (
     StorageFull,
 )
 from objstore.model.limits import MIB
-from objstore.sqlite.ballast import BallastFile, open_with
-from objstore.sqlite.file import FullAsSuch, open_writer
-from objstore.sqlite.format import FileFormat, bring_up
+from objstore.sqlite.ballast import BallastFile, open_with_ballast
+from objstore.sqlite.file import FullErrorTranslator, open_writer
+from objstore.sqlite.format import FileFormat, migrate
 
 __all__ = [
     "CONTROL_FILE_NAME",
@@ -56,7 +56,7 @@ LARGE_BYTES: Final = 16 * 1024
 """Only with such a value is looked whether they still fit: what is charted comes every hour, and would fill drives."""
 PRUNE_EVERY: Final = 1_000
 CHECKPOINT_BYTES: Final = MIB
-KEPT_BYTES: Final = MIB
+BALLAST_BYTES: Final = MIB
 """Room for removing buckets, and for a start, where somebody else has filled the drive."""
 
 _SCHEMA: Final = """
@@ -84,9 +84,9 @@ class SqliteControlStore:
         self._path = path
         self._on_fatal = on_fatal
         self._failure: Exception | None = None
-        self._ballast = BallastFile(path, KEPT_BYTES)
-        self._writer = open_with(self._ballast, lambda: open_control_writer(path))
-        self._full_as_such = FullAsSuch(self._writer)
+        self._ballast = BallastFile(path, BALLAST_BYTES)
+        self._writer = open_with_ballast(self._ballast, lambda: open_control_writer(path))
+        self._full_errors = FullErrorTranslator(self._writer)
         self._wal_bytes = 0
         self._page_bytes: int = self._writer.pragma("page_size")
         self._writer.set_wal_hook(self._on_wal)
@@ -198,13 +198,13 @@ class SqliteControlStore:
     def _transact(self, change: Callable[[], T]) -> T:
         self._check_service()
         try:
-            with self._full_as_such:
+            with self._full_errors:
                 self._writer.execute("BEGIN IMMEDIATE")
                 result = change()
                 self._writer.execute("COMMIT")
         except apsw.FullError as error:
             self._roll_back()
-            if self._ballast.give_up():
+            if self._ballast.release():
                 self._checkpoint()
                 return self._transact(change)
             raise StorageFull("the control store's drive is full") from error
@@ -215,7 +215,7 @@ class SqliteControlStore:
             ) from error
         if self._wal_bytes > CHECKPOINT_BYTES:
             self._checkpoint()
-        self._ballast.take_if_due()
+        self._ballast.allocate_if_due()
         return result
 
     def _put(self, key: str, value: bytes, expected_revision: int | None) -> int | None:
@@ -265,7 +265,7 @@ class SqliteControlStore:
 
     def _checkpoint(self) -> None:
         try:
-            with self._full_as_such:
+            with self._full_errors:
                 self._writer.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
         except (apsw.BusyError, apsw.FullError):
             return
@@ -280,7 +280,7 @@ def open_control_writer(path: Path) -> apsw.Connection:
     """Open, or create, a control store's file for its one writer; raise `UnknownFormat` for a newer format."""
     connection = open_writer(path, application_id=APPLICATION_ID, cache_kib=CACHE_KIB)
     try:
-        bring_up(connection, path, FORMAT)
+        migrate(connection, path, FORMAT)
     except BaseException:
         connection.close()
         raise

@@ -35,7 +35,7 @@ from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.storage.format import parse_name
-from objstore.storage.layout import SHARDS_NAME, complete_drive, read_identity, renew_identity
+from objstore.storage.layout import SHARDS_NAME, complete_drive, read_identity, replace_identity
 from objstore.storage.store_mark import StoreMark, write_mark
 
 __all__ = ["Restored", "restore_backup"]
@@ -234,7 +234,7 @@ def _found(manifest: BackupManifest, places: Mapping[SavedDrive, Path], store: s
     """Make the directories drives of one store that was stopped in order."""
     paths = tuple(str(directory.absolute()) for directory in places.values())
     for drive, directory in places.items():
-        renew_identity(directory, manifest.identity(drive, store))
+        replace_identity(directory, manifest.identity(drive, store))
         write_mark(
             directory, StoreMark(drive.drive_id, manifest.run, is_closed=True, directories=paths)
         )

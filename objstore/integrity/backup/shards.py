@@ -21,14 +21,14 @@ from objstore.model.errors import Corrupt, CorruptShard, ShardMissing
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent
 from objstore.replication.data_rings import DataRings
-from objstore.sqlite.file import NO_ROOM
+from objstore.sqlite.file import NO_SPACE
 from objstore.storage.format import ShardId
 from objstore.storage.layout import TRASH_NAME, shard_path
 from objstore.storage.open_shards import verify_file
 
 __all__ = ["ShardSaver", "copy_shard", "is_full", "link", "link_shard"]
 
-_HOPELESS: Final = (errno.ENOENT, errno.EROFS, *NO_ROOM)
+_HOPELESS: Final = (errno.ENOENT, errno.EROFS, *NO_SPACE)
 """What keeps a link from being made, and would keep a copy as well."""
 
 
@@ -135,5 +135,5 @@ def copy_shard(source: Path, target: Path, shard_id: ShardId) -> int:
 def is_full(error: Exception) -> bool:
     """Tell whether something went wrong because a disk is full, or a quota reached."""
     return isinstance(error, apsw.FullError) or (
-        isinstance(error, OSError) and error.errno in NO_ROOM
+        isinstance(error, OSError) and error.errno in NO_SPACE
     )

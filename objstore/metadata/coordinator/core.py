@@ -99,7 +99,7 @@ class Coordinator:
             self._decided_at = float("-inf")
         self.layout = layout
 
-    def hear(self, report: NodeReport, now: float) -> None:
+    def record_report(self, report: NodeReport, now: float) -> None:
         """Record a node's periodic report."""
         node = report.node_id
         if node in self._reports and now - self._reports[node][0] > CUT_S:

@@ -1,7 +1,7 @@
 """The coordinator driver: runs on every node, and acts on the one that is elected.
 
 It passes reports to the pure core, and writes the core's decisions to the control store through `TermStore`. The other
-coordinator jobs, such as publishing rings, are `Duty` callbacks that it calls repeatedly with that store.
+coordinator jobs, such as publishing rings, are `CoordinatorJob` callbacks that it calls repeatedly with that store.
 
 A coordinator that cannot use etcd rejects reports. The other nodes then consider it down and elect another one.
 """
@@ -25,7 +25,7 @@ from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.model.errors import NotLeader, ObjstoreError
 from objstore.model.names import NodeId, PartitionId
 
-__all__ = ["CoordinatorDriver", "Duty"]
+__all__ = ["CoordinatorDriver", "CoordinatorJob"]
 
 TICK_S: Final = 0.5
 WRITE_S: Final = 2.5
@@ -34,7 +34,7 @@ PROBE_S: Final = 1.5
 PROBE_KEY: Final = "steward-probe"
 """A key that is never written. The local mirror lacks it, so reading it tests the connection to etcd."""
 
-Duty = Callable[[ControlStore], Awaitable[None]]
+CoordinatorJob = Callable[[ControlStore], Awaitable[None]]
 
 _log = structlog.get_logger("objstore.steward")
 
@@ -75,14 +75,14 @@ class CoordinatorDriver:
         core = self._current_core()
         return core is not None and core.is_balanced
 
-    def hear(self, report: NodeReport) -> dict[PartitionId, ReplicaId]:
+    def record_report(self, report: NodeReport) -> dict[PartitionId, ReplicaId]:
         """Record a report and return the leadership transfers that its node must prepare.
 
         Raises `NotLeader` if this node is not the coordinator or cannot use etcd.
         """
         core, assignments = self._current_core(), self._assignments
         if core is not None:
-            core.hear(report, self._clock())
+            core.record_report(report, self._clock())
         if self._term is None or "step" in self._problems or "probe" in self._problems:
             raise NotLeader("this node is not the coordinator, or cannot use etcd")
         if core is None or assignments is None:
@@ -91,13 +91,13 @@ class CoordinatorDriver:
             self._wake_step.set()
         return core.moves_from(report.node_id, lambda partition: assignments[partition].leader)
 
-    async def run(self, duties: Sequence[Duty] = ()) -> None:
+    async def run(self, jobs: Sequence[CoordinatorJob] = ()) -> None:
         """Run until cancelled. Each activity has its own task, so that none of them delays a failover."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._repeat("step", self.step, WRITE_S, self._wake_step))
             group.create_task(self._repeat("probe", self.probe, PROBE_S, asyncio.Event()))
-            jobs = partial(self.run_duties, duties)
-            group.create_task(self._repeat("duties", jobs, None, asyncio.Event()))
+            run_jobs = partial(self.run_jobs, jobs)
+            group.create_task(self._repeat("duties", run_jobs, None, asyncio.Event()))
 
     async def attempt(self, activity: str, work: Awaitable[None]) -> None:
         """Await one attempt of an activity, and record whether it failed."""
@@ -127,12 +127,12 @@ class CoordinatorDriver:
         if self._term is not None:
             await self._control.get(PROBE_KEY)
 
-    async def run_duties(self, duties: Sequence[Duty]) -> None:
+    async def run_jobs(self, jobs: Sequence[CoordinatorJob]) -> None:
         """Run each coordinator job once, if this node is the coordinator."""
         if self._term is not None:
             store = TermStore(self._control, self._term)
-            for duty in duties:
-                await duty(store)
+            for job in jobs:
+                await job(store)
 
     async def _repeat(
         self,

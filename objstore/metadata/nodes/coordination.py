@@ -16,7 +16,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.connectivity import is_quorum
 from objstore.metadata.coordinator.core import NodeReport
-from objstore.metadata.coordinator.driver import CoordinatorDriver, Duty
+from objstore.metadata.coordinator.driver import CoordinatorDriver, CoordinatorJob
 from objstore.metadata.coordinator.election import ElectionControl
 from objstore.metadata.nodes.bootstrap import complete_bootstrap
 from objstore.metadata.nodes.host import NodeHost
@@ -87,7 +87,7 @@ class Coordination:
         router.register(DOWN, self._considers_down)
         router.register(REJOINED, self._rejoined)
 
-    async def run(self, duties: Sequence[Duty] = ()) -> None:
+    async def run(self, duties: Sequence[CoordinatorJob] = ()) -> None:
         """Report, and act as the coordinator when elected, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.driver.run((self.finish_bootstrap, *duties)))
@@ -156,14 +156,14 @@ class Coordination:
     async def _deliver(self, report: NodeReport) -> _Transfers:
         coordinator = self._map.coordinator
         if coordinator == self._node_id:
-            return self.driver.hear(report)
+            return self.driver.record_report(report)
         peer = self._map.peer(coordinator)
         if peer is None or not peer.is_connected or self._is_down(coordinator):
             raise Unavailable("the coordinator cannot be reached")
         return await REPORT.call(peer, report)
 
     async def _receive_report(self, report: NodeReport) -> _Transfers:
-        return self.driver.hear(report)
+        return self.driver.record_report(report)
 
     def _reachable(self) -> list[RemoteNode]:
         return [p for p in self._peers if p.is_connected and not self._is_down(p.node_id)]

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import ReplicaId
-from objstore.metadata.coordinator.driver import Duty
+from objstore.metadata.coordinator.driver import CoordinatorJob
 from objstore.metadata.coordinator.election import ElectionControl
 from objstore.metadata.nodes.availability import AvailabilityMonitor
 from objstore.metadata.nodes.bootstrap import bootstrap_replicas
@@ -69,7 +69,7 @@ class CatalogNode:
         await self.host.quorum_reads.close()
         self.local.close()
 
-    async def run(self, duties: Sequence[Duty] = ()) -> None:
+    async def run(self, duties: Sequence[CoordinatorJob] = ()) -> None:
         """Run the node's catalog tasks until cancelled. `duties` are the jobs that it runs while it is the coordinator."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.map.follow())

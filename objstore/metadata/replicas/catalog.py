@@ -154,7 +154,7 @@ class ReplicatedCatalog(RoutedCatalog):
         """Most polls find nothing, so each file is checked once before all partitions are visited."""
 
         async def read() -> Sequence[DueItem]:
-            if not any(reader.due_shards(lane, until) for reader in self._tracked.files()):
+            if not any(reader.due_buckets(lane, until) for reader in self._tracked.files()):
                 return ()
             return await self._reads.due(lane=lane, until=until, limit=limit)
 

@@ -81,7 +81,7 @@ from objstore.metadata.replicas.partition import (
 )
 from objstore.metadata.replicas.plan import keeps_quorum, next_change
 from objstore.metadata.replicas.transaction import Transaction
-from objstore.metadata.sqlite.applier import FAULTS_OF_COMMAND, Answer, Applier
+from objstore.metadata.sqlite.applier import COMMAND_FAULTS, Answer, Applier
 from objstore.metadata.sqlite.partition_rows import SnapshotStage, doomed, staged
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.metadata.state_machine.commands import Command
@@ -89,7 +89,7 @@ from objstore.model.errors import Corrupt, DriveUnavailable, InvariantError, Obj
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import PartitionId
 from objstore.model.versioned import is_seal_error
-from objstore.sqlite.file import FullAsSuch
+from objstore.sqlite.file import FullErrorTranslator
 
 __all__ = ["ReplicaMachine"]
 
@@ -104,7 +104,7 @@ class ReplicaMachine:
     def __init__(self, connection: apsw.Connection, replica: ReplicaId, outlet: Outlet) -> None:
         self.replica = replica
         self._connection = connection
-        self._full_as_such = FullAsSuch(connection)
+        self._full_errors = FullErrorTranslator(connection)
         self._transaction = Transaction(connection)
         self._outlet = outlet
         self._log = ReplicaLog(connection)
@@ -214,7 +214,7 @@ class ReplicaMachine:
     def do_chore(self) -> None:
         """Remove a slice of rows that belong to nobody, if `has_chores`; raises as `work`."""
         try:
-            with self._full_as_such:
+            with self._full_errors:
                 self._transaction.begin(is_synced=False)
                 more = not self._leftovers or self._stage.purge(self._leftovers[-1])
                 self.history.shorten()
@@ -273,7 +273,7 @@ class ReplicaMachine:
         while True:
             self._answers, self._hashes = [], []
             try:
-                with self._full_as_such:
+                with self._full_errors:
                     self._attempt()
             except PoisonError as poison:
                 self._roll_back()
@@ -329,7 +329,7 @@ class ReplicaMachine:
         for found in founding:
             found.done()
         for stage in staging:
-            stage.done(self._stage.hears(stage.partition, stage.copy))
+            stage.done(self._stage.accepts(stage.partition, stage.copy))
         for replica, ready in held:
             self._finish_ready(replica, ready, now)
         self._compare_hashes()
@@ -364,8 +364,8 @@ class ReplicaMachine:
         if ready.soft_state is not None:
             self._on_role(replica, now)
         self._on_reads(replica, ready)
-        if ready.hand_over_to:
-            self._outlet.report(HandOverReady(partition, log.epoch, ready.hand_over_to))
+        if ready.transfer_to:
+            self._outlet.report(HandOverReady(partition, log.epoch, ready.transfer_to))
         for target in ready.snapshots_wanted:
             self._outlet.copy(partition, target, log.snapshot_point())
         self.history.send(replica, ready.entries_wanted, now)
@@ -447,16 +447,16 @@ class ReplicaMachine:
     def _apply_command(self, applier: Applier, command: Command, at: Refused) -> Answer:
         if at in self._poisoned:
             error = InvariantError("a command could not be applied")
-            applier.refuse(command, error)
+            applier.reject(command, error)
             return error
         try:
-            return applier.answer(command)
+            return applier.apply(command)
         except Corrupt as error:
             if is_seal_error(error):
                 raise PoisonError(at) from error
             raise
         except apsw.Error as error:
-            if isinstance(error, FAULTS_OF_COMMAND):
+            if isinstance(error, COMMAND_FAULTS):
                 raise PoisonError(at) from error
             raise
         except Exception as error:
@@ -558,7 +558,7 @@ class ReplicaMachine:
 
     def _on_hand_over(self, event: HandOver, now: Instant) -> None:
         replica = self._replicas.get(event.partition)
-        if replica is not None and replica.log.hand_over(event.target, now) is None:
+        if replica is not None and replica.log.transfer_leadership(event.target, now) is None:
             self._touch(replica)
 
     def _on_rejoined(self, event: Rejoined, now: Instant) -> None:

@@ -82,7 +82,7 @@ def log_config(replica: ReplicaId) -> LogConfig:
         has_history=True,
         expects_rollback=True,
         snapshot_ms=SNAPSHOT_MS,
-        handover_ms=HANDOVER_MS,
+        transfer_ms=HANDOVER_MS,
     )
 
 

@@ -55,7 +55,7 @@ from objstore.model.instant import Clock, Instant
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
 from objstore.observability.catalog_stats import CatalogStats
-from objstore.sqlite.ballast import BallastFile, open_with
+from objstore.sqlite.ballast import BallastFile, open_with_ballast
 from objstore.sqlite.free_pages import FreePages
 
 __all__ = ["ReplicaStore"]
@@ -105,7 +105,9 @@ class ReplicaStore:
         self._on_report = on_report
         self._on_failure = on_failure
         self._ballast = BallastFile(path, kept_bytes)
-        self._connection = open_with(self._ballast, lambda: open_catalog_writer(path, vfs=vfs))
+        self._connection = open_with_ballast(
+            self._ballast, lambda: open_catalog_writer(path, vfs=vfs)
+        )
         self.identity = identity_of(path)
         """Which files are open, whatever becomes of their names."""
         free_pages = FreePages(self._connection, path)
@@ -423,7 +425,7 @@ class ReplicaStore:
 
     def _wait_for_room(self) -> None:
         """The drive is full: find room; where there is none serve nobody, lose messages, try again."""
-        if self._wal.make_room():
+        if self._wal.free_space():
             return
         self.full_since = self.full_since or monotonic()
         self._flush()
@@ -523,12 +525,12 @@ class ReplicaStore:
             try:
                 self._machine.do_chore()
             except apsw.FullError:
-                self._chores_at = monotonic() + (0.0 if self._wal.make_room() else FULL_RETRY_S)
+                self._chores_at = monotonic() + (0.0 if self._wal.free_space() else FULL_RETRY_S)
         elif self._machine.is_behind:
             self._machine.catch_up()
             self._work(_now())
         else:
-            self._wal.tidy(self._is_wanted)
+            self._wal.maintain(self._is_wanted)
         self.busy_since = None
 
 

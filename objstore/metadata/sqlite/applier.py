@@ -30,12 +30,12 @@ from objstore.model.errors import (
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, ObjectKey, PartitionId
 
-__all__ = ["FAULTS_OF_COMMAND", "REFUSALS", "Answer", "Applier"]
+__all__ = ["COMMAND_FAULTS", "REJECTIONS", "Answer", "Applier"]
 
 Answer: TypeAlias = CommandResult | ObjstoreError
 
-REFUSALS: Final = (NotFound, Conflict, InvalidRequest, Denied)
-FAULTS_OF_COMMAND: Final = (
+REJECTIONS: Final = (NotFound, Conflict, InvalidRequest, Denied)
+COMMAND_FAULTS: Final = (
     apsw.ConstraintError,
     apsw.MismatchError,
     apsw.TooBigError,
@@ -70,11 +70,11 @@ class Applier:
             elif type(command) is DeleteKey:
                 keys.setdefault(command.bucket_id, []).append(command.key)
         for bucket_id, bucket_keys in keys.items():
-            bucket = self.state.shard(bucket_id)
+            bucket = self.state.bucket(bucket_id)
             if bucket is not None:
                 self.state.read_ahead(bucket, bucket_keys)
 
-    def answer(self, command: Command) -> Answer:
+    def apply(self, command: Command) -> Answer:
         """Apply a command, or return its stored result if it is a duplicate."""
         known = self._results.find(command.op_id)
         if known is not None:
@@ -82,15 +82,15 @@ class Applier:
         before = self.state.change_count
         try:
             result = apply(self.state, command, is_cluster_entry=self.is_cluster_entry)
-        except REFUSALS as error:
+        except REJECTIONS as error:
             if self.state.change_count != before:
                 raise InvariantError("a command was refused after its first write") from error
-            self.refuse(command, error)
+            self.reject(command, error)
             return error
         self._results.stage(command.op_id, result)
         return result
 
-    def refuse(self, command: Command, error: ObjstoreError) -> None:
+    def reject(self, command: Command, error: ObjstoreError) -> None:
         """Record an error as the result of a command."""
         self._results.stage(command.op_id, Refused(*error.to_parts()))
 

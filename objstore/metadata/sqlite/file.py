@@ -11,7 +11,7 @@ import apsw
 
 from objstore.model.errors import UnknownFormat
 from objstore.sqlite.file import open_reader, open_writer
-from objstore.sqlite.format import FileFormat, bring_up
+from objstore.sqlite.format import FileFormat, migrate
 
 __all__ = [
     "BASE_FORMAT",
@@ -68,7 +68,7 @@ def open_catalog_writer(path: Path, *, vfs: str | None = None) -> apsw.Connectio
     )
     try:
         connection.pragma("cache_spill", -WRITER_SPILL_KIB)
-        bring_up(connection, path, FORMAT)
+        migrate(connection, path, FORMAT)
     except BaseException:
         connection.close()
         raise

@@ -201,13 +201,13 @@ class SnapshotStage:
             pass
         self._copies[target] = copy
 
-    def hears(self, partition: int, copy: CopyId) -> bool:
+    def accepts(self, partition: int, copy: CopyId) -> bool:
         """Return whether a transfer is the active one for its partition."""
         return self._copies.get(staged(partition)) == copy
 
     def add(self, partition: int, copy: CopyId, piece: Slice) -> None:
         """Stage a slice of a snapshot. Slices of a superseded transfer are ignored."""
-        if not self.hears(partition, copy):
+        if not self.accepts(partition, copy):
             return
         target = staged(partition)
         table, rows = _TABLES[piece.table], piece.rows

@@ -17,6 +17,7 @@ import xxhash
 
 from objstore.metadata.listing import Position, Row
 from objstore.metadata.sqlite import statements as sql
+from objstore.metadata.sqlite.bucket_columns import versioning_in
 from objstore.metadata.sqlite.change_log import active_logs, read_page
 from objstore.metadata.sqlite.file import CHANGES_FORMAT, SETTINGS_FORMAT, open_catalog_reader
 from objstore.metadata.sqlite.final_damage import decode_unless_lost
@@ -26,7 +27,6 @@ from objstore.metadata.sqlite.reference_walk import (
     garbage_extent,
     read_references,
 )
-from objstore.metadata.sqlite.shard_columns import versioning_in
 from objstore.metadata.state_machine.commands import Garbage
 from objstore.metadata.state_machine.records import (
     EMPTY_INLINE,
@@ -89,14 +89,14 @@ class CatalogReader:
         with suppress(apsw.ThreadingViolationError):
             self._connection.close()
 
-    def shard(self, bucket_id: BucketId, partition: PartitionId) -> BucketPartitionView:
+    def bucket(self, bucket_id: BucketId, partition: PartitionId) -> BucketPartitionView:
         """Return a bucket partition. Raises `NoSuchBucket` if it is missing or closed."""
         row = self._execute(sql.SELECT_BUCKET, (bucket_id, partition)).get
         if row is None or not row[1]:
             raise NoSuchBucket
         return BucketPartitionView(row[0], *versioning_in(row[2]), Usage(*row[3:]))
 
-    def shards(
+    def buckets(
         self, bucket_id: BucketId, partitions: Sequence[PartitionId]
     ) -> list[BucketPartitionView]:
         """Return several partitions of a bucket from one snapshot. Raises `NoSuchBucket` if one is missing or closed."""
@@ -108,7 +108,7 @@ class CatalogReader:
             for row in _each_of(found, partitions)
         ]
 
-    def shard_numbers(self, bucket_id: BucketId, partitions: Sequence[PartitionId]) -> list[int]:
+    def bucket_numbers(self, bucket_id: BucketId, partitions: Sequence[PartitionId]) -> list[int]:
         """Return only the row numbers of several partitions of a bucket. Raises `NoSuchBucket` if one is missing or closed."""
         rows: list[Any] = self._execute(sql.READ_BUCKET_NUMBERS, (bucket_id,)).fetchall()
         return _each_of(dict(rows), partitions)
@@ -301,10 +301,10 @@ class CatalogReader:
         self, bucket_id: BucketId, partition: PartitionId, after: int, limit: int
     ) -> LogPage:
         """Return a page of a change log. Raises `NoSuchBucket`."""
-        number = self.shard(bucket_id, partition).number
+        number = self.bucket(bucket_id, partition).number
         return read_page(self._connection, number, (bucket_id, partition), after, limit)
 
-    def due_shards(
+    def due_buckets(
         self, lane: int, until: Instant
     ) -> dict[PartitionId, list[tuple[int, BucketId]]]:
         """Return the number and ID of each open bucket partition with a lifecycle entry that is due, by partition."""

@@ -12,10 +12,10 @@ from typing import Any, Final
 import apsw
 
 from objstore.metadata.sqlite import statements as sql
+from objstore.metadata.sqlite.bucket_columns import deletion_in, state_columns, versioning_in
 from objstore.metadata.sqlite.change_log import load_log
 from objstore.metadata.sqlite.file import CHANGES_FORMAT, FORMAT, SETTINGS_FORMAT
 from objstore.metadata.sqlite.row_buffer import RowBuffer
-from objstore.metadata.sqlite.shard_columns import deletion_in, state_columns, versioning_in
 from objstore.metadata.state_machine.objects import has_lost_shards
 from objstore.metadata.state_machine.records import (
     COMPLETED_CODEC,
@@ -144,7 +144,7 @@ class SqlState:
 
     # --- bucket partitions
 
-    def shard(self, bucket_id: BucketId) -> BucketPartition | None:
+    def bucket(self, bucket_id: BucketId) -> BucketPartition | None:
         bucket = self._buckets.get(bucket_id)
         if bucket is None:
             row = self._execute(sql.SELECT_BUCKET, (bucket_id, self.partition)).get
@@ -185,15 +185,15 @@ class SqlState:
         if not self._has_format(version):
             extend(self._connection, FORMAT, version)
 
-    def add_shard(self, bucket_id: BucketId) -> None:
+    def add_bucket(self, bucket_id: BucketId) -> None:
         self.change_count += 1
         self._execute(sql.ADD_BUCKET, (bucket_id, self.partition))
 
-    def save_shard(self, bucket: BucketPartition) -> None:
+    def save_bucket(self, bucket: BucketPartition) -> None:
         self.change_count += 1
         self._dirty[bucket.bucket_id] = bucket
 
-    def drop_shard(self, bucket: BucketPartition) -> None:
+    def drop_bucket(self, bucket: BucketPartition) -> None:
         self.change_count += 1
         if self._has_format(SETTINGS_FORMAT):
             self._execute(sql.DROP_DUE, (bucket.number,))

@@ -271,7 +271,7 @@ READ_REPAIRS: Final = (
 # Parameters: ?1 first key, ?2 position within that key, ?3 upper bound, ?4 limit, then one number for each bucket partition.
 # Every term is read in the order of its primary key, so SQLite merges the terms lazily and reads no more rows than it returns.
 
-SHARDS_AT_ONCE: Final = 32
+MERGED_PARTITIONS_MAX: Final = 32
 _LIST: Final = (
     "key, last_modified, etag, size, storage_class, checksum_algorithm, checksum_type, owner"
 )

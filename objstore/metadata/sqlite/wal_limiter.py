@@ -4,7 +4,7 @@ A PASSIVE checkpoint runs above 16 MiB, and a complete one when the writer is id
 full drive are not errors; a drive failure is raised.
 
 After a complete checkpoint (`restart`) the WAL keeps its blocks, so deletes can be written even if another program fills the
-drive; `truncate` releases them. If the database file has no blocks for the pages in the WAL, `make_room` releases the
+drive; `truncate` releases them. If the database file has no blocks for the pages in the WAL, `free_space` releases the
 `BallastFile`.
 
 Free pages are returned to the filesystem when the writer is idle, and under load after each complete checkpoint (`FreePages`).
@@ -21,7 +21,7 @@ import apsw
 from objstore.model.limits import MIB
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.ballast import BallastFile
-from objstore.sqlite.file import FullAsSuch
+from objstore.sqlite.file import FullErrorTranslator
 from objstore.sqlite.free_pages import FreePages
 
 __all__ = ["WalLimiter"]
@@ -45,7 +45,7 @@ class WalLimiter:
         free_pages: FreePages,
     ) -> None:
         self._connection = connection
-        self._full_as_such = FullAsSuch(connection)
+        self._full_errors = FullErrorTranslator(connection)
         self._stats = stats
         self._ballast = ballast
         self._free_pages = free_pages
@@ -66,13 +66,13 @@ class WalLimiter:
         """Number of frames in the WAL since its last restart."""
         return self._pages
 
-    def note_brought_in(self, pages_count: int) -> None:
+    def record_checkpointed(self, pages_count: int) -> None:
         """Record how many WAL frames another connection has checkpointed."""
         if pages_count == self._pages:
             self.is_checkpointed = True
 
     @property
-    def is_flooded(self) -> bool:
+    def is_oversized(self) -> bool:
         """Whether the WAL is so large that it must be truncated, even though that blocks writes."""
         return self._pages * self._page_bytes > TRUNCATE_BYTES
 
@@ -96,13 +96,13 @@ class WalLimiter:
         """Upper bound of the space that a checkpoint will allocate; negative if the database has enough reusable pages."""
         return self._pages * self._page_bytes - self._free_pages.reclaimable_bytes
 
-    def tidy(self, has_writes: Callable[[], bool]) -> None:
+    def maintain(self, has_writes: Callable[[], bool]) -> None:
         """Run idle maintenance: checkpoint, reclaim free pages until a write arrives, restore the ballast. Raises
         `apsw.Error`.
         """
         self.restart()
         self.reclaim(has_writes)
-        self._ballast.take_if_due()
+        self._ballast.allocate_if_due()
 
     def reclaim(self, has_writes: Callable[[], bool]) -> None:
         """Return free pages to the filesystem, if the WAL is fully checkpointed. Raises `apsw.Error`."""
@@ -115,7 +115,7 @@ class WalLimiter:
         wal_bytes = self._pages * self._page_bytes
         if not self.is_due:
             return
-        if self.is_flooded:
+        if self.is_oversized:
             self.truncate()
         else:
             self._checkpoint(apsw.SQLITE_CHECKPOINT_PASSIVE)
@@ -133,13 +133,13 @@ class WalLimiter:
         """
         return not self.is_empty and self._reset(apsw.SQLITE_CHECKPOINT_RESTART)
 
-    def make_room(self) -> bool:
+    def free_space(self) -> bool:
         """On a full drive, free space by a checkpoint or by releasing the ballast. Return whether to retry. Raises
         `apsw.Error`.
         """
         if self.restart():
             return True
-        if not self._ballast.give_up():
+        if not self._ballast.release():
             return False
         self.restart()
         return True
@@ -155,7 +155,7 @@ class WalLimiter:
     def _checkpoint(self, mode: int) -> bool:
         started = perf_counter()
         try:
-            with self._full_as_such:
+            with self._full_errors:
                 pages_count, pages_done = self._connection.wal_checkpoint(mode=mode)
             self.is_checkpointed = pages_count == pages_done
         except (apsw.BusyError, apsw.FullError):

@@ -15,8 +15,8 @@ from typing import Any, Final
 from objstore.metadata.state_machine.bucket_partitions import (
     advance_versioning,
     close_bucket,
+    drop_bucket,
     drop_fenced_bucket,
-    drop_shard,
     fence_bucket,
     open_bucket,
     reopen_bucket,
@@ -106,7 +106,7 @@ _ON_STATE: Final[dict[type[Command], Callable[[CatalogState, Any], CommandResult
     OpenShard: open_bucket,
     CloseShard: close_bucket,
     ReopenShard: reopen_bucket,
-    DropShard: drop_shard,
+    DropShard: drop_bucket,
     DropFencedShard: drop_fenced_bucket,
     ForgetGarbage: forget_garbage,
     RaiseFence: raise_fence,
@@ -151,7 +151,7 @@ def apply(
     on_bucket = _ON_BUCKET.get(type(command))
     if on_bucket is None:
         return _ON_STATE[type(command)](state, command)
-    bucket = state.shard(command.bucket_id)
+    bucket = state.bucket(command.bucket_id)
     if bucket is None or not bucket.is_open:
         raise NoSuchBucket
     earlier = replayed_result(state, bucket, command, is_cluster_entry=is_cluster_entry)

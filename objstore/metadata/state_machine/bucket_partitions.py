@@ -34,8 +34,8 @@ from objstore.model.objects import Versioning
 __all__ = [
     "advance_versioning",
     "close_bucket",
+    "drop_bucket",
     "drop_fenced_bucket",
-    "drop_shard",
     "fence_bucket",
     "open_bucket",
     "reopen_bucket",
@@ -49,14 +49,14 @@ DONE = Done()
 
 def open_bucket(state: CatalogState, command: OpenShard) -> Done:
     """Create a bucket partition. An existing one is left unchanged, even if it is closed."""
-    if state.shard(command.bucket_id) is None:
-        state.add_shard(command.bucket_id)
+    if state.bucket(command.bucket_id) is None:
+        state.add_bucket(command.bucket_id)
     return DONE
 
 
 def close_bucket(state: CatalogState, command: CloseShard) -> Done:
     """Close an empty bucket partition to writes, and abort its open uploads."""
-    bucket = state.shard(command.bucket_id)
+    bucket = state.bucket(command.bucket_id)
     if bucket is None:
         raise NoSuchBucket
     usage = bucket.usage
@@ -69,27 +69,27 @@ def close_bucket(state: CatalogState, command: CloseShard) -> Done:
         usage.uploads = 0
         usage.part_bytes = 0
     bucket.is_open = False
-    state.save_shard(bucket)
+    state.save_bucket(bucket)
     return DONE
 
 
 def reopen_bucket(state: CatalogState, command: ReopenShard) -> Done:
     """Reopen a closed bucket partition. Does nothing if it is open or does not exist."""
-    bucket = state.shard(command.bucket_id)
+    bucket = state.bucket(command.bucket_id)
     if bucket is not None and not bucket.is_open:
         bucket.is_open = True
-        state.save_shard(bucket)
+        state.save_bucket(bucket)
     return DONE
 
 
-def drop_shard(state: CatalogState, command: DropShard) -> Done:
+def drop_bucket(state: CatalogState, command: DropShard) -> Done:
     """Remove a closed bucket partition. Does nothing if it does not exist."""
-    bucket = state.shard(command.bucket_id)
+    bucket = state.bucket(command.bucket_id)
     if bucket is not None:
         if bucket.is_open:
             raise OperationAborted("the shard is not closed")
         drop_totals(state, bucket)
-        state.drop_shard(bucket)
+        state.drop_bucket(bucket)
     return DONE
 
 
@@ -100,7 +100,7 @@ def set_versioning(state: CatalogState, bucket: BucketPartition, command: SetVer
     if command.versioning is not Versioning.ENABLED and has_object_lock(bucket):
         raise InvalidBucketState
     bucket.versioning = command.versioning
-    state.save_shard(bucket)
+    state.save_bucket(bucket)
     return DONE
 
 
@@ -114,7 +114,7 @@ def fence_bucket(state: CatalogState, bucket: BucketPartition, command: FenceSha
         raise OperationAborted(deletion=bucket.deletion)
     release_all(state, bucket, command.at)
     bucket.deletion = command.deletion
-    state.save_shard(bucket)
+    state.save_bucket(bucket)
     return DONE
 
 
@@ -122,13 +122,13 @@ def unfence_bucket(state: CatalogState, bucket: BucketPartition, command: Unfenc
     """Remove the fence of one DeleteBucket attempt. Another attempt's fence stays."""
     if bucket.deletion == command.deletion:
         bucket.deletion = 0
-        state.save_shard(bucket)
+        state.save_bucket(bucket)
     return DONE
 
 
 def drop_fenced_bucket(state: CatalogState, command: DropFencedShard) -> Done:
     """Remove a fenced bucket partition. Repeating this changes nothing."""
-    bucket = state.shard(command.bucket_id)
+    bucket = state.bucket(command.bucket_id)
     if bucket is None:
         return DONE
     if not bucket.deletion or command.deletion not in {None, bucket.deletion}:
@@ -136,7 +136,7 @@ def drop_fenced_bucket(state: CatalogState, command: DropFencedShard) -> Done:
     if bucket.usage.uploads:
         state.remove_uploads(bucket, command.at)
     drop_totals(state, bucket)
-    state.drop_shard(bucket)
+    state.drop_bucket(bucket)
     return DONE
 
 
@@ -156,5 +156,5 @@ def advance_versioning(
     rank = versioning_rank(command.generation, versioning)
     if rank > versioning_rank(bucket.generation, bucket.versioning):
         bucket.generation, bucket.versioning = command.generation, versioning
-        state.save_shard(bucket)
+        state.save_bucket(bucket)
     return DONE

@@ -101,7 +101,7 @@ def follow_settings(state: CatalogState, bucket: BucketPartition, settings: Buck
 
 def advance_log(state: CatalogState, command: AdvanceLog) -> Done:
     """Save cursors, then remove the changes that no reader needs or that exceed the limits."""
-    bucket = state.shard(command.bucket_id)
+    bucket = state.bucket(command.bucket_id)
     if bucket is None or bucket.log is None:
         return Done()
     log, cursors = bucket.log, bucket.log.state.cursors

@@ -27,7 +27,7 @@ from objstore.model.errors import (
 from objstore.model.limits import PART_BYTES_MIN
 from objstore.model.objects import PartRun, PartsBody, Upload
 
-__all__ = ["Completion", "judge_completion"]
+__all__ = ["Completion", "validate_completion"]
 
 
 class Completion(Struct, frozen=True):
@@ -40,7 +40,7 @@ class Completion(Struct, frozen=True):
     unlisted: tuple[int, ...]
 
 
-def judge_completion(
+def validate_completion(
     upload: Upload, heads: Sequence[PartHead], command: CompleteUpload
 ) -> Completion:
     """Validate a CompleteMultipartUpload request and compute its object. Raises the error of the first failed check."""

@@ -54,7 +54,7 @@ _TRANSITIONED: Final = LifecycleApplied(Action.TRANSITION.value)
 
 def apply_lifecycle(state: CatalogState, command: ApplyLifecycle) -> LifecycleApplied:
     """Run the lifecycle action that is due for a version or an upload, if any, and schedule the next one."""
-    bucket = state.shard(command.bucket_id)
+    bucket = state.bucket(command.bucket_id)
     if bucket is None:
         return _NOTHING
     if command.key.startswith(RETIRED):
@@ -105,7 +105,7 @@ def transition_version(state: CatalogState, command: TransitionVersion) -> Lifec
     The new extents never enter the GC queue here, so a repeated command cannot lose them. The job discards them if the result has
     no action.
     """
-    bucket = state.shard(command.bucket_id)
+    bucket = state.bucket(command.bucket_id)
     if bucket is None:
         return _NOTHING
     schedule = KeySchedule(state, bucket, command.key, command.now)
@@ -159,7 +159,7 @@ def abort_idle_upload(
 
 def postpone_due(state: CatalogState, command: PostponeDue) -> Done:
     """Move an entry of the due index to a later time, without reading the record that it names."""
-    bucket = state.shard(command.bucket_id)
+    bucket = state.bucket(command.bucket_id)
     entry = (
         None
         if bucket is None

@@ -40,7 +40,7 @@ _Step = Callable[[CatalogState, BucketPartition, _Position, Instant], _Position 
 
 def walk_bucket(state: CatalogState, command: WalkBucket) -> Done:
     """Advance the rebuild of the due index by one batch, if a rebuild is in progress."""
-    bucket = state.shard(command.bucket_id)
+    bucket = state.bucket(command.bucket_id)
     entry = None if bucket is None else state.due(bucket, *WALK_START[:3])
     if bucket is None or entry is None:
         return Done()

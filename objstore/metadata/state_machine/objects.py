@@ -296,7 +296,7 @@ def delete_version(state: CatalogState, bucket: BucketPartition, command: Delete
         _promote(state, bucket, key)
         _finish(state, bucket, key)
     else:
-        state.save_shard(bucket)
+        state.save_bucket(bucket)
     return Deleted(
         found=True, is_delete_marker=bool(row.is_delete_marker), version_id=command.version_id
     )
@@ -457,4 +457,4 @@ def _finish(state: CatalogState, bucket: BucketPartition, key: ObjectKey) -> Non
     """Save the usage counters, and flag the key's open uploads as having seen a concurrent write (s3 rule 4.5.6)."""
     if bucket.usage.uploads:
         state.touch_uploads(bucket, key)
-    state.save_shard(bucket)
+    state.save_bucket(bucket)

@@ -33,5 +33,5 @@ def apply_settings(state: CatalogState, bucket: BucketPartition, command: ApplyS
     follow_window(state, bucket, old, command.at)
     if new.lock is not None and bucket.versioning is not Versioning.ENABLED:
         bucket.versioning = Versioning.ENABLED
-        state.save_shard(bucket)
+        state.save_bucket(bucket)
     return Done()

@@ -6,7 +6,7 @@ There are two implementations: `objstore.metadata.sqlite.state` (SQLite rows, wi
 Rules of use
     * `apply` validates a command fully before it writes. A rejection after the first write is a bug, which the log
       driver handles by removing the command from its batch.
-    * A `BucketPartition` is modified in place and persisted with `save_shard`.
+    * A `BucketPartition` is modified in place and persisted with `save_bucket`.
     * `change_count` increases with every write.
 """
 
@@ -109,24 +109,24 @@ class CatalogState(Protocol):
 
     # --- bucket partitions
 
-    def shard(self, bucket_id: BucketId) -> BucketPartition | None:
+    def bucket(self, bucket_id: BucketId) -> BucketPartition | None:
         """Return this partition's record of a bucket, if it has one."""
         ...
 
-    def add_shard(self, bucket_id: BucketId) -> None:
+    def add_bucket(self, bucket_id: BucketId) -> None:
         """Create an empty, open bucket partition."""
         ...
 
-    def save_shard(self, bucket: BucketPartition) -> None:
+    def save_bucket(self, bucket: BucketPartition) -> None:
         """Persist the changes that were made to a `BucketPartition` in place."""
         ...
 
-    def drop_shard(self, bucket: BucketPartition) -> None:
+    def drop_bucket(self, bucket: BucketPartition) -> None:
         """Remove an empty bucket partition with its settings, its due index entries and its records of completed uploads."""
         ...
 
     def save_settings(self, bucket: BucketPartition) -> None:
-        """Persist the bucket settings, which `save_shard` does not write."""
+        """Persist the bucket settings, which `save_bucket` does not write."""
         ...
 
     # --- change log

@@ -23,7 +23,7 @@ from objstore.metadata.state_machine.commands import (
     MergeVersion,
     PutPart,
 )
-from objstore.metadata.state_machine.completion import judge_completion
+from objstore.metadata.state_machine.completion import validate_completion
 from objstore.metadata.state_machine.encryption import check_encryption
 from objstore.metadata.state_machine.merge import merge_version
 from objstore.metadata.state_machine.object_lock import check_lockable
@@ -63,7 +63,7 @@ def create_upload(state: CatalogState, bucket: BucketPartition, command: CreateU
         check_encryption(bucket.settings, upload.encryption)
         state.add_upload(bucket, upload)
         bucket.usage.uploads += 1
-        state.save_shard(bucket)
+        state.save_bucket(bucket)
     return DONE
 
 
@@ -87,7 +87,7 @@ def put_part(state: CatalogState, bucket: BucketPartition, command: PutPart) -> 
     inline_id = state.add_inline(inline) if inline else None
     state.put_part(bucket, command.upload_id, part_row(part, inline_id))
     bucket.usage.part_bytes += part.size
-    state.save_shard(bucket)
+    state.save_bucket(bucket)
     if type(body) is ExtentBody and has_lost_shards(body.extent):
         state.put_repair(
             bucket,
@@ -112,7 +112,7 @@ def abort_upload(state: CatalogState, bucket: BucketPartition, command: AbortUpl
     heads = state.part_heads(bucket, command.upload_id)
     state.remove_parts(bucket, command.upload_id, numbers=None, since=command.at)
     _close(state, bucket, command, sum(head.size for head in heads))
-    state.save_shard(bucket)
+    state.save_bucket(bucket)
     return DONE
 
 
@@ -130,7 +130,7 @@ def complete_upload(
     if row is None:
         raise NoSuchUpload(upload_id=command.upload_id)
     heads = state.part_heads(bucket, command.upload_id)
-    completion = judge_completion(row.upload, heads, command)
+    completion = validate_completion(row.upload, heads, command)
     current = state.current(bucket, command.key)
     check_conditions(command.conditions, current, command.key)
     _check_concurrent_write(command, is_touched=row.is_touched)
@@ -157,7 +157,7 @@ def complete_upload(
             actor=command.actor,
         )
         written = merge_version(state, bucket, merge)
-        state.save_shard(bucket)
+        state.save_bucket(bucket)
     if completion.unlisted:
         state.remove_parts(bucket, command.upload_id, numbers=completion.unlisted, since=command.at)
     _close(state, bucket, command, sum(head.size for head in heads))

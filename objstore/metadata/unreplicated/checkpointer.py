@@ -20,7 +20,7 @@ from objstore.machine import ThreadPool
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.wal_limiter import WalLimiter
 from objstore.observability.catalog_stats import CatalogStats
-from objstore.sqlite.file import FullAsSuch, descriptors_of
+from objstore.sqlite.file import FullErrorTranslator, descriptors_of
 
 __all__ = ["Checkpointer"]
 
@@ -58,7 +58,7 @@ class Checkpointer:
             if self.is_finished:
                 self.reset()
             return False
-        if self.is_finished or self._wal.is_flooded:
+        if self.is_finished or self._wal.is_oversized:
             return True
         if not self.is_running:
             self.start()
@@ -104,7 +104,7 @@ class Checkpointer:
         before, (self._pages_done, took_s) = self._pages_done, work.result()
         self._stats.checkpoints += 1
         self._stats.checkpoint_s += took_s
-        self._wal.note_brought_in(self._pages_done)
+        self._wal.record_checkpointed(self._pages_done)
         left = self._wal.pages_count - self._pages_done
         # No progress means a blocking reader or a full drive. The writer handles both.
         self.is_finished = self._pages_done <= before or left <= REMAINDER_PAGES
@@ -121,7 +121,7 @@ class Checkpointer:
             # For example, no file descriptor is left. The writer can still checkpoint on its own connection.
             return 0, perf_counter() - started
         try:
-            with FullAsSuch(self._connection):
+            with FullErrorTranslator(self._connection):
                 _, pages_done = self._connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
         except (apsw.BusyError, apsw.FullError):
             pages_done = 0

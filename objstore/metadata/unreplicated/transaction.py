@@ -15,13 +15,13 @@ from time import perf_counter
 
 import apsw
 
-from objstore.metadata.sqlite.applier import FAULTS_OF_COMMAND, REFUSALS, Answer, Applier
+from objstore.metadata.sqlite.applier import COMMAND_FAULTS, REJECTIONS, Answer, Applier
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.metadata.state_machine.commands import Command
 from objstore.model.errors import InvariantError, ObjstoreError, StorageFull
 from objstore.model.names import PartitionId
 from objstore.observability.catalog_stats import CatalogStats
-from objstore.sqlite.file import FullAsSuch
+from objstore.sqlite.file import FullErrorTranslator
 
 __all__ = ["Answer", "SplitBatchError", "Transactor"]
 
@@ -49,7 +49,7 @@ class Transactor:
 
     def __init__(self, connection: apsw.Connection, stats: CatalogStats) -> None:
         self._connection = connection
-        self._full_as_such = FullAsSuch(connection)
+        self._full_errors = FullErrorTranslator(connection)
         self._stats = stats
         self._inline_ids = InlineIds(connection)
         self._appliers: dict[PartitionId, Applier] = {}
@@ -74,7 +74,7 @@ class Transactor:
         results: list[Answer | None] = [None] * len(batch)
         while True:
             try:
-                with self._full_as_such:
+                with self._full_errors:
                     self._attempt(batch, results)
             except _PoisonError as poison:
                 self._roll_back()
@@ -95,7 +95,7 @@ class Transactor:
         started = perf_counter()
         unwritten, self._unwritten = self._unwritten, []
         try:
-            with self._full_as_such:
+            with self._full_errors:
                 for applier, commands in unwritten:
                     at = max([command.at for command in commands])
                     applier.finish_entry(applier.state.applied + 1, at)
@@ -116,7 +116,7 @@ class Transactor:
             self.write_rows()
         started = perf_counter()
         try:
-            with self._full_as_such:
+            with self._full_errors:
                 self._connection.execute("COMMIT")
         except apsw.Error:
             self._appliers.clear()
@@ -170,7 +170,7 @@ class Transactor:
             applier.read_ahead(commands)
         for position, command in entry.items():
             try:
-                results[position] = applier.answer(command)
+                results[position] = applier.apply(command)
             except ObjstoreError as error:
                 raise _PoisonError(position, error) from error
             except Exception as error:
@@ -197,7 +197,7 @@ class Transactor:
 
 
 def _is_file_error(error: Exception) -> bool:
-    return isinstance(error, apsw.Error) and not isinstance(error, FAULTS_OF_COMMAND)
+    return isinstance(error, apsw.Error) and not isinstance(error, COMMAND_FAULTS)
 
 
 def _bug(error: Exception) -> InvariantError:
@@ -207,6 +207,6 @@ def _bug(error: Exception) -> InvariantError:
 def _without_results(results: Sequence[Answer | None]) -> list[Answer | None]:
     """Keep the errors of commands that were removed from the batch, and clear the results of all others for the retry."""
     return [
-        answer if isinstance(answer, ObjstoreError) and not isinstance(answer, REFUSALS) else None
+        answer if isinstance(answer, ObjstoreError) and not isinstance(answer, REJECTIONS) else None
         for answer in results
     ]

@@ -52,7 +52,7 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError, SlowDown, Sto
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
 from objstore.observability.catalog_stats import CatalogStats
-from objstore.sqlite.ballast import BallastFile, open_with
+from objstore.sqlite.ballast import BallastFile, open_with_ballast
 from objstore.sqlite.free_pages import FreePages
 
 __all__ = ["CatalogWriter"]
@@ -103,7 +103,9 @@ class CatalogWriter:
         self._path = path
         self._on_fatal = on_fatal
         self._ballast = BallastFile(path, kept_bytes)
-        self._connection = open_with(self._ballast, lambda: open_catalog_writer(path, vfs=vfs))
+        self._connection = open_with_ballast(
+            self._ballast, lambda: open_catalog_writer(path, vfs=vfs)
+        )
         self._transactor = Transactor(self._connection, self.stats)
         self._queue: deque[_Queued] = deque()
         self._repairs: deque[Callable[[], None]] = deque()
@@ -357,7 +359,7 @@ class CatalogWriter:
                 results = self._transactor.run([(item.partition, item.command) for item in batch])
             except apsw.FullError:
                 self._transactor.abandon()
-                if not self._wal.make_room():
+                if not self._wal.free_space():
                     return {}
             else:
                 op_ids = (item.command.op_id for item in batch)
@@ -378,7 +380,7 @@ class CatalogWriter:
 
     def _reclaim_space(self) -> None:
         self._wal.truncate()
-        self._wal.tidy(self._has_work)
+        self._wal.maintain(self._has_work)
 
     def _has_work(self) -> bool:
         """Return whether maintenance should stop, because commands are queued or the writer is closing."""

@@ -175,7 +175,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     directories = await _open_directories(process, settings, retrying, owner)
     register_drives(peers.router, directories)
     etcd.home.site = next(
-        (site for site in directories.sites if site.directory == settings.storage.dirs[0]), None
+        (site for site in directories.listed if site.directory == settings.storage.dirs[0]), None
     )
     process.readiness.step = "opening the catalog"
     replicas = await open_catalog(
@@ -183,7 +183,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     )
     process.readiness.step = "opening the data store"
     drives = ClusterDrives(directories.cluster_id, peers.others, peers.watch, directories.drives)
-    await drives.look()
+    await drives.poll()
     rings = await open_rings(retrying, ())
     root_keys = await shared_root_keys(retrying, secrets, settings.access, in_service(directories))
 
@@ -242,8 +242,8 @@ async def _open_directories(
 def _offline_notice(directories: DataDirectories, drives: ClusterDrives) -> str:
     """Count the offline drives of all nodes. The text is served without authentication, so it names none."""
     remote = drives.others()
-    offline = len(directories.away) + sum(bool(site.cause) for site in remote)
-    total = len(directories.sites) + len(directories.unnamed) + len(remote)
+    offline = len(directories.offline) + sum(bool(site.cause) for site in remote)
+    total = len(directories.listed) + len(directories.unlisted) + len(remote)
     return offline_count(offline, total) if offline else ""
 
 
@@ -251,7 +251,7 @@ def _notices(
     directories: DataDirectories, differences: Sequence[Problem], removed: str
 ) -> list[str]:
     lines = [
-        ("Gateway", "" if directories.sites else "this node holds no data"),
+        ("Gateway", "" if directories.listed else "this node holds no data"),
         ("Cluster", "`objstore-node cluster status` shows whether a node can be lost"),
         *(("SETTINGS", problem.text) for problem in differences),
         ("REMOVED", removed),

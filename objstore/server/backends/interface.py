@@ -103,14 +103,14 @@ class Backend(Stores, ABC):
         return {
             "cluster_id": directories.cluster_id,
             "node_id": directories.node_id,
-            "drives": len(directories.sites) + len(directories.unnamed),
-            "drives_offline": len(directories.away),
+            "drives": len(directories.listed) + len(directories.unlisted),
+            "drives_offline": len(directories.offline),
             "scheme": self.describe_durability(),
         }
 
 
 def in_service(directories: DataDirectories) -> list[Path]:
-    return [site.directory for site in directories.sites if site.drive is not None]
+    return [site.directory for site in directories.listed if site.drive is not None]
 
 
 def with_inline_limit(settings: Settings, default_bytes: int) -> Settings:

@@ -68,8 +68,8 @@ class MultidriveBackend(Backend):
     def availability(self) -> Availability:
         replicas, directories = self.replica_statistics(), self.directories
         return Availability(
-            len(directories.sites) + len(directories.unnamed),
-            len(directories.away),
+            len(directories.listed) + len(directories.unlisted),
+            len(directories.offline),
             replicas.partitions,
             replicas.states["leader"],
             replicas.writable,
@@ -95,19 +95,19 @@ async def open_multidrive(
         path = site.directory / CONTROL_FILE_NAME
         await control.adopt(site.drive_id, path, instead_of=instead_of)
 
-    fresh = await directories.settle(control, adopt)
+    fresh = await directories.register(control, adopt)
     replicas = NodeReplicas(
         control,
         node=directories.node_id,
-        unnamed=tuple(directories.unnamed),
+        unlisted=tuple(directories.unlisted),
         clock=process.clock,
         keeps_ring=is_offline,
     )
     process.stack.push_async_callback(replicas.close)
-    await replicas.open(directories.sites, fresh=fresh)
+    await replicas.open(directories.listed, fresh=fresh)
     await process.start(replicas.coordinator.run)
     rings = await open_rings(control, directories.drives, keeps_ring=is_offline)
-    directories.end_founding()
+    directories.finish_bootstrap()
     root_keys = await load_root_keys(settings, control, directories, process.mode)
 
     def on_return(site: DataDirectory) -> None:

@@ -30,7 +30,7 @@ from objstore.server.backends.interface import Backend, with_inline_limit
 from objstore.server.backends.standalone import add_health_checks, load_root_keys, startup_notices
 from objstore.server.request_path import Mode, Process
 from objstore.server.workers.count import DEDICATED_MAIN_FROM
-from objstore.sqlite.ballast import KEPT_BYTES
+from objstore.sqlite.ballast import BALLAST_BYTES
 
 if TYPE_CHECKING:
     from objstore.rpc.shared_page import SharedPage
@@ -57,16 +57,16 @@ class SingleBackend(Backend):
         register_writer(router, self.store.writer.submit)
 
     def availability(self) -> Availability:
-        directories, is_up = self.directories, int(self.monitor.is_there)
-        offline = len(directories.away) + self.monitor.others_away + 1 - is_up
-        count = len(directories.sites) + len(directories.unnamed)
+        directories, is_up = self.directories, int(self.monitor.is_online)
+        offline = len(directories.offline) + self.monitor.others_offline + 1 - is_up
+        count = len(directories.listed) + len(directories.unlisted)
         return Availability(count, offline, readable=is_up, writable=is_up)
 
 
 async def open_single(
     process: Process, settings: Settings, directories: DataDirectories
 ) -> Backend:
-    home, *others = directories.sites
+    home, *others = directories.listed
     if home.drive is None:
         raise StartupError(
             f"{home.directory} cannot be used: {home.cause}",
@@ -75,20 +75,20 @@ async def open_single(
     with _opening(home.directory / CONTROL_FILE_NAME) as path:
         control = SqliteControlStore(path, on_fatal=end_process)
     await process.stack.enter_async_context(control)
-    await directories.settle(control)
+    await directories.register(control)
     with _opening(home.directory / CATALOG_FILE_NAME) as path:
         store = CatalogStore(
             path,
             on_fatal=end_process,
             is_dedicated=settings.workers >= DEDICATED_MAIN_FROM,
-            kept_bytes=KEPT_BYTES,
+            kept_bytes=BALLAST_BYTES,
             reserve_bytes=directories.reserve_bytes,
         )
     catalog = SqlCatalog([await process.stack.enter_async_context(store)])
     rings = await open_rings(
         control, directories.drives, keeps_ring=process.mode is not Mode.SERVER
     )
-    directories.end_founding()
+    directories.finish_bootstrap()
     root_keys = await load_root_keys(settings, control, directories, process.mode)
     notices = await startup_notices(control, rings, directories)
     if len(rings.current.members) > 1:

@@ -14,10 +14,10 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.rings import is_balanced
 from objstore.config.root_keys import RootKeys, find_root_keys_on
 from objstore.config.settings import Settings
-from objstore.drives.degraded import Availability, degraded_state, why_none
+from objstore.drives.degraded import Availability, degraded_state, unavailable_reason
 from objstore.drives.directories import DataDirectories
 from objstore.drives.file_limit import drive_settings
-from objstore.drives.file_owners import foreign_files, refuse_foreign
+from objstore.drives.file_owners import foreign_files, foreign_files_error
 from objstore.drives.store_key import RESET_FILE, find_store_key, is_reset_requested, open_store_key
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
@@ -50,7 +50,7 @@ async def open_directories(
     )
     process.stack.callback(directories.close)
     process.stack.callback(directories.record_clean_shutdown)
-    paths = tuple(site.directory for site in directories.sites)
+    paths = tuple(site.directory for site in directories.listed)
     _require_own_files(paths, is_replicated=directories.is_replicated)
     directories.open()
     return directories, replace(settings, storage=replace(storage, dirs=paths))
@@ -63,7 +63,7 @@ def _require_own_files(paths: Sequence[Path], *, is_replicated: bool) -> None:
         for directory, cause in foreign.items():
             _log.error("files_of_others", directory=str(directory), cause=cause)
     elif is_replicated or paths[0] in foreign:
-        raise refuse_foreign(foreign)
+        raise foreign_files_error(foreign)
 
 
 async def load_root_keys(
@@ -97,7 +97,7 @@ def add_health_checks(
             is_reduced=settings.s3.is_reduced,
         )
 
-    readiness.add_check("directories", lambda: why_none(availability()))
+    readiness.add_check("directories", lambda: unavailable_reason(availability()))
     readiness.add_notice("directories", notice)
 
 

@@ -45,7 +45,7 @@ async def open_cluster_stores(
     await process.start(catalog.map.follow)
     drives = ClusterDrives(context.cluster_id, peers.others, peers.watch, directories.drives)
     await peers.first_contact(_FIRST_CONTACT_S)
-    await drives.look()
+    await drives.poll()
     await process.start(drives.follow)
     await catalog.map.loaded()
     return WorkerStores(

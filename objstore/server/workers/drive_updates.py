@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from objstore.drives.directories import DataDirectories
-from objstore.drives.monitor import guard_drives
+from objstore.drives.monitor import suspend_hung_drives
 from objstore.drives.published import OFFLINE, PublishedDirectory
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.instant import Clock
@@ -51,7 +51,7 @@ DRIVE_FAILED: Final = Method[FailedDrive, None]("worker.drive-failed", 10.0)
 
 def register_drive_failures(router: Router, directories: DataDirectories) -> None:
     async def retire(failed: FailedDrive) -> None:
-        for site in directories.sites:
+        for site in directories.listed:
             if site.drive is not None and site.drive.drive_id == failed.drive_id:
                 site.drive.retire(failed.cause)
 
@@ -90,7 +90,7 @@ class FollowedDirectories:
     async def watch(self, main: Client) -> None:
         """Suspend drives that hang, tell the main process of those that fail; until cancelled."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(guard_drives(self.in_service, len(self.drives)))
+            group.create_task(suspend_hung_drives(self.in_service, len(self.drives)))
             group.create_task(self._report_failures(main))
 
     async def _report_failures(self, main: Client) -> None:

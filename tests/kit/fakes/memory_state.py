@@ -62,22 +62,22 @@ class MemoryState:
         self.sequence += 1
         return self.sequence - 1
 
-    def shard(self, bucket_id: BucketId) -> BucketPartition | None:
+    def bucket(self, bucket_id: BucketId) -> BucketPartition | None:
         """See `CatalogState`."""
         return self.shards.get(bucket_id)
 
-    def add_shard(self, bucket_id: BucketId) -> None:
+    def add_bucket(self, bucket_id: BucketId) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         self._shard_number += 1
         self.shards[bucket_id] = BucketPartition(self._shard_number, bucket_id)
 
-    def save_shard(self, shard: BucketPartition) -> None:
+    def save_bucket(self, shard: BucketPartition) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         self.shards[shard.bucket_id] = shard
 
-    def drop_shard(self, shard: BucketPartition) -> None:
+    def drop_bucket(self, shard: BucketPartition) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         del self.shards[shard.bucket_id]
@@ -95,7 +95,7 @@ class MemoryState:
         self.settings[shard.number] = shard.settings
 
     def save_log(self, shard: BucketPartition) -> None:
-        self.save_shard(shard)
+        self.save_bucket(shard)
 
     def add_change(self, shard: BucketPartition, row: ChangeRow) -> None:
         self.change_count += 1

@@ -23,7 +23,7 @@ _ALWAYS_SKIPPED = frozenset(
         "config",
         "_handlers",
         "_inflight_bytes",
-        "_may_have_news",
+        "_may_have_rare_output",
         "_may_send",
         "_soft_state",
         "_hint",
@@ -36,10 +36,10 @@ _ALWAYS_SKIPPED = frozenset(
 """Who it is, bounds that no scope reaches, hints for callers, and what is empty between two steps."""
 _TIMERS = frozenset({"_resend_at", "_retry_at"})
 _OF_TIMERS = _TIMERS | {"commit_known"}
-_OF_LEADERS = frozenset({"_durable", "_opening_index"})
+_OF_LEADERS = frozenset({"_durable", "_no_op_index"})
 _OF_CANDIDATES = frozenset({"_promises", "_source"})
 """Set anew by whoever becomes that."""
-_OF_ROLES = ("_role", "_durable", "_opening_index", "_progress", "_promises", "_source")
+_OF_ROLES = ("_role", "_durable", "_no_op_index", "_progress", "_promises", "_source")
 _OF_READS = frozenset({"_rounds", "_round"})
 
 _REST_SKIPPED = _ALWAYS_SKIPPED | _OF_TIMERS | _OF_READS | frozenset(_OF_ROLES)

@@ -54,7 +54,7 @@ LEARNER = ReplicaId("d")
 """Added by `Event.CHANGED`; nothing ever reaches it."""
 
 _NOW = Instant(0)
-_FOUNDING = LogState.founding(*REPLICAS)
+_FOUNDING = LogState.initial(*REPLICAS)
 
 Sent = tuple[int, int, int]
 """Bits of the messages to each replica, by the numbers that `Steps.messages` gives them."""

@@ -45,6 +45,7 @@ from objstore.consensus.messages import (
 from objstore.consensus.progress import Progress, ProgressState
 from objstore.consensus.quorum import majority_size
 from objstore.model.errors import check
+from tests.kit.log_access import held_entries
 
 __all__ = ["appends_of", "forget", "plainest"]
 
@@ -52,13 +53,13 @@ __all__ = ["appends_of", "forget", "plainest"]
 def appends_of(core: PartitionLog, targets: Sequence[ReplicaId]) -> Iterator[AppendRequest]:
     """Return what a leader may have sent with its log and commit index, in single steps: point 1."""
     who, epoch, commit = core.replica, core._epoch, core._commit
-    bounds = [(0, 0), *((entry.index, entry.epoch) for entry in core.held_entries())]
+    bounds = [(0, 0), *((entry.index, entry.epoch) for entry in held_entries(core))]
     for target in targets:
         if target == who:
             continue
         if core._rounds:
             yield AppendRequest(who, target, epoch, 0, 0, 0, core._round)
-        for before, entry in zip(bounds, core.held_entries(), strict=False):
+        for before, entry in zip(bounds, held_entries(core), strict=False):
             yield AppendRequest(who, target, epoch, *before, 0, 0, (entry,))
         for end in bounds[: commit + 1] if commit else ():
             yield AppendRequest(who, target, epoch, *end, commit, 0)

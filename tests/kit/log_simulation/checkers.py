@@ -20,6 +20,7 @@ from collections.abc import Sequence
 from objstore.consensus import Entry, EntryKind, Membership, PartitionLog, ReplicaId
 from objstore.consensus.quorum import majority_size
 from objstore.consensus.ready import LEADER
+from tests.kit.log_access import held_entries
 from tests.kit.log_simulation.disk import Disk
 from tests.kit.log_simulation.linearizability import Operation, find_order
 from tests.kit.log_simulation.machine import is_read, specification
@@ -78,7 +79,7 @@ class Checkers:
         if first != log.replica:
             raise Violation("one leader", f"epoch {log.epoch} is led by {first} and {log.replica}")
         self.epochs = len(self._leaders)
-        held = log.held_entries()
+        held = held_entries(log)
         compacted = log.last_index - len(held)
         for index, entry in self.committed.items():
             if index <= compacted or self._commit_epochs[index] >= log.epoch:

@@ -19,8 +19,8 @@ from objstore.consensus import (
     Membership,
     PartitionLog,
     ReplicaId,
-    make_replica_id,
 )
+from tests.kit.log_access import make_replica_id
 from tests.kit.log_simulation.checkers import Checkers, Violation
 from tests.kit.log_simulation.clients import Client
 from tests.kit.log_simulation.control import ControlStore
@@ -126,7 +126,7 @@ class Cluster:
             apply_entries_max=limits.apply_entries_max,
             resend_ms=limits.resend_ms,
             snapshot_ms=400,
-            handover_ms=300,
+            transfer_ms=300,
             state_hash_every=limits.state_hash_every,
         )
         disk = self.parts.disk(membership)

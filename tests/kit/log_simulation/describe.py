@@ -28,6 +28,7 @@ from objstore.consensus.messages import (
 )
 from objstore.consensus.quorum import majority_index
 from objstore.consensus.ready import Ready
+from tests.kit.log_access import held_entries
 
 __all__ = [
     "describe_entries",
@@ -73,7 +74,7 @@ def describe_membership(membership: Membership) -> str:
 
 def describe_log(log: PartitionLog) -> str:
     """Draw what a replica knows: role, epoch, cursors, entries, membership."""
-    entries = log.held_entries()
+    entries = held_entries(log)
     compacted = log.last_index - len(entries)
     parts = [f"[..{compacted}]"] if compacted else []
     for entry in entries:
@@ -181,7 +182,7 @@ def describe_ready(ready: Ready) -> str:
         *(f"snapshot wanted by {target}" for target in ready.snapshots_wanted),
         *(f"entries after {w.after} wanted by {w.target}" for w in ready.entries_wanted),
         ready.compact_to and f"compact to {ready.compact_to}",
-        ready.hand_over_to and f"hand over to {ready.hand_over_to}",
+        ready.transfer_to and f"hand over to {ready.transfer_to}",
         soft and f"now {soft.role.value}, leader={soft.leader or 'unknown'}",
     ]
     return "\n".join(str(line) for line in lines if line) or "nothing"

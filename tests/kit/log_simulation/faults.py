@@ -272,7 +272,7 @@ def _change_layout(cluster: Cluster, random: Random) -> None:
 def _hand_over(cluster: Cluster, random: Random) -> None:
     leader = cluster.replicas.get(cluster.control.leader)
     if leader is not None:
-        leader.hand_over_to(_anybody(cluster, random).name)
+        leader.transfer_to(_anybody(cluster, random).name)
 
 
 def _name_wrongly(cluster: Cluster, random: Random) -> None:

@@ -69,7 +69,7 @@ class Operator:
         if change.replica == leader.name:
             others = [name for name in leader.log.membership.voters if name in self.wanted]
             if others:
-                leader.hand_over_to(self._random.choice(others))
+                leader.transfer_to(self._random.choice(others))
         else:
             leader.change(change)
 

@@ -91,7 +91,7 @@ class LeadsWithoutPromises(PartitionLog):
 class ServesLowerEpochs(PartitionLog):
     """Promises are made and not kept."""
 
-    def _refuses_epoch(self, epoch: int) -> bool:
+    def _is_stale_epoch(self, epoch: int) -> bool:
         return False
 
 
@@ -99,11 +99,11 @@ class ServesLowerEpochs(PartitionLog):
 class ObeysTwoLeaders(PartitionLog):
     """An epoch is promised to everybody who asks for it."""
 
-    def _obey(self, message: Addressed) -> bool:
+    def _accept_leader(self, message: Addressed) -> bool:
         if message.epoch == self._epoch:
             self._leader = message.source
             return True
-        return super()._obey(message)
+        return super()._accept_leader(message)
 
 
 @_mutant("rule 1", budget=5_000)
@@ -204,7 +204,7 @@ class ReadsBeforeItsNoOp(PartitionLog):
 class AppendsAnywhere(PartitionLog):
     """Nobody looks at the entry before."""
 
-    def _joins(self, index: int, epoch: int) -> bool:
+    def _matches_at(self, index: int, epoch: int) -> bool:
         return index <= self._log.last_index
 
 
@@ -212,7 +212,7 @@ class AppendsAnywhere(PartitionLog):
 class KeepsDivergentTails(PartitionLog):
     """An index that is taken is taken."""
 
-    def _holds(self, entry: Entry) -> bool:
+    def _has_entry(self, entry: Entry) -> bool:
         return entry.index <= self._log.last_index
 
 
@@ -364,7 +364,7 @@ class AnswersReadsBeforeApplying(PartitionLog):
 class ReadsWaitForNobody(PartitionLog):
     """Reads that wait when the last other replica is removed are never confirmed."""
 
-    def _confirm_reads_alone(self) -> None:
+    def _confirm_reads_locally(self) -> None:
         """Do nothing; the log then asks for a Ready for ever."""
 
 
@@ -375,8 +375,8 @@ class ReadsWaitForNobody(PartitionLog):
 class ChangesTwiceAtOnce(PartitionLog):
     """A change does not wait for the one before, nor for the own no-op."""
 
-    def _change_refusal(self, change: MembershipChange) -> str:
-        return "" if change.replica != self.replica else super()._change_refusal(change)
+    def _change_error(self, change: MembershipChange) -> str:
+        return "" if change.replica != self.replica else super()._change_error(change)
 
 
 @_mutant("rule 7", budget=0, directed="membership_that_was_cut_off")

@@ -225,10 +225,10 @@ class SimReplica:
             self.log.propose_change(change, self.now())
             self._wake()
 
-    def hand_over_to(self, target: ReplicaId) -> None:
+    def transfer_to(self, target: ReplicaId) -> None:
         """Plan a hand-over."""
         if self.is_up and self.paused_until <= self.loop.now:
-            self.log.hand_over(target, self.now())
+            self.log.transfer_leadership(target, self.now())
             self._wake()
 
     def _is_awake(self, action: Callable[..., None], argument: object) -> bool:
@@ -374,7 +374,7 @@ class SimReplica:
             raise Violation("state hash", f"{self.name} was told of another digest")
         if self._reads or ready.reads or ready.reads_dropped:
             self._answer_reads(ready)
-        if ready.hand_over_to or ready.snapshots_wanted:
+        if ready.transfer_to or ready.snapshots_wanted:
             self._serve(ready)
 
     def _install(self, snapshot: Snapshot) -> None:
@@ -445,8 +445,8 @@ class SimReplica:
             attempt.client.answered(attempt, self.machine.get(attempt.command.key))
 
     def _serve(self, ready: Ready) -> None:
-        if ready.hand_over_to:
-            self.cluster.control.hand_over(ready.hand_over_to)
+        if ready.transfer_to:
+            self.cluster.control.hand_over(ready.transfer_to)
         for target in ready.snapshots_wanted:
             snapshot = self.log.snapshot_point(self.machine)
             if snapshot.index == self.applied:

@@ -125,7 +125,7 @@ class Stage:
 
     def _do_found(self, *names: str) -> None:
         voters = [ReplicaId(name) for name in names]
-        self.stores |= {name: _Store(name, LogState.founding(*voters), self.kind) for name in names}
+        self.stores |= {name: _Store(name, LogState.initial(*voters), self.kind) for name in names}
 
     def _do_spare(self, name: str) -> None:
         self.stores[name] = _Store(name, LogState(), self.kind)
@@ -157,7 +157,7 @@ class Stage:
         return self.log(name).propose_change(change, self.now)
 
     def _do_hand_over(self, name: str, target: str) -> object:
-        return self.log(name).hand_over(ReplicaId(target), self.now)
+        return self.log(name).transfer_leadership(ReplicaId(target), self.now)
 
     def _do_run(self, name: str) -> str:
         store = self.stores[name]

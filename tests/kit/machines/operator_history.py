@@ -210,8 +210,8 @@ class History:
 
     def is_new_to_all(self, named: Sequence[int]) -> bool:
         """Tell whether nothing in these places, nor beside them, knows of the store."""
-        others_away = all(d.is_away for n, d in enumerate(self.drives) if n not in named)
-        is_lost = others_away and all(self.drives[n].is_lost for n in named)
+        others_offline = all(d.is_away for n, d in enumerate(self.drives) if n not in named)
+        is_lost = others_offline and all(self.drives[n].is_lost for n in named)
         return is_lost or self.served_paths.isdisjoint(self.places.paths[n] for n in named)
 
     def is_fine(self, named: Sequence[int], *, for_writes: bool = False) -> bool:

@@ -36,7 +36,7 @@ QUICK = {
     "objstore.drives.local_catalog.METADATA_PARTITIONS": PARTITIONS,
     "objstore.cluster.ring_builder.METADATA_PARTITIONS": PARTITIONS,
     "objstore.replication.data_rings.DATA_PARTITIONS": 64,
-    "objstore.drives.monitor.LOOK_EVERY_S": 0.05,
+    "objstore.drives.monitor.POLL_INTERVAL_S": 0.05,
     "objstore.jobs.rebuild._IDLE_S": 0.1,
 }
 """A small catalogue, and drives that are looked at often. A store that was made so must be opened so."""

@@ -23,6 +23,7 @@ from objstore.consensus import (
 from objstore.consensus.messages import AppendRequest
 from objstore.model.errors import InvariantError, NotLeader, SlowDown
 from objstore.model.instant import Instant
+from tests.kit.log_access import held_entries
 
 A, B, C = ReplicaId("a@1"), ReplicaId("b@1"), ReplicaId("c@1")
 NOW = Instant(0)
@@ -36,14 +37,14 @@ def run(log):
 
 
 def alone(**config):
-    log = PartitionLog(LogConfig(replica=A, **config), LogState.founding(A))
+    log = PartitionLog(LogConfig(replica=A, **config), LogState.initial(A))
     assert log.become_leader(Epoch(1), NOW) is None
     return log
 
 
 def follower():
     """Return one of three followers, before any promise."""
-    return PartitionLog(LogConfig(replica=B), LogState.founding(A, B, C))
+    return PartitionLog(LogConfig(replica=B), LogState.initial(A, B, C))
 
 
 def append(entries, *, epoch=1, after=(0, 0), commit=0):
@@ -76,7 +77,7 @@ def test_single_replica_retains_no_applied_entries():
     for _ in range(3):
         log.propose([b"x"] * 10, NOW)
         run(log)
-    assert log.held_entries() == []
+    assert held_entries(log) == []
     assert log.next_deadline() is None
     assert not log.has_ready
 
@@ -190,7 +191,7 @@ def test_message_for_another_replica_raises():
 
 def test_committed_entries_per_ready_are_bounded():
     """A follower that catches up must not apply thousands of entries in one transaction."""
-    log = PartitionLog(LogConfig(replica=B, apply_entries_max=4), LogState.founding(A, B, C))
+    log = PartitionLog(LogConfig(replica=B, apply_entries_max=4), LogState.initial(A, B, C))
     log.receive(append([Entry(1, i, b"x") for i in range(1, 11)], commit=10), NOW)
     portions = []
     while log.has_ready:
@@ -234,24 +235,24 @@ def test_early_timer_does_nothing():
 def test_retained_entry_count_is_bounded():
     """A briefly offline follower catches up from memory, but memory must not grow with the log."""
     log = PartitionLog(
-        LogConfig(replica=B, retained_entries=10, retained_bytes=10**6), LogState.founding(A, B, C)
+        LogConfig(replica=B, retained_entries=10, retained_bytes=10**6), LogState.initial(A, B, C)
     )
     entries = [Entry(1, i, b"x") for i in range(1, 41)]
     log.receive(append(entries, commit=40), NOW)
     ready = run(log)
     assert ready.compact_to == 0
-    assert [entry.index for entry in log.held_entries()] == list(range(31, 41))
+    assert [entry.index for entry in held_entries(log)] == list(range(31, 41))
     log.receive(append([], after=(1, 40), commit=40), NOW)
     assert run(log).compact_to == 30
 
 
 def test_retained_bytes_are_bounded():
     log = PartitionLog(
-        LogConfig(replica=B, retained_entries=10, retained_bytes=250), LogState.founding(A, B, C)
+        LogConfig(replica=B, retained_entries=10, retained_bytes=250), LogState.initial(A, B, C)
     )
     log.receive(append([Entry(1, i, b"x" * 100) for i in range(1, 6)], commit=5), NOW)
     run(log)
-    assert [entry.index for entry in log.held_entries()] == [4, 5]
+    assert [entry.index for entry in held_entries(log)] == [4, 5]
 
 
 def test_inconsistent_initial_state_raises():

@@ -14,6 +14,7 @@ from objstore.consensus import (
     Role,
 )
 from objstore.model.instant import Instant
+from tests.kit.log_access import held_entries
 
 A, B, C = map(ReplicaId, "abc")
 NOW = Instant(0)
@@ -55,7 +56,7 @@ def running():
 
 
 def payloads(log):
-    return [entry.payload for entry in log.held_entries()]
+    return [entry.payload for entry in held_entries(log)]
 
 
 def test_leader_refills_a_rolled_back_follower():

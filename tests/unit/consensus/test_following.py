@@ -329,7 +329,7 @@ def test_fetch_from_another_replica_is_ignored():
 
 
 def test_leader_steps_down_after_promising_a_higher_epoch():
-    log = PartitionLog(LogConfig(replica=B), LogState.founding(B))
+    log = PartitionLog(LogConfig(replica=B), LogState.initial(B))
     log.become_leader(Epoch(1), NOW)
     run(log)
     ready = ask(log, PromiseRequest(A, B, Epoch(2)))

@@ -29,6 +29,7 @@ from objstore.consensus.messages import (
 from objstore.consensus.progress import ProgressState
 from objstore.model.errors import InvariantError, NotLeader, OperationAborted, SlowDown
 from objstore.model.instant import Instant
+from tests.kit.log_access import held_entries
 
 A, B, C, D, E = (ReplicaId(f"{name}@1") for name in "abcde")
 NOW = Instant(0)
@@ -366,13 +367,13 @@ def test_second_concurrent_membership_change_is_rejected():
 
 
 def test_follower_rejects_membership_changes():
-    log = PartitionLog(LogConfig(replica=A), LogState.founding(A, B))
+    log = PartitionLog(LogConfig(replica=A), LogState.initial(A, B))
     assert isinstance(change(log, ChangeKind.REMOVE, B), NotLeader)
 
 
 def test_first_learner_is_added_only_after_unserialized_entries_are_applied():
     """A single-replica log accepts any object as payload, and such an entry cannot be sent."""
-    log = PartitionLog(LogConfig(replica=A), LogState.founding(A))
+    log = PartitionLog(LogConfig(replica=A), LogState.initial(A))
     log.become_leader(Epoch(1), NOW)
     run(log)
     log.propose([object()], NOW)
@@ -380,7 +381,7 @@ def test_first_learner_is_added_only_after_unserialized_entries_are_applied():
     run(log)
     assert change(log, ChangeKind.ADD_LEARNER, D) == 3
     run(log)
-    assert [entry.index for entry in log.held_entries()] == [3]
+    assert [entry.index for entry in held_entries(log)] == [3]
 
 
 def test_removed_replica_does_not_count_toward_a_commit():
@@ -480,7 +481,7 @@ def test_retention_for_live_followers_ends_at_the_byte_limit():
         run(log)
         acknowledge(log, B, log.last_index)
         run(log)
-    assert log.held_entries()[0].index == 4
+    assert held_entries(log)[0].index == 4
 
 
 def test_failed_or_timed_out_snapshot_is_requested_again():
@@ -501,11 +502,11 @@ def test_entries_that_live_followers_need_are_retained():
     run(log)
     acknowledge(log, B, 21)
     run(log)
-    assert log.held_entries()[0].index == 1
+    assert held_entries(log)[0].index == 1
     acknowledge(log, C, 21)
     log.propose([b"y"], NOW)
     run(log)
-    assert log.held_entries()[0].index == 20
+    assert held_entries(log)[0].index == 20
 
 
 # --- leadership transfer
@@ -515,13 +516,13 @@ def test_leadership_transfer_waits_until_the_target_has_caught_up():
     """The successor then has nothing to fetch, so the pause lasts milliseconds."""
     log = leader()
     log.propose([b"x"], NOW)
-    assert log.hand_over(B, NOW) is None
+    assert log.transfer_leadership(B, NOW) is None
     assert log.propose([b"y"], NOW) == NotLeader("a leadership transfer is in progress", leader=B)
     assert isinstance(change(log, ChangeKind.REMOVE, C), NotLeader)
-    assert isinstance(log.hand_over(C, NOW), NotLeader)
-    assert run(log).hand_over_to == ""
+    assert isinstance(log.transfer_leadership(C, NOW), NotLeader)
+    assert run(log).transfer_to == ""
     acknowledge(log, B, 2)
-    assert run(log).hand_over_to == B
+    assert run(log).transfer_to == B
     acknowledge(log, B, 2)
     assert not log.has_ready
 
@@ -529,22 +530,22 @@ def test_leadership_transfer_waits_until_the_target_has_caught_up():
 def test_unfinished_leadership_transfer_times_out():
     """The control store may be offline, and the old leader then continues."""
     log = leader()
-    log.hand_over(B, NOW)
+    log.transfer_leadership(B, NOW)
     run(log)
     for _ in range(5):
         log.handle_timer(log.next_deadline() or NOW)
     assert log.propose([b"y"], NOW) == 2
-    assert log.hand_over(C, NOW) is None
+    assert log.transfer_leadership(C, NOW) is None
 
 
 @pytest.mark.parametrize("target", [A, D, E])
 def test_leadership_transfer_to_self_or_a_non_voter_is_rejected(target):
-    assert isinstance(leader(learners=(D,)).hand_over(target, NOW), OperationAborted)
+    assert isinstance(leader(learners=(D,)).transfer_leadership(target, NOW), OperationAborted)
 
 
 def test_follower_rejects_leadership_transfer():
-    log = PartitionLog(LogConfig(replica=A), LogState.founding(A, B))
-    assert isinstance(log.hand_over(B, NOW), NotLeader)
+    log = PartitionLog(LogConfig(replica=A), LogState.initial(A, B))
+    assert isinstance(log.transfer_leadership(B, NOW), NotLeader)
 
 
 # --- state digests

@@ -11,9 +11,9 @@ from objstore.consensus import (
     ReplicaId,
     decode_membership,
     encode_membership,
-    make_replica_id,
 )
 from objstore.model.errors import CorruptRecord
+from tests.kit.log_access import make_replica_id
 
 A, B, C, D = (ReplicaId(name) for name in "abcd")
 START = Membership((A, C), (D,))

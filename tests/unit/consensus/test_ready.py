@@ -51,7 +51,7 @@ def test_appends_may_be_sent_early_only_with_plain_entries(ready, expected):
 
 def test_initial_membership_is_sorted():
     """All first voters start with the same membership, in whatever order they are listed."""
-    assert LogState.founding(B, A) == LogState(membership=Membership((A, B)))
+    assert LogState.initial(B, A) == LogState(membership=Membership((A, B)))
 
 
 def test_hash_points_are_positive_multiples_of_the_interval():

@@ -68,7 +68,7 @@ def test_restore_from_an_old_snapshot_raises():
 
 
 def test_superseded_memberships_are_dropped_when_applied():
-    log = PartitionLog(LogConfig(replica=A), LogState.founding(A))
+    log = PartitionLog(LogConfig(replica=A), LogState.initial(A))
     log.become_leader(Epoch(1), 0)
     log.advance(log.take_ready())
     for index in range(2, 6):

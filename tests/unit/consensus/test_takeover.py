@@ -67,7 +67,7 @@ def of_kind(ready, kind):
 
 def test_candidate_persists_its_own_promise_with_the_requests():
     """It is part of the majority, so its promise must survive a crash (rule 1)."""
-    log = PartitionLog(LogConfig(replica=A), LogState.founding(A, B, C))
+    log = PartitionLog(LogConfig(replica=A), LogState.initial(A, B, C))
     log.become_leader(Epoch(1), NOW)
     ready = run(log)
     assert ready.hard_state == HardState(Epoch(1), A, 0)

@@ -35,7 +35,7 @@ def test_capacity_records_track_shared_resized_and_replaced_drives(tmp_path, mon
 
     async def story():
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
-            job = capacity.CapacityJob(control, SimpleNamespace(sites=[a, b, c], unnamed={}))
+            job = capacity.CapacityJob(control, SimpleNamespace(listed=[a, b, c], unlisted={}))
 
             async def measured():
                 await job.work()

@@ -11,12 +11,12 @@ from objstore.model.errors import DriveUnavailable
 class Drive:
     """A fake drive that can go offline."""
 
-    is_there = True
+    is_online = True
     is_disabled = False
     failure = "sync failed"
 
     async def ping(self):
-        if not self.is_there:
+        if not self.is_online:
             raise DriveUnavailable("gone")
 
 
@@ -26,10 +26,10 @@ def test_offline_directory_is_reported_until_it_returns():
     async def story():
         drive, other = Drive(), Drive()
         watch = CatalogDriveMonitor(drive, [other], on_fatal=None)
-        said = [(watch.is_there, watch.others_away)]
-        for drive.is_there, other.is_there in ((True, False), (False, True), (True, True)):
+        said = [(watch.is_online, watch.others_offline)]
+        for drive.is_online, other.is_online in ((True, False), (False, True), (True, True)):
             await watch.work()
-            said.append((watch.is_there, watch.others_away))
+            said.append((watch.is_online, watch.others_offline))
         return said
 
     assert asyncio.run(story()) == [(True, 0), (True, 1), (False, 0), (True, 0)]

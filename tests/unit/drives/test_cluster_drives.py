@@ -63,7 +63,7 @@ def test_new_drive_incarnation_gets_a_new_remote_drive() -> None:
 
         async def see(drive_id, cause=""):
             peer.has("slot", drive_id, cause)
-            await drives.look()
+            await drives.poll()
             return drives["slot"]
 
         first = await see("one")
@@ -95,7 +95,7 @@ def test_drives_of_unreachable_node_are_offline_until_it_returns(way, monkeypatc
         peer, own = FakePeer("far"), {DriveId("own"): object()}
         peer.has("slot", "one")
         drives = ClusterDrives(STORE, [peer], Verdicts(peer), own)
-        await drives.look()
+        await drives.poll()
         async with asyncio.TaskGroup() as group:
             following = group.create_task(drives.follow())
             for _ in range(2):
@@ -121,7 +121,7 @@ def test_node_with_offline_drive_is_polled_more_often(monkeypatch) -> None:
         peer = FakePeer("far")
         peer.has("slot", "one", "unplugged")
         drives = ClusterDrives(STORE, [peer], Verdicts(peer), {})
-        await drives.look()
+        await drives.poll()
         async with asyncio.TaskGroup() as group:
             following = group.create_task(drives.follow())
             peer.has("slot", "one")
@@ -142,7 +142,7 @@ def test_moved_drive_is_used_on_its_new_node() -> None:
         after.has("slot", "one")
         for peers in ((before, after), (after, before)):
             drives = ClusterDrives(STORE, peers, Verdicts(*peers), {})
-            await drives.look()
+            await drives.poll()
             assert isinstance(drives["slot"], RemoteDrive)
 
     asyncio.run(scenario())
@@ -155,7 +155,7 @@ def test_drive_mapping_follows_joining_and_leaving_nodes() -> None:
         joining.has("new", "two")
         peers = [leaving]
         drives = ClusterDrives(STORE, peers, Verdicts(leaving, joining), {})
-        await drives.look()
+        await drives.poll()
         assert list(drives) == ["old"]
         async with background(drives.follow):
             peers[:] = [joining]

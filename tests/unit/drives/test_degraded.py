@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.drives.degraded import Availability, degraded_state, why_none
+from objstore.drives.degraded import Availability, degraded_state, unavailable_reason
 from objstore.model.objects import Scheme
 
 COPIES, CODED = Scheme(1, 2), Scheme(4, 2)
@@ -47,7 +47,7 @@ COPIES, CODED = Scheme(1, 2), Scheme(4, 2)
 )
 def test_degraded_state_names_the_failing_requests(reach, scheme, problem, notice):
     """A bare "ready" while most writes fail would mislead the operator."""
-    assert why_none(reach) == problem
+    assert unavailable_reason(reach) == problem
     if notice is not None:
         assert degraded_state(reach, scheme, inline_limit_bytes=9) == notice
 

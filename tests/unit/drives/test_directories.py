@@ -39,12 +39,12 @@ async def opened(*directories):
     sites = DataDirectories.find(directories, SystemClock(), SETTINGS, SYSTEM)
     try:
         sites.open()
-        home = sites.sites[0].directory
+        home = sites.listed[0].directory
         async with SqliteControlStore.open(home / CONTROL_FILE_NAME) as control:
-            await sites.settle(control)
+            await sites.register(control)
             (home / CATALOG_FILE_NAME).write_bytes(b"content")
             await open_rings(control, sites.drives)
-            sites.end_founding()
+            sites.finish_bootstrap()
             yield sites, control
         sites.record_clean_shutdown()
     finally:
@@ -58,7 +58,7 @@ def start(*directories) -> Mapping[str, tuple[str, str, str]]:
         async with opened(*directories) as (sites, _):
             return {
                 data_dir.directory.name: (data_dir.drive_id, data_dir.slot, data_dir.cause)
-                for data_dir in sites.sites
+                for data_dir in sites.listed
             }
 
     return asyncio.run(story())
@@ -156,7 +156,7 @@ def test_empty_directory_at_a_known_path_stays_offline_and_unformatted(pair):
     async def story():
         async with opened(a, b) as (sites, _):
             assert isinstance(sites.drives[before["b"][1]], OfflineDrive)
-            assert list(sites.away) == [str(b)]
+            assert list(sites.offline) == [str(b)]
 
     asyncio.run(story())
     assert list(b.iterdir()) == []
@@ -256,7 +256,7 @@ def test_drive_locked_by_another_process_stays_offline(pair):
         async with opened(*pair):
             sites = DataDirectories.find(pair, SystemClock(), SETTINGS, SYSTEM)
             sites.open()
-            return [data_dir.cause for data_dir in sites.sites]
+            return [data_dir.cause for data_dir in sites.listed]
 
     assert all("another process" in cause for cause in asyncio.run(story()))
 
@@ -267,13 +267,13 @@ def test_reinitialized_drive_keeps_shards_and_quarantines_its_databases(pair):
 
     async def story():
         async with opened(a, b) as (sites, _):
-            data_dir = sites.sites[1]
+            data_dir = sites.listed[1]
             old = data_dir.drive_id
             shard = b / "shards" / "00" / "a-shard"
             for path in (b / CATALOG_FILE_NAME, b / CONTROL_FILE_NAME, shard):
                 path.write_bytes(b"content")
             data_dir.is_damaged = True
-            sites.take_out(data_dir, "damaged")
+            sites.take_offline(data_dir, "damaged")
             sites.reinitialize(data_dir)
             assert data_dir.drive is not None
             assert not data_dir.is_damaged
@@ -294,15 +294,15 @@ def test_suspect_flag_survives_restart_until_the_drive_is_reinitialized(pair):
 
     async def suspect():
         async with opened(*pair) as (sites, control):
-            sites.sites[1].is_suspect = True
-            await sites.record(control, sites.sites[1])
+            sites.listed[1].is_suspect = True
+            await sites.record(control, sites.listed[1])
 
     async def reinitialize():
         async with opened(*pair) as (sites, control):
-            data_dir = sites.sites[1]
-            assert [data_dir.is_suspect for data_dir in sites.sites] == [False, True]
+            data_dir = sites.listed[1]
+            assert [data_dir.is_suspect for data_dir in sites.listed] == [False, True]
             (data_dir.directory / CATALOG_FILE_NAME).write_bytes(b"content")
-            sites.take_out(data_dir, "its filesystem failed")
+            sites.take_offline(data_dir, "its filesystem failed")
             sites.reinitialize(data_dir)
             await sites.record(control, data_dir)
             assert not data_dir.is_suspect

@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from objstore.drives.file_owners import foreign_files, refuse_foreign, require_readable
+from objstore.drives.file_owners import foreign_files, foreign_files_error, require_readable
 from objstore.model.startup import StartupError
 
 
@@ -20,7 +20,7 @@ def test_inaccessible_file_error_names_the_owner_and_suggests_chown(tmp_path, mo
     monkeypatch.setattr(os, "supports_effective_ids", {os.access})
     found = foreign_files([tmp_path / "a", tmp_path / "b", tmp_path / "new"])
     assert list(found) == [tmp_path / "b"]
-    refusal = refuse_foreign(found)
+    refusal = foreign_files_error(found)
     assert f"{closed} belongs to " in str(refusal)
     assert f"{tmp_path}/b;" in refusal.next_step
     assert "chown -R" in refusal.next_step

@@ -34,7 +34,7 @@ from objstore.server.backends.standalone import open_directories
 from objstore.server.request_path import Process
 from objstore.storage import DriveIdentity, format_drive
 from objstore.storage.drive import DriveUsage
-from objstore.storage.layout import IDENTITY_NAME, renew_identity
+from objstore.storage.layout import IDENTITY_NAME, replace_identity
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.waiting import until
 
@@ -88,7 +88,7 @@ def test_deleted_database_file_is_detected(data_dir, name):
 
 
 def test_foreign_or_missing_identity_file_is_reported_as_damage(data_dir):
-    renew_identity(data_dir.directory, DriveIdentity("cluster-1", DriveId("other"), Instant(8)))
+    replace_identity(data_dir.directory, DriveIdentity("cluster-1", DriveId("other"), Instant(8)))
     assert check_directory(data_dir) is DriveState.DAMAGED
     (data_dir.directory / IDENTITY_NAME).unlink()
     assert check_directory(data_dir) is DriveState.DAMAGED
@@ -173,7 +173,7 @@ class Node:
     def is_whole(self):
         states = self.host.statistics().states
         return (
-            all(data_dir.drive is not None for data_dir in self.sites.sites)
+            all(data_dir.drive is not None for data_dir in self.sites.listed)
             and not self.host.unaligned()
             and states["offline"] == states["unreadable"] == 0
         )
@@ -209,13 +209,13 @@ def test_failing_filesystem_goes_offline_and_is_reinitialized_after_recovery(tmp
         nonlocal is_failing
         async with open_node(tmp_path) as node:
             await node.open_bucket()
-            data_dir = node.sites.sites[1]
+            data_dir = node.sites.listed[1]
             old, is_failing = data_dir.drive_id, True
             await until(lambda: data_dir.drive is None)
             await node.put(b"k", b"2")
         async with open_node(tmp_path) as node:  # restart while it still fails
             assert await node.found(b"k") == b"2"
-            data_dir = node.sites.sites[1]
+            data_dir = node.sites.listed[1]
             assert data_dir.is_suspect
             is_failing = False
             await until(node.is_whole)
@@ -243,7 +243,7 @@ def test_write_probe_detects_idle_failure_and_drives_return_without_remount(tmp_
     async def scenario():
         async with open_node(tmp_path) as node:
             await node.open_bucket()
-            sites = node.sites.sites[:2]
+            sites = node.sites.listed[:2]
             for data_dir in sites:  # losing two control store copies in one write ends the process
                 await until(node.is_led)
                 failed.append(data_dir.directory)
@@ -262,7 +262,7 @@ def test_drives_return_after_all_were_offline(tmp_path):
     async def scenario():
         async with open_node(tmp_path) as node:
             await node.open_bucket()
-            sites = node.sites.sites
+            sites = node.sites.listed
             for data_dir in sites:  # losing two control store copies in one write ends the process
                 if data_dir is not sites[-1]:
                     await until(node.is_led)
@@ -292,11 +292,11 @@ def test_nearly_full_drive_is_polled_more_often(tmp_path, monkeypatch):
         )
 
     monkeypatch.setattr(monitor, "usage_of", usage)
-    monkeypatch.setattr(monitor, "LOOK_EVERY_S", 1_000.0)
+    monkeypatch.setattr(monitor, "POLL_INTERVAL_S", 1_000.0)
 
     async def scenario():
         async with open_node(tmp_path) as node:
-            await until(lambda: len(looks) > 2 * len(node.sites.sites))
+            await until(lambda: len(looks) > 2 * len(node.sites.listed))
 
     asyncio.run(scenario())
 
@@ -309,7 +309,7 @@ def test_partly_failed_drive_recovery_is_retried(tmp_path, monkeypatch):
         async with open_node(tmp_path) as node:
             await node.open_bucket()
             data_dir, refusals = (
-                node.sites.sites[1],
+                node.sites.listed[1],
                 iter([StorageFull("no room"), StorageFull("no room")]),
             )
             adopt = node.control.adopt
@@ -336,7 +336,7 @@ def test_suspect_catalog_is_not_discarded_while_a_majority_needs_it(tmp_path):
     async def scenario():
         async with open_node(tmp_path, count=6) as node:
             await node.open_bucket()
-            data_dir, other = node.sites.sites[1:3]
+            data_dir, other = node.sites.listed[1:3]
             old, data_dir.is_suspect = data_dir.drive_id, True
             await until(lambda: data_dir.drive is None)
             other.directory.rename(tmp_path / "elsewhere")
@@ -361,7 +361,7 @@ def test_catalog_in_newer_format_does_not_make_the_drive_suspect(tmp_path):
     async def scenario():
         async with open_node(tmp_path) as node:
             await node.open_bucket()
-            old = node.sites.sites[1].drive_id
+            old = node.sites.listed[1].drive_id
         stamp(FORMAT_VERSION + 1)
         with pytest.raises(StartupError, match="newer version"):
             async with open_node(tmp_path):
@@ -369,7 +369,7 @@ def test_catalog_in_newer_format_does_not_make_the_drive_suspect(tmp_path):
         stamp(FORMAT_VERSION)
         async with open_node(tmp_path) as node:
             await until(node.is_whole)
-            assert node.sites.sites[1].drive_id == old
+            assert node.sites.listed[1].drive_id == old
 
     asyncio.run(scenario())
 
@@ -387,13 +387,13 @@ def test_directory_is_not_reused_while_files_are_still_being_deleted(tmp_path, m
         return last_change(directory)
 
     monkeypatch.setattr(monitor, "_last_change", look)
-    monkeypatch.setattr(monitor, "LOOK_EVERY_S", 0.05)
+    monkeypatch.setattr(monitor, "POLL_INTERVAL_S", 0.05)
 
     async def scenario():
         nonlocal data_dir
         async with open_node(tmp_path) as node:
             await node.open_bucket()
-            data_dir = node.sites.sites[1]
+            data_dir = node.sites.listed[1]
             left.extend(sorted((data_dir.directory / "shards").iterdir())[:8])
             (data_dir.directory / CATALOG_FILE_NAME).unlink()
             await until(lambda: not left)

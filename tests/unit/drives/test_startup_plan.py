@@ -75,7 +75,7 @@ def test_replicated_store_starts_with_two_of_three_drives_but_not_one():
     for pair in combinations(range(3), 2):
         plan = decide([replicated(number) for number in pair], known(3))
         assert plan.is_replicated
-        assert len(plan.unnamed) == 1
+        assert len(plan.unlisted) == 1
     text = refusal([replicated(2)], known(3))
     assert "/mnt/0: not listed" in text
     assert "/mnt/1: not listed" in text
@@ -85,7 +85,7 @@ def test_unreplicated_store_requires_the_catalog_directory_and_lists_it_first():
     """If it is missing, the error names it."""
     plan = decide([drive(1), drive(0)], known(2))
     assert [planned.path for planned in plan.places] == ["/mnt/0", "/mnt/1"]
-    assert decide([drive(0)], known(2)).unnamed == {"d1": "/mnt/1"}
+    assert decide([drive(0)], known(2)).unlisted == {"d1": "/mnt/1"}
     assert "also list /mnt/0" in refusal([drive(1, siblings=("/mnt/0", "/mnt/1"))], None)
     assert "all directories" in refusal([drive(1)], None)
     unmounted = refusal([drive(1, siblings=("/mnt/0", "/mnt/1")), blank("/mnt/0")], None)
@@ -134,7 +134,7 @@ def test_dead_drive_is_replaced_by_a_new_filesystem_or_a_new_path():
     assert actions(plan)["/mnt/2"] == (Action.FORMAT, "d2")
     plan = decide([*there, blank("/new")], known(3))
     assert actions(plan)["/new"] == (Action.FORMAT, "d2")
-    assert plan.unnamed == {}
+    assert plan.unlisted == {}
     plan = decide([drive(0), blank("/new")], known(2))
     assert actions(plan)["/new"] == (Action.FORMAT, "d1")
 
@@ -164,11 +164,11 @@ def test_empty_directory_with_missing_mount_hint_is_rejected():
 
 def test_bootstrap_resumes_only_with_the_bootstrap_marker():
     """A drive without the marker belongs to an existing store."""
-    plan = decide([drive(0, is_founding=True), blank("/mnt/1")], None)
-    assert plan.is_founding
+    plan = decide([drive(0, is_bootstrap=True), blank("/mnt/1")], None)
+    assert plan.is_bootstrap
     assert plan.store == "s"
     assert actions(plan) == {"/mnt/0": (Action.OPEN, ""), "/mnt/1": (Action.FORMAT, "")}
-    assert decide([drive(0)], known(1, is_complete=False)).is_founding
+    assert decide([drive(0)], known(1, is_complete=False)).is_bootstrap
     refusal([drive(0, has_control=False)], None)
 
 

@@ -79,7 +79,7 @@ def test_a_ready_with_everything():
         reads_dropped=["s"],
         snapshots_wanted=[C],
         compact_to=4,
-        hand_over_to=B,
+        transfer_to=B,
         soft_state=SoftState(Role.FOLLOWER, ReplicaId(""), Epoch(3)),
     )
     assert describe_ready(ready).splitlines() == [

@@ -59,7 +59,7 @@ def test_a_node_without_disks_is_one_node_over_all_its_starts(tmp_path):
                 sites = await record_gateway(
                     settings, SystemClock(), SYSTEM, control=control, owner=owner
                 )
-                assert sites.sites == []
+                assert sites.listed == []
             (record,) = (await list_nodes(control)).values()
             assert (record.address, record.roles, record.out) == ("b:1", (GATEWAY,), "")
 
@@ -99,8 +99,8 @@ class Start:
     async def run(self, *, store=STORE):
         """Open the directories and close them again; return slots with their drives, who it was, and what is away."""
         async with self.opened(store=store) as sites:
-            slots = {site.slot: site.drive_id for site in sites.sites}
-            return slots, sites.node_id, dict(sites.away)
+            slots = {site.slot: site.drive_id for site in sites.listed}
+            return slots, sites.node_id, dict(sites.offline)
 
 
 def serve(settings, scenario):

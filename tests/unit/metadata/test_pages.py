@@ -121,7 +121,7 @@ def test_page_requests_exceed_each_sources_share_only_slightly(path):
     asyncio.run(story())
 
 
-@pytest.mark.parametrize("shards", [1, statements.SHARDS_AT_ONCE])
+@pytest.mark.parametrize("shards", [1, statements.MERGED_PARTITIONS_MAX])
 @pytest.mark.parametrize("name", [*LISTINGS, "list_versions_of_key"])
 def test_listing_statements_merge_without_sorting(path, name, shards):
     """A sort would read the whole bucket for every page."""

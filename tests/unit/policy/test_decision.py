@@ -6,20 +6,20 @@ import json
 
 import pytest
 
-from objstore.policy.decision import Rights, Source, decide
+from objstore.policy.decision import ApplicablePolicies, Source, decide
 from objstore.policy.document import compile_bucket_policy, compile_identity_policy
-from objstore.policy.statement import Principal, Question, Reach
+from objstore.policy.statement import AuthorizationRequest, Principal, Reach
 
 OWNER = "111111111111"
 ANN = f"arn:aws:iam::{OWNER}:user/ann"
-HIMSELF = {f"arn:aws:iam::{OWNER}:root": Reach.ITSELF, "*": Reach.ANYBODY}
+HIMSELF = {f"arn:aws:iam::{OWNER}:root": Reach.ITSELF, "*": Reach.EVERYONE}
 ACCOUNT = Principal(OWNER, HIMSELF, is_account=True)
-ROOT = Principal("999999999999", {"*": Reach.ANYBODY}, is_account=True, is_administrator=True)
-STRANGER = Principal("222222222222", {"*": Reach.ANYBODY}, is_account=True)
+ROOT = Principal("999999999999", {"*": Reach.EVERYONE}, is_account=True, is_administrator=True)
+STRANGER = Principal("222222222222", {"*": Reach.EVERYONE}, is_account=True)
 USER = Principal(
-    OWNER, {f"arn:aws:iam::{OWNER}:root": Reach.ACCOUNT, ANN: Reach.ITSELF, "*": Reach.ANYBODY}
+    OWNER, {f"arn:aws:iam::{OWNER}:root": Reach.ACCOUNT, ANN: Reach.ITSELF, "*": Reach.EVERYONE}
 )
-NOBODY = Principal("", {"*": Reach.ANYBODY})
+NOBODY = Principal("", {"*": Reach.EVERYONE})
 
 
 def policy(effect="Allow", action="s3:*", principal=None):
@@ -31,8 +31,8 @@ def policy(effect="Allow", action="s3:*", principal=None):
 
 
 def ask(principal, action="s3:getobject", **rights):
-    question = Question(principal, action, "arn:aws:s3:::box/x", {}.get)
-    return decide(question, Rights(owner_account=OWNER, **rights))
+    question = AuthorizationRequest(principal, action, "arn:aws:s3:::box/x", {}.get)
+    return decide(question, ApplicablePolicies(owner_account=OWNER, **rights))
 
 
 def test_without_policies_only_the_owner_and_administrator_are_allowed() -> None:

@@ -7,10 +7,10 @@ import json
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity
 from objstore.policy.caller import role_caller
-from objstore.policy.decision import Rights, decide
+from objstore.policy.decision import ApplicablePolicies, decide
 from objstore.policy.document import compile_bucket_policy
-from objstore.policy.principals import meaning, names_in, renamed
-from objstore.policy.statement import Question
+from objstore.policy.principals import bind_principals, names_in, renamed
+from objstore.policy.statement import AuthorizationRequest
 
 SESSION = "arn:aws:sts::123456789012:assumed-role/reader/job"
 ROLE = "arn:aws:iam::123456789012:role/reader"
@@ -36,8 +36,12 @@ def test_recreated_role_does_not_inherit_the_old_roles_access():
             caller = role_caller(
                 identity, path="/", role_id=role_id, tags=(), policies=(), boundary=None
             )
-            question = Question(caller.principal, "s3:listbucket", "arn:aws:s3:::box", {}.get)
-            rights = Rights(owner_account=account, resource=meaning(policy, ids))
+            question = AuthorizationRequest(
+                caller.principal, "s3:listbucket", "arn:aws:s3:::box", {}.get
+            )
+            rights = ApplicablePolicies(
+                owner_account=account, resource=bind_principals(policy, ids)
+            )
             assert decide(question, rights).is_allowed is is_allowed
 
 

@@ -61,7 +61,7 @@ def enforced(world, setting="lifecycle"):
     """Return one setting of each partition."""
     reader = Gateway(world).reader
     values = []
-    for number in reader.shard_numbers(BUCKET.bucket_id, partitions_of(BUCKET.bucket_id, SPREAD)):
+    for number in reader.bucket_numbers(BUCKET.bucket_id, partitions_of(BUCKET.bucket_id, SPREAD)):
         record = reader._execute("SELECT record FROM settings WHERE shard=?", (number,)).get
         values.append(record and getattr(SETTINGS_CODEC.decode(record), setting))
     return values

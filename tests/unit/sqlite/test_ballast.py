@@ -7,7 +7,7 @@ import pytest
 
 from objstore import machine
 from objstore.sqlite import ballast as ballast_module
-from objstore.sqlite.ballast import BallastFile, open_with
+from objstore.sqlite.ballast import BallastFile, open_with_ballast
 
 SIZE_BYTES = 1024 * 1024
 
@@ -24,18 +24,18 @@ def taken_bytes(database):
 def test_ballast_after_release_is_reallocated_only_after_the_retry_interval(database, monkeypatch):
     """The writer that released it needs the space first."""
     ballast = BallastFile(database, SIZE_BYTES)
-    assert ballast.is_kept
+    assert ballast.is_allocated
     assert ballast.wait_s is None
     assert taken_bytes(database) >= SIZE_BYTES
-    assert ballast.give_up()
-    assert not ballast.give_up()
+    assert ballast.release()
+    assert not ballast.release()
     assert taken_bytes(database) == 0
-    ballast.take_if_due()
-    assert not ballast.is_kept
+    ballast.allocate_if_due()
+    assert not ballast.is_allocated
     assert ballast.wait_s > 0.0
     monkeypatch.setattr(ballast_module, "RETRY_INTERVAL_S", 0.0)
-    ballast.take_if_due()
-    assert ballast.is_kept
+    ballast.allocate_if_due()
+    assert ballast.is_allocated
     ballast.close()
 
 
@@ -50,7 +50,7 @@ def test_ballast_without_fallocate_is_written_as_zeros(database, monkeypatch):
 def test_ballast_after_restart_is_still_allocated(database):
     BallastFile(database, SIZE_BYTES).close()
     ballast = BallastFile(database, SIZE_BYTES)
-    assert ballast.is_kept
+    assert ballast.is_allocated
     ballast.close()
 
 
@@ -59,8 +59,8 @@ def test_ballast_in_wiped_directory_is_not_recreated(database, monkeypatch):
     monkeypatch.setattr(ballast_module, "RETRY_INTERVAL_S", 0.0)
     ballast = BallastFile(database, SIZE_BYTES)
     database.with_name("a.sqlite-room").unlink()
-    assert ballast.give_up()
-    ballast.take_if_due()
+    assert ballast.release()
+    ballast.allocate_if_due()
     assert list(database.parent.iterdir()) == []
     ballast.close()
 
@@ -68,15 +68,15 @@ def test_ballast_in_wiped_directory_is_not_recreated(database, monkeypatch):
 def test_ballast_in_missing_directory_is_disabled_without_error(tmp_path):
     """Opening the database reports the error."""
     ballast = BallastFile(tmp_path / "missing" / "a.sqlite", SIZE_BYTES)
-    assert not ballast.is_kept
+    assert not ballast.is_allocated
     assert ballast.wait_s is None
-    assert not ballast.give_up()
+    assert not ballast.release()
     ballast.close()
 
 
 def test_ballast_of_size_zero_creates_no_file(database):
     ballast = BallastFile(database, 0)
-    assert not ballast.give_up()
+    assert not ballast.release()
     assert list(database.parent.iterdir()) == []
 
 
@@ -85,14 +85,14 @@ def test_database_open_on_full_drive_releases_the_ballast_and_retries(database):
     ballast = BallastFile(database, SIZE_BYTES)
 
     def opened():
-        if ballast.is_kept:
+        if ballast.is_allocated:
             raise apsw.FullError("no room")
         return "open"
 
     def never_opened():
         raise apsw.FullError("no room")
 
-    assert open_with(ballast, opened) == "open"
+    assert open_with_ballast(ballast, opened) == "open"
     with pytest.raises(apsw.FullError):
-        open_with(ballast, never_opened)
+        open_with_ballast(ballast, never_opened)
     ballast.close()

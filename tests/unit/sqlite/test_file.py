@@ -15,7 +15,7 @@ import pytest
 
 from objstore import machine
 from objstore.model.errors import InvariantError, UnknownFormat
-from objstore.sqlite.file import FullAsSuch, check_library, open_reader, open_writer
+from objstore.sqlite.file import FullErrorTranslator, check_library, open_reader, open_writer
 
 
 @pytest.mark.parametrize("version", ["3.40.1", "3.44.5", "3.45.0", "3.50.6", "3.51.2"])
@@ -187,7 +187,7 @@ def translated(error, extended=0, system_errno=0):
     error.extendedresult = extended
     with (
         pytest.raises(apsw.Error) as caught,
-        FullAsSuch(SimpleNamespace(system_errno=system_errno)),
+        FullErrorTranslator(SimpleNamespace(system_errno=system_errno)),
     ):
         raise error
     return caught.type

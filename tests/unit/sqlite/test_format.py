@@ -10,7 +10,7 @@ import pytest
 from objstore.model.errors import UnknownFormat
 from objstore.sqlite import format as sqlite_format
 from objstore.sqlite.file import open_writer
-from objstore.sqlite.format import FileFormat, bring_up
+from objstore.sqlite.format import FileFormat, migrate
 
 TABLE = "CREATE TABLE t (a INTEGER PRIMARY KEY) STRICT"
 
@@ -36,7 +36,7 @@ def of_version(version, steps=STEPS):
 def opened(path, wanted):
     """Open the file with a target format, and return its version and rows."""
     with closing(open_writer(path, application_id=1, cache_kib=64)) as connection:
-        bring_up(connection, path, wanted)
+        migrate(connection, path, wanted)
         return connection.pragma("user_version"), connection.execute("SELECT * FROM t").fetchall()
 
 
@@ -45,7 +45,7 @@ def path(tmp_path):
     """A file of format 1 with three rows."""
     path = tmp_path / "x.sqlite"
     with closing(open_writer(path, application_id=1, cache_kib=64)) as connection:
-        bring_up(connection, path, of_version(1))
+        migrate(connection, path, of_version(1))
         connection.execute("INSERT INTO t VALUES (1), (2), (3)")
     return path
 

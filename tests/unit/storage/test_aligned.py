@@ -23,7 +23,7 @@ def address(view):
 @pytest.mark.parametrize("size", [1, 4096, 64 * KIB, 64 * KIB + 1, MIB, 2 * MIB, 8 * MIB])
 def test_buffer_is_aligned_and_has_the_requested_size(size):
     """Direct I/O requires that."""
-    view = AlignedBuffers(kept_bytes_max=MIB).take(size)
+    view = AlignedBuffers(arena_bytes=MIB).take(size)
     assert len(view) == size
     assert address(view) % ALIGNMENT_BYTES == 0
     view[-1] = 1
@@ -31,7 +31,7 @@ def test_buffer_is_aligned_and_has_the_requested_size(size):
 
 def test_buffer_is_reused_after_its_last_reference_is_dropped():
     """Fresh pages cost more than the copy into them."""
-    buffers = AlignedBuffers(kept_bytes_max=MIB)
+    buffers = AlignedBuffers(arena_bytes=MIB)
     first = buffers.take(100_000)
     place = address(first)
     second = buffers.take(100_000)
@@ -47,7 +47,7 @@ def test_any_view_keeps_the_buffer_leased(monkeypatch, left_out):
     """
     counted = sys.getrefcount
     monkeypatch.setattr(sys, "getrefcount", lambda thing: counted(thing) - 1 - left_out)
-    buffers = AlignedBuffers(kept_bytes_max=MIB)
+    buffers = AlignedBuffers(arena_bytes=MIB)
     first = buffers.take(100_000)
     place = address(first)
     views = [first[50_000:60_000].toreadonly(), first.cast("B")[1:], memoryview(first)]
@@ -60,7 +60,7 @@ def test_any_view_keeps_the_buffer_leased(monkeypatch, left_out):
 
 
 def test_adjacent_freed_buffers_serve_a_larger_request():
-    buffers = AlignedBuffers(kept_bytes_max=512 * KIB)
+    buffers = AlignedBuffers(arena_bytes=512 * KIB)
     small = [buffers.take(1) for _ in range(8)]
     place = address(small[2])
     del small[2:6]
@@ -70,7 +70,7 @@ def test_adjacent_freed_buffers_serve_a_larger_request():
 @given(st.lists(st.tuples(st.integers(1, 600 * KIB), st.integers(0, 9)), max_size=30))
 def test_buffers_in_use_never_overlap(steps):
     """Also when the arena is full, or smaller than the buffer."""
-    buffers, held = AlignedBuffers(kept_bytes_max=512 * KIB), {}
+    buffers, held = AlignedBuffers(arena_bytes=512 * KIB), {}
     for size, slot in steps:
         held[slot] = buffers.take(size)
         spans = sorted((address(view), len(view)) for view in held.values())
@@ -79,7 +79,7 @@ def test_buffers_in_use_never_overlap(steps):
 
 def test_concurrent_threads_never_share_a_buffer():
     """Drive threads that shared a buffer would return each other's data."""
-    buffers = AlignedBuffers(kept_bytes_max=MIB)
+    buffers = AlignedBuffers(arena_bytes=MIB)
     mixed = []
 
     def work(number):
@@ -99,7 +99,7 @@ def test_concurrent_threads_never_share_a_buffer():
 
 def test_is_aligned_requires_an_aligned_writable_page():
     """Other buffers are written through the page cache."""
-    view = AlignedBuffers(kept_bytes_max=MIB).take(3 * ALIGNMENT_BYTES)
+    view = AlignedBuffers(arena_bytes=MIB).take(3 * ALIGNMENT_BYTES)
     assert is_aligned(view)
     assert is_aligned(view[ALIGNMENT_BYTES : ALIGNMENT_BYTES + 4097])
     assert not is_aligned(view[1:])
@@ -110,4 +110,4 @@ def test_is_aligned_requires_an_aligned_writable_page():
 
 def test_empty_buffer_request_raises():
     with pytest.raises(InvariantError):
-        AlignedBuffers(kept_bytes_max=MIB).take(0)
+        AlignedBuffers(arena_bytes=MIB).take(0)

@@ -153,7 +153,7 @@ def test_write_syncs_the_file_before_the_link_and_the_directory_after(serve, mak
 @pytest.fixture
 def aligned():
     """Allocates aligned buffers, like those of an upload."""
-    buffers = AlignedBuffers(kept_bytes_max=4 * MIB)
+    buffers = AlignedBuffers(arena_bytes=4 * MIB)
 
     def _aligned(size):
         view = buffers.take(size)

@@ -304,7 +304,7 @@ def test_a_copy_goes_on_with_the_room_that_it_kept(tmp_path, monkeypatch):
             await store.put("bucket", b"1")
             room = Room(monkeypatch)
             room.full = set(NAMES)
-            give_up = BallastFile.give_up
+            give_up = BallastFile.release
             given_up = []
 
             def noted(kept):
@@ -313,12 +313,12 @@ def test_a_copy_goes_on_with_the_room_that_it_kept(tmp_path, monkeypatch):
                     room.full = set()
                 return give_up(kept)
 
-            monkeypatch.setattr(BallastFile, "give_up", noted)
+            monkeypatch.setattr(BallastFile, "release", noted)
             with contextlib.suppress(StorageFull):  # one that was early
                 await store.put("bucket", b"2")
             await adopt_what_was_full(store, tmp_path)
             await store.put("bucket", b"3")
-            assert not any(kept.is_kept for kept in given_up)
+            assert not any(kept.is_allocated for kept in given_up)
         assert fatal == []
 
     asyncio.run(scenario())

@@ -25,7 +25,7 @@ def assignments(*reports, seconds=10):
     coordinator, name, made = Coordinator(LAYOUT), LeaderAssignment(1, "r-b"), []
     for now in (tick / 2 for tick in range(2 * seconds)):
         for each in reports:
-            coordinator.hear(each, now)
+            coordinator.record_report(each, now)
         if leaders := coordinator.missing({0: name}, now):
             coordinator.record_assigned(leaders, now)
             name = LeaderAssignment(name.epoch + 1, leaders[0])
@@ -81,10 +81,10 @@ def test_catalog_is_balanced_only_when_leaders_report_the_target_members():
     coordinator = Coordinator(LAYOUT)
     assert not coordinator.is_balanced
     growing = {0: Membership(VOTERS[:2], VOTERS[2:])}
-    coordinator.hear(report("a", serving={0: 1}, members=growing), now=0.0)
+    coordinator.record_report(report("a", serving={0: 1}, members=growing), now=0.0)
     assert not coordinator.is_balanced
-    coordinator.hear(report("a", serving={0: 1}), now=1.0)
+    coordinator.record_report(report("a", serving={0: 1}), now=1.0)
     assert coordinator.is_balanced
     coordinator.change_layout(replace(LAYOUT, ring_version=2, wanted={0: ("r-a", "r-b", "r-d")}))
-    coordinator.hear(report("a", serving={0: 1}), now=2.0)
+    coordinator.record_report(report("a", serving={0: 1}), now=2.0)
     assert not coordinator.is_balanced

@@ -360,21 +360,21 @@ def test_a_round_that_found_no_room_gets_what_was_kept(tmp_path, drive):
         await client.put(b"before", b"x")
         leader = group.keeper.at(PARTITION)
         room = leader._ballast
-        assert room.is_kept
+        assert room.is_allocated
         drive.full.add(leader.replica)
-        give_up = room.give_up
+        give_up = room.release
 
         def given_up():
             drive.full.clear()
             return give_up()
 
-        room.give_up = given_up
+        room.release = given_up
         await client.put(b"k", b"y")
-        assert not room.is_kept
+        assert not room.is_allocated
         assert group.keeper.at(PARTITION) is leader
         room._attempted_at = -1_000.0
         leader.post(Rejoined(PARTITION, ReplicaId("nobody")))
-        await until(lambda: room.is_kept)
+        await until(lambda: room.is_allocated)
         await client.check()
 
     run(tmp_path, scenario, vfs="faulty", kept_bytes=1024 * 1024)

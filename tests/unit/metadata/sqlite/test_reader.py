@@ -96,4 +96,4 @@ def test_unknown_bucket_raises_no_such_bucket(files):
     with pytest.raises(NoSuchBucket):
         reader.find(b"other bucket id!", PARTITION, b"k", None)
     with pytest.raises(NoSuchBucket):
-        reader.shard(b"other bucket id!", PARTITION)
+        reader.bucket(b"other bucket id!", PARTITION)

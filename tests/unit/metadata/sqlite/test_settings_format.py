@@ -52,7 +52,7 @@ def schedule(connection, entries, *, bucket=BUCKET, partition=PARTITION):
         state = SqlState(connection, partition, InlineIds(connection))
         apply(state, CommandKit(bucket).make(OpenShard))
         for entry in entries:
-            state.put_due(state.shard(bucket), entry)
+            state.put_due(state.bucket(bucket), entry)
         state.flush()
 
 
@@ -128,7 +128,7 @@ def test_format_changes_only_with_a_committed_row_that_needs_it(connection, path
         assert "settings" in {piece.table for piece in read_slices(reader, PARTITION)}
     with closing(open_catalog_writer(path)) as reopened:
         state = SqlState(reopened, PARTITION, InlineIds(reopened))
-        assert state.shard(BUCKET).settings == settings.settings
+        assert state.bucket(BUCKET).settings == settings.settings
     assert not list(path.parent.glob("*.format-*"))
 
 
@@ -244,7 +244,7 @@ def test_scans_of_sqlite_and_memory_agree(connection, kit):
     def scans(state):
         for command in commands:
             apply(state, command)
-        shard = state.shard(BUCKET)
+        shard = state.bucket(BUCKET)
         yield state.part_rows(shard, upload.upload_id)
         for limit in (1, 3, 9):
             yield state.scan_noncurrent(shard, None, limit)

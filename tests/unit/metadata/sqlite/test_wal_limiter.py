@@ -53,9 +53,9 @@ def test_is_checkpointed_tracks_writes_and_checkpoints(connection, wal):
     assert wal.is_checkpointed
     write(connection, 1, 100)
     assert not wal.is_checkpointed
-    wal.note_brought_in(wal.pages_count - 1)
+    wal.record_checkpointed(wal.pages_count - 1)
     assert not wal.is_checkpointed, "a page is missing in the file"
-    wal.note_brought_in(wal.pages_count)
+    wal.record_checkpointed(wal.pages_count)
     assert wal.is_checkpointed
     write(connection, 2, 100)
     assert not wal.is_checkpointed

@@ -8,7 +8,7 @@ import zlib
 import pytest
 
 from objstore.metadata.state_machine.commands import CompletePart
-from objstore.metadata.state_machine.completion import judge_completion
+from objstore.metadata.state_machine.completion import validate_completion
 from objstore.metadata.state_machine.records import PartHead
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.digests import composite_digest, digest_of
@@ -53,7 +53,7 @@ def validate(parts, numbers=(1, 2, 3, 4), algorithm=None, kind=None, **fields):
         **{name: getattr(command, name) for name in command.__struct_fields__} | {"parts": parts}
     )
     heads = [head(number, algorithm) for number in numbers]
-    return judge_completion(upload, heads, command)
+    return validate_completion(upload, heads, command)
 
 
 def test_multipart_etag_is_the_md5_of_part_md5s_with_the_count():

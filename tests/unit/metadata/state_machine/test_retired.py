@@ -34,7 +34,7 @@ def state(kit):
 
 
 def retired_versions(state, kit):
-    rows = state.newest_noncurrents(state.shard(kit.bucket_id), RETIRED + b"k", 100)
+    rows = state.newest_noncurrents(state.bucket(kit.bucket_id), RETIRED + b"k", 100)
     return [version_of(row) for row in reversed(rows)]
 
 

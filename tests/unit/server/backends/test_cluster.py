@@ -39,4 +39,4 @@ def test_a_store_on_another_node_than_the_first_stays_as_it_was(tmp_path):
         asyncio.run(start())
     assert said == [(path, path.read_bytes()) for path in directories[0].glob("*.json")]
     assert not (directories[0] / "cluster").exists()
-    assert not decide(*discover_directories(directories)).is_founding
+    assert not decide(*discover_directories(directories)).is_bootstrap

@@ -12,7 +12,7 @@ import objstore
 from objstore.cluster.peers import handshake as greeting
 from objstore.cluster.peers import peer
 from objstore.drives import monitor as drive_watch
-from objstore.drives.degraded import Availability, degraded_state, why_none
+from objstore.drives.degraded import Availability, degraded_state, unavailable_reason
 from objstore.membership import removal
 from objstore.model.objects import Scheme
 from tests.kit.fakes.peer_nodes import node
@@ -27,7 +27,7 @@ def sentences():
     counts = (0, 1, 3)
     for away, readable, writable in product(counts, counts, counts):
         reach = Availability(3, away, 3, readable, writable)
-        yield why_none(reach)
+        yield unavailable_reason(reach)
         yield degraded_state(reach, Scheme(1, 2), inline_limit_bytes=9)
     for error in (ConnectionRefusedError(), socket.gaierror(), TimeoutError()):
         yield peer.explain(error)

@@ -31,10 +31,10 @@ def test_a_worker_has_the_drives_that_the_owner_has(tmp_path) -> None:
         [tmp_path / f"d{number}" for number in range(3)], clock, settings, SYSTEM
     )
     sites.open()
-    for site in sites.sites:
+    for site in sites.listed:
         site.slot = site.drive_id
         sites.drives[site.slot] = site.drive
-    first = sites.sites[0]
+    first = sites.listed[0]
 
     async def scenario():
         followed = FollowedDirectories(
@@ -43,10 +43,10 @@ def test_a_worker_has_the_drives_that_the_owner_has(tmp_path) -> None:
         assert await followed.take(published_directories(sites))
         assert {type(drive) for drive in followed.drives.values()} == {PosixDrive}
         kept = dict(followed.drives)
-        sites.take_out(first, "wiped")
+        sites.take_offline(first, "wiped")
         assert await followed.take(published_directories(sites))
         assert isinstance(followed.drives[first.slot], OfflineDrive)
-        others = [site.slot for site in sites.sites[1:]]
+        others = [site.slot for site in sites.listed[1:]]
         assert all(followed.drives[slot] is kept[slot] for slot in others)
         sites.reopen(first)
         sites.put_into_service(first)
@@ -64,7 +64,7 @@ def test_a_drive_that_fails_under_a_worker_is_retired_for_all(tmp_path) -> None:
     clock, settings = Clock(), DriveSettings()
     sites = DataDirectories.find([tmp_path / "d"], clock, settings, SYSTEM)
     sites.open()
-    (site,) = sites.sites
+    (site,) = sites.listed
     site.slot = site.drive_id
     sites.drives[site.slot] = site.drive
     router = router_with(register_drive_failures, sites)
