@@ -133,6 +133,6 @@ class Checkpointer:
     def _open(self) -> apsw.Connection:
         others = descriptors_of(self._path)
         connection = open_catalog_reader(self._path)
-        ours = [number for number in descriptors_of(self._path) if number not in others]
-        self._descriptor = ours[0] if ours else -1
+        opened = [number for number in descriptors_of(self._path) if number not in others]
+        self._descriptor = opened[0] if opened else -1
         return connection

@@ -85,7 +85,7 @@ class Transactor:
                 raise
             else:
                 self._results = results
-                return [answer for answer in results if answer is not None]
+                return [result for result in results if result is not None]
 
     def write_rows(self) -> None:
         """Write the pending results, buffered rows, counters and cursors into the open transaction.
@@ -134,8 +134,8 @@ class Transactor:
     ) -> list[Answer]:
         """Run each command in its own transaction, to isolate the one whose rows cannot be written."""
         return [
-            self._run_alone(item) if answer is None else answer
-            for item, answer in zip(batch, known, strict=True)
+            self._run_alone(item) if result is None else result
+            for item, result in zip(batch, known, strict=True)
         ]
 
     def _run_alone(self, item: tuple[PartitionId, Command]) -> Answer:
@@ -207,6 +207,6 @@ def _bug(error: Exception) -> InvariantError:
 def _without_results(results: Sequence[Answer | None]) -> list[Answer | None]:
     """Keep the errors of commands that were removed from the batch, and clear the results of all others for the retry."""
     return [
-        answer if isinstance(answer, ObjstoreError) and not isinstance(answer, REJECTIONS) else None
-        for answer in results
+        result if isinstance(result, ObjstoreError) and not isinstance(result, REJECTIONS) else None
+        for result in results
     ]

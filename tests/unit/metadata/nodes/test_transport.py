@@ -18,7 +18,7 @@ from tests.kit.fakes.router_client import RouterClient, router_with
 
 
 class Store:
-    """A store that keeps what it is told."""
+    """A store that records the events posted to it."""
 
     queued = 0
 

@@ -52,7 +52,7 @@ def test_checkpoint_during_writes_leaves_only_a_small_remainder(path, connection
         assert pages == in_file
         assert number > 0
         write(connection, number + 1, 1)
-        assert wal.pages_count < REMAINDER_PAGES, "it began anew"
+        assert wal.pages_count < REMAINDER_PAGES, "the WAL restarted"
 
     assert play(path, wal, scenario) == []
 
