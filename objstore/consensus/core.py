@@ -280,9 +280,7 @@ class PartitionLog(Candidate):
         return self._soft_state
 
     def _take_committed(self, entries: Sequence[Entry]) -> Sequence[Entry]:
-        """Return the next committed entries to apply, in order and exactly once (rule 5). Reuses `entries` if they are the
-        same.
-        """
+        """Return the next committed entries to apply, in order and exactly once (rule 5). May return `entries` itself."""
         after, upto = self._applying, self._commit
         if self._is_replicated:
             bound = after + self.config.apply_entries_max
@@ -300,7 +298,6 @@ class PartitionLog(Candidate):
     # --- compaction
 
     def _forget_old_memberships(self) -> None:
-        """Drop the memberships that were superseded at or before the applied index."""
         memberships = self._memberships
         while len(memberships) > 1 and memberships[1][0] <= self._applied:
             del memberships[0]

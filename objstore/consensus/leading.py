@@ -88,7 +88,6 @@ class Leader(Follower):
         self._now = Instant(0)
 
     def followers(self) -> Iterable[tuple[ReplicaId, Progress]]:
-        """Return the replication progress of each follower, sorted by replica ID."""
         return sorted(self._progress.items())
 
     def known_durable(self, replica: ReplicaId) -> int:
@@ -430,9 +429,7 @@ class Leader(Follower):
         return ""
 
     def _request_older(self, peer: ReplicaId, progress: Progress) -> None:
-        """Request entries that are no longer in memory from the driver, or else a snapshot. An unresponsive follower is only
-        probed.
-        """
+        """Request compacted entries from the driver, or else a snapshot. An unresponsive follower is only probed."""
         if not self.config.has_history:
             self._request_snapshot(peer, progress)
             return

@@ -43,7 +43,6 @@ class ReplicaLog:
         self.last_index = compacted_index
         """Index of the last entry. Read-only for callers."""
         self.size_bytes = 0
-        """Total payload size of the entries in memory."""
         self.has_unemitted = False
         """Whether new entries or a truncation are waiting for the next Ready. Read-only for callers."""
         self._compacted_epoch = compacted_epoch
@@ -100,7 +99,6 @@ class ReplicaLog:
         self.size_bytes += entries_size(entries)
 
     def truncate_from(self, index: int) -> None:
-        """Remove the entry at an index and all later ones."""
         check(index > self.compacted_index, "compacted entries cannot be truncated")
         removed = self._entries[index - self.compacted_index - 1 :]
         del self._entries[index - self.compacted_index - 1 :]

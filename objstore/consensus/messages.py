@@ -178,7 +178,6 @@ def payload_size(payload: object) -> int:
 
 
 def entries_size(entries: Sequence[Entry]) -> int:
-    """Return the total payload size of these entries."""
     size_bytes = 0
     for entry in entries:
         payload = entry.payload

@@ -76,7 +76,6 @@ class Progress:
         return int(self.state is PROBE and not self.paused)
 
     def sent(self, last_index: int) -> None:
-        """Record that entries up to an index were sent."""
         if self.state is REPLICATE:
             self.next = last_index + 1
         else:

@@ -186,7 +186,6 @@ class Ready(msgspec.Struct, frozen=True):
 
     @property
     def must_persist(self) -> bool:
-        """Whether this Ready has anything to write to disk."""
         if self.entries or self.truncate_from:
             return True
         return self.hard_state is not None or self.snapshot is not None

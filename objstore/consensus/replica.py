@@ -136,7 +136,6 @@ class ReplicaState:
 
     @property
     def last_index(self) -> int:
-        """Index of the last log entry, committed or not."""
         return self._log.last_index
 
     @property
@@ -184,14 +183,12 @@ class ReplicaState:
     # --- rule 7: current membership
 
     def _learn_memberships(self, entries: Sequence[Entry]) -> None:
-        """Activate the memberships in newly appended entries."""
         for entry in entries:
             if entry.kind is MEMBERSHIP:
                 self._memberships.append((entry.index, decode_membership(entry.payload)))
         self._cache_membership()
 
     def _forget_memberships_from(self, index: int) -> None:
-        """Revert the membership changes that a truncation at this index removes."""
         while len(self._memberships) > 1 and self._memberships[-1][0] >= index:
             self._memberships.pop()
         self._cache_membership()
@@ -208,7 +205,6 @@ class ReplicaState:
     # --- log and commit index
 
     def _commit_to(self, index: int) -> None:
-        """Advance the commit index. It never decreases."""
         if index > self._commit:
             if index > self._log.last_index:
                 raise InvariantError("an entry cannot be committed that is not in the log")

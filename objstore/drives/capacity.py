@@ -43,13 +43,9 @@ class _Directories(Protocol):
 async def record_capacities(control: ControlStore, directories: _Directories) -> None:
     """Measure the drives that are in service. Drives on one filesystem share it equally; offline drives keep their records."""
     sizes = await asyncio.gather(*map(_filesystem_bytes, directories.listed))
-    online = [
-        (data_dir, size) for data_dir, size in zip(directories.listed, sizes, strict=True) if size
-    ]
+    online = [(one, size) for one, size in zip(directories.listed, sizes, strict=True) if size]
     mounts = await asyncio.to_thread(read_mounts)
-    filesystems = await asyncio.to_thread(
-        lambda: [_filesystem(data_dir, mounts) for data_dir, _ in online]
-    )
+    filesystems = await asyncio.to_thread(lambda: [_filesystem(one, mounts) for one, _ in online])
     counts = Counter(filesystems)
     is_complete = all(sizes) and not directories.unlisted
     for (data_dir, size), filesystem in zip(online, filesystems, strict=True):

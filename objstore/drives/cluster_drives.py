@@ -31,7 +31,6 @@ __all__ = ["DIRECTORIES", "ClusterDrives", "register_drives"]
 DIRECTORIES: Final = Method[str, list[PublishedDirectory]]("store.sites", 5.0, request=TEXT)
 """RPC that lists a node's drives. The request is the store ID."""
 _POLL_S: Final = 1.0
-"""The polling interval for a node's drives."""
 _OFFLINE_POLL_S: Final = 0.2
 """The polling interval while a node has an offline drive, because writes may need that drive as soon as it returns."""
 _HEALTH_S: Final = 0.1
@@ -42,7 +41,6 @@ _DISTANCES: Final = {Health.ALIVE: 1, Health.SUSPECT: 2, Health.DOWN: 3, Health.
 
 
 def register_drives(router: Router, directories: DataDirectories) -> None:
-    """Serve the local drives to other nodes."""
 
     async def list_directories(store: str) -> list[PublishedDirectory]:
         return published_directories(directories) if store == directories.cluster_id else []
@@ -106,7 +104,6 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         await asyncio.gather(*map(self._refresh, self._nodes.values()))
 
     async def follow(self) -> None:
-        """Poll the drives of the current peers until cancelled."""
         followed: set[_Node] = set()
         async with asyncio.TaskGroup() as group:
             while True:

@@ -93,7 +93,6 @@ class DataDirectory(Struct):
     failed_mount: FailedMount | None = None
     """The retry state while the directory is offline because of a filesystem error."""
     failures: int = 0
-    """Number of filesystem failures since startup."""
     probe_at: float = 0.0
     """Monotonic time of the next write probe."""
     is_damaged: bool = False
@@ -113,9 +112,7 @@ Adopt: TypeAlias = Callable[[DataDirectory, DriveId], Awaitable[None]]
 
 
 class DataDirectories:
-    """All data directories of a node. `drives` maps ring slots to drives for the data path, and is updated as drives fail and
-    return.
-    """
+    """All data directories of a node. `drives` is the live mapping from ring slots to drives that the data path uses."""
 
     def __init__(
         self, plan: StartupPlan, clock: Clock, settings: DriveSettings, system: System
@@ -348,7 +345,6 @@ class DataDirectories:
     # --- while running
 
     def take_offline(self, data_dir: DataDirectory, cause: str) -> None:
-        """Take a directory's drive out of service and close it."""
         drive, data_dir.drive, data_dir.cause = data_dir.drive, None, cause
         self.drives[data_dir.slot] = OfflineDrive(data_dir.slot, cause)
         if drive is not None:
@@ -397,7 +393,6 @@ class DataDirectories:
             )
 
     def put_into_service(self, data_dir: DataDirectory) -> None:
-        """Make a directory's drive available to the data path."""
         if data_dir.drive is not None:
             self.drives[data_dir.slot] = data_dir.drive
 

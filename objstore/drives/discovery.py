@@ -274,7 +274,6 @@ def _is_of_other_user(directory: Path) -> bool:
 
 
 def _exists(path: Path) -> bool:
-    """Return whether a path exists; False on any I/O error."""
     try:
         return path.exists()
     except OSError:
@@ -335,7 +334,6 @@ def missing_mount(directory: Path, others: Iterable[Path], *, wanted: Path = _FS
 
 
 def _points(table: Path) -> Iterator[Path]:
-    """Yield the mount points of an fstab file, except `/`."""
     try:
         lines = table.read_text(errors="surrogateescape").splitlines()
     except OSError:

@@ -46,7 +46,6 @@ def require_readable(directories: Sequence[Path]) -> None:
 
 
 def foreign_files_error(found: Mapping[Path, str]) -> StartupError:
-    """Build the startup error for the result of `foreign_files`."""
     who = user_name(os.geteuid())
     where = shlex.join(map(str, found))
     return StartupError(
@@ -58,9 +57,8 @@ def foreign_files_error(found: Mapping[Path, str]) -> StartupError:
 def _why_foreign(directory: Path) -> str:
     if not _may(directory, os.W_OK):
         return ""
-    with suppress(
-        OSError
-    ):  # An I/O error is a drive fault, which discovery and the monitor report.
+    # An I/O error is a drive fault, which discovery and the monitor report.
+    with suppress(OSError):
         for path in (directory / name for name in _NAMES):
             needed = os.R_OK | os.W_OK | (os.X_OK if path.is_dir() else 0)
             if path.exists() and not _may(path, needed):

@@ -106,9 +106,7 @@ class NodeReplicas(ReplicaStores):
     async def _bootstrap(
         self, data_dirs: Sequence[DataDirectory], stores: dict[DriveId, ReplicaStore]
     ) -> None:
-        """Bootstrap all partitions, once. A partition of a formerly unreplicated catalog starts with its drive as the only
-        voter.
-        """
+        """Bootstrap all partitions, once. Those of a formerly unreplicated catalog start with its drive as the only voter."""
         if await self._control.get(_BOOTSTRAPPED) is not None:
             return
         ring = self._ring

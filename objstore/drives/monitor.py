@@ -273,7 +273,7 @@ class DriveMonitor:
         )
 
     def _in_service(self) -> list[PosixDrive]:
-        return [data_dir.drive for data_dir in self._dirs.listed if data_dir.drive is not None]
+        return [one.drive for one in self._dirs.listed if one.drive is not None]
 
     def _take_offline(self, data_dir: DataDirectory, cause: str) -> None:
         failure = DriveUnavailable(cause, drive=data_dir.path)

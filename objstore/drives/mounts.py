@@ -25,7 +25,6 @@ class Mount(NamedTuple):
 
 
 def read_mounts(table: Path = MOUNTS) -> dict[Path, Mount]:
-    """Return the mounts by mount point; none if the table cannot be read."""
     try:
         lines = table.read_text(encoding="utf-8", errors="replace").splitlines()
         return {mount.point: mount for mount in map(_parse, lines)}

@@ -21,7 +21,6 @@ _SQLITE: Final = {
     sqlite_control_store.CONTROL_FILE_NAME: sqlite_control_store.FORMAT.newest,
     catalog_file.CATALOG_FILE_NAME: catalog_file.FORMAT.newest,
 }
-"""The newest format of each file that can be read."""
 CACHE_KIB: Final = 64
 
 

@@ -35,15 +35,12 @@ class ReplicaStores:
         self._left: dict[DriveId, ReplicaStore] = {}
 
     def join(self, data_dir: DataDirectory, *, is_new: bool) -> None:
-        """Open a drive's replica store and add it to the host. It then copies any missing partitions that the ring assigns to
-        it.
-        """
+        """Open a drive's replica store and add it to the host. It then copies the assigned partitions that it lacks."""
         store = self.open_store(data_dir, is_new=is_new)
         if store is not None:
             self._host.add(store)
 
     def leave(self, drive: DriveId, cause: Exception) -> None:
-        """Take a drive's replica store out of service immediately."""
         self._unusable.pop(drive, None)
         store = self._host.remove(ReplicaId(drive))
         if store is not None:
@@ -64,11 +61,9 @@ class ReplicaStores:
         return sum(store.growth_bytes for store in stores)
 
     def limit(self, drive: DriveId, *, lacks_room: bool) -> None:
-        """Record whether a drive has reached its free-space reserve."""
         self._host.limit(ReplicaId(drive), lacks_room=lacks_room)
 
     def fault_of(self, drive: DriveId) -> Exception | None:
-        """Return the error of an online drive's replica store, if it has one."""
         return self._unusable.get(drive) or self._host.fault_of(ReplicaId(drive))
 
     async def close(self) -> None:

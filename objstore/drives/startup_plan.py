@@ -62,7 +62,6 @@ class DirectoryProbe(Struct, frozen=True, kw_only=True):
 
     path: str
     real: str
-    """The path with symbolic links resolved."""
     cause: str = ""
     """Why the directory is unusable; empty if it is usable."""
     newer: str = ""
@@ -137,7 +136,6 @@ class DirectoryPlan(Struct, frozen=True, kw_only=True):
     replaces: DriveId = NO_DRIVE
     """The drive whose ring slot and shards this one takes over."""
     cause: str = ""
-    """Why the directory is offline."""
 
 
 class StartupPlan(Struct, frozen=True, kw_only=True):
@@ -221,7 +219,6 @@ def most_common_node(nodes: Iterable[NodeId]) -> NodeId:
 
 
 def _reject_newer(probes: Iterable[DirectoryProbe]) -> None:
-    """Reject directories that contain files in a newer format."""
     for s in probes:
         if s.newer:
             raise StartupError(
@@ -469,9 +466,8 @@ def _plan_unreplicated(
         )
     newest = max((s.run, s.is_closed) for s in probes)
     is_older = newest > (max(primary.run, known.run), primary.is_closed)
-    if not is_older and 0 < primary.run < known.runs.get(
-        primary.drive, 0
-    ):  # a drive without a run number is trusted
+    # A drive without a run number is trusted.
+    if not is_older and 0 < primary.run < known.runs.get(primary.drive, 0):
         raise _mixed_error([primary])
     if is_older:
         raise StartupError(

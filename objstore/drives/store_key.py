@@ -67,7 +67,6 @@ _CODECS: Final[dict[Kind | None, RecordCodec[Any]]] = {
     Kind.SHARE: SHARES,
     Kind.SERVICE_ACCOUNT: SERVICE_ACCOUNTS,
 }
-"""Codecs of the IAM records that contain access keys."""
 
 _log = structlog.get_logger("objstore.keys")
 
@@ -162,7 +161,6 @@ async def adopt_store_key(control: ControlStore, directories: Sequence[Path], ke
 
 
 def is_reset_requested(directories: Iterable[Path]) -> bool:
-    """Return whether the operator has declared the key lost."""
     return any(os.path.lexists(directory / RESET_FILE) for directory in directories)
 
 

@@ -132,7 +132,6 @@ def actions_with(key: str) -> frozenset[str] | None:
 
 
 def is_claim(key: str) -> bool:
-    """Return whether a lower-case condition key names a claim of an OIDC token."""
     return _CLAIM.fullmatch(key) is not None
 
 

@@ -43,14 +43,10 @@ class Condition(Struct, frozen=True):
     """A compiled condition: one operator applied to one condition key."""
 
     key: str
-    """The condition key, in lower case."""
     test: _Test
-    """Evaluates the request's values for the key."""
     values: tuple[str, ...] = ()
-    """The values as the policy lists them."""
 
     def holds(self, lookup: Lookup) -> bool:
-        """Return whether the request satisfies the condition."""
         return self.test(lookup(self.key), lookup)
 
 

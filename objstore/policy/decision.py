@@ -105,7 +105,6 @@ def decide(request: AuthorizationRequest, rights: ApplicablePolicies) -> Decisio
 def _same_account(
     request: AuthorizationRequest, resource: _Match, identity: _Match, limit: Decision | None
 ) -> Decision:
-    """Evaluate a same-account request that no statement explicitly denies."""
     if resource.reach is Reach.ITSELF:
         return Decision(True, Source.RESOURCE, resource.allow)
     if request.principal.is_account:

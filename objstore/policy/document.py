@@ -33,7 +33,6 @@ __all__ = [
 ]
 
 BUCKET_ARN: Final = "arn:aws:s3:::"
-"""The prefix of a bucket's ARN."""
 
 _VERSION_WITH_VARIABLES: Final = "2012-10-17"
 _VERSIONS: Final = (_VERSION_WITH_VARIABLES, "2008-10-17")
@@ -257,7 +256,6 @@ class _StatementReader:
             _fail(what, element)
 
     def _named_principals(self) -> frozenset[str]:
-        """Read the `Principal` or `NotPrincipal` element of a resource policy."""
         is_inverse = "NotPrincipal" in self._statement
         name = "NotPrincipal" if is_inverse else "Principal"
         if is_inverse and "Principal" in self._statement:
@@ -333,7 +331,6 @@ class _BucketStatement(_StatementReader):
                 _fail(_UNKNOWN_RESOURCE, f"{self._element('Resource')}: {resource[:200]}")
 
     def _check_combination(self, actions: Sequence[str], resources: Sequence[str]) -> None:
-        """Require a resource of the right kind, bucket or object, for every action."""
         for action in actions:
             if not fits(action, resources):
                 _fail(

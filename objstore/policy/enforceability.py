@@ -39,7 +39,6 @@ def listed(value: Any) -> list[Any]:
 
 @lru_cache(maxsize=1024)
 def actions_matching(pattern: str) -> frozenset[str]:
-    """Return the known actions that an action pattern matches."""
     patterns = Patterns([pattern], folds_case=True)
     return frozenset(action for action in KNOWN_ACTIONS if patterns.matches(action, no_values))
 

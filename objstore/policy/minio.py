@@ -35,7 +35,6 @@ _VERSION_ACTIONS: Final = {
 
 
 def is_admin_action(action: object) -> bool:
-    """Return whether an action pattern names actions of the MinIO admin API."""
     return isinstance(action, str) and action.lower().startswith("admin:")
 
 

@@ -61,7 +61,6 @@ class Patterns:
         has_variables: bool = False,
         folds_case: bool = False,
     ) -> None:
-        """With `folds_case`, matching is case-insensitive."""
         self.texts = tuple(texts)
         equal: set[str] = set()
         prefixes: list[str] = []
@@ -221,7 +220,6 @@ def _glob(tokens: tuple[_Token, ...]) -> _Glob:
 
 
 def _tokens(text: str, *, has_wildcards: bool, has_variables: bool) -> tuple[_Token, ...]:
-    """Split a pattern into literal text, wildcards and variables."""
     tokens: list[_Token] = []
     position = 0
     if has_variables:

@@ -18,7 +18,6 @@ __all__ = ["bind_principals", "names_in", "renamed"]
 
 
 def names_in(policy: Policy) -> frozenset[str]:
-    """Return all principals that a policy names."""
     return frozenset().union(*(statement.principals or () for statement in policy.statements))
 
 

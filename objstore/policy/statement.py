@@ -74,7 +74,6 @@ class AuthorizationRequest(Struct, frozen=True):
     action: str
     """The action in lower case, such as `s3:getobject`."""
     resource: str
-    """The ARN of the resource."""
     lookup: Lookup
     """Provides the values of the request's condition keys."""
     alias: str = ""

@@ -28,7 +28,6 @@ T = TypeVar("T")
 BALLAST_BYTES: Final = 8 * MIB
 
 SUFFIX: Final = "-room"
-"""Suffix that is appended to the database's file name."""
 SMALL_DRIVE_SHARE: Final = 32
 """The ballast takes at most 1/32 of the drive."""
 RETRY_INTERVAL_S: Final = 5.0

@@ -39,7 +39,6 @@ class FileFormat(Struct, frozen=True):
     """The format of one kind of database: its current version, its schema and its migrations."""
 
     noun: str
-    """Name of the database in error messages."""
     version: int
     create: Callable[[], str]
     """Returns the SQL that creates an empty database."""

@@ -55,7 +55,6 @@ class FreePages:
         self._seen: set[int] = set()
         """Freelist trunk pages that the current scan has processed."""
         self._unreclaimable_bytes = 0
-        """Space that the last scan could not reclaim."""
         self.reclaimable_bytes = 0
         """Space still allocated to free pages at the last measurement."""
         self.is_due = self._descriptor >= 0

@@ -27,7 +27,6 @@ __all__ = ["ALIGNMENT_BYTES", "BUFFERS", "AlignedBuffers", "is_aligned"]
 ALIGNMENT_BYTES: Final = 4 * KIB
 """Direct I/O requires addresses, offsets and lengths that are multiples of this."""
 _UNIT_BYTES: Final = 64 * KIB
-"""Allocation granularity within the arena."""
 
 
 class AlignedBuffers:

@@ -69,17 +69,13 @@ class Drive(Protocol):
     """A local or remote drive that stores shards. Every method may raise `DriveUnavailable`."""
 
     @property
-    def drive_id(self) -> DriveId:
-        """The ID by which rings and extents refer to the drive."""
-        ...
+    def drive_id(self) -> DriveId: ...
 
     async def ping(self) -> None:
         """Health check: return only if the drive responds, has its identity file and has not failed."""
         ...
 
-    async def usage(self) -> DriveUsage:
-        """Return the drive's free space and inodes."""
-        ...
+    async def usage(self) -> DriveUsage: ...
 
     async def write(self, shards: Sequence[NewShard]) -> None:
         """Store shards durably and make them visible. Each directory is synced once per batch.
@@ -110,10 +106,7 @@ class Drive(Protocol):
         ...
 
     async def verify(self, shard_id: ShardId) -> ShardHeader:
-        """Verify every byte of a shard, ignoring the trash. Raises the same errors as `read`.
-
-        Bypasses the page cache if the filesystem supports direct I/O.
-        """
+        """Verify every byte of a shard, with direct I/O if possible. Ignores the trash, and raises the same errors as `read`."""
         ...
 
     async def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool = False) -> int:
@@ -132,8 +125,5 @@ class Drive(Protocol):
         ...
 
     async def list_names(self, directory: int) -> tuple[str, ...]:
-        """Return the sorted file names in one of the drive's fan-out directories.
-
-        Invalid shard names are included, so that the consistency check can report them.
-        """
+        """Return the sorted file names in a fan-out directory, including invalid ones for the consistency check to report."""
         ...

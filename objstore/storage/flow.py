@@ -16,17 +16,14 @@ class Flow:
 
     def __init__(self) -> None:
         self.pending = 0
-        """Number of operations in flight."""
         self._since = 0.0
 
     def begin(self, now_s: float) -> None:
-        """Record the start of an operation."""
         if not self.pending:
             self._since = now_s
         self.pending += 1
 
     def end(self, now_s: float) -> None:
-        """Record that an operation has completed or failed."""
         self.pending -= 1
         self._since = now_s
 

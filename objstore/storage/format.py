@@ -71,7 +71,7 @@ _U32_MAX: Final = 2**32 - 1
 
 _digest = xxhash.xxh3_64_digest
 
-check(_FIELDS.size <= _CHECKSUM_OFFSET, "the header fields leave no room for their checksum")
+check(_FIELDS.size <= _CHECKSUM_OFFSET, "the header fields leave no space for their checksum")
 check(
     SHARD_PAYLOAD_BYTES_MAX // CHUNK_BYTES * _CHECKSUM_BYTES <= _TABLE_BYTES,
     "the largest payload has more chunks than the table has rows",
@@ -120,7 +120,6 @@ class ShardPrefix(msgspec.Struct, frozen=True):
 
     @property
     def file_bytes(self) -> int:
-        """The expected size of the shard file."""
         return PREFIX_BYTES + self.header.payload_bytes
 
 
@@ -135,7 +134,6 @@ def directory_name(shard_id: ShardId) -> str:
 
 
 def parse_name(name: str) -> ShardId | None:
-    """Parse a shard file name. Return None if it is not valid."""
     match = _NAME.fullmatch(name)
     if match is None:
         return None
@@ -201,10 +199,7 @@ def decode_prefix(data: Buffer) -> ShardPrefix:
 
 
 def check_identity(prefix: ShardPrefix, expected: ShardId, file_bytes: int) -> None:
-    """Raise `CorruptShard` unless the file has the expected shard ID and size.
-
-    This detects misdirected writes, and files that were truncated or extended.
-    """
+    """Raise `CorruptShard` unless the file has the expected shard ID and size. Detects misdirected and truncated writes."""
     if prefix.header.shard_id != expected:
         raise CorruptShard(
             "shard file contains a different shard",
@@ -234,7 +229,6 @@ def check_chunks(prefix: ShardPrefix, *, first_chunk: int, data: Buffer) -> None
 
 
 def _digests(data: memoryview) -> bytes:
-    """Return the concatenated checksums of the chunks of `data`."""
     return b"".join(
         [_digest(data[start : start + CHUNK_BYTES]) for start in range(0, len(data), CHUNK_BYTES)]
     )

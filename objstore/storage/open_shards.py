@@ -156,7 +156,6 @@ def _pread(fd: int, size: int, offset: int, flags: int = 0) -> memoryview:
 
 
 def _verified(prefix: ShardPrefix, chunks: memoryview, start: int, stop: int) -> memoryview:
-    """Verify the chunks that hold a range, and return the range."""
     first_chunk, skipped = divmod(start, CHUNK_BYTES)
     end = skipped + stop - start
     if stop > prefix.header.payload_bytes or end > len(chunks):
@@ -208,7 +207,6 @@ class OpenShards:
         evicted.clear()
 
     def drop(self, shard_ids: Iterable[ShardId]) -> None:
-        """Evict files that were deleted or failed a read."""
         dropped = []
         with self._lock:
             for shard_id in shard_ids:

@@ -146,12 +146,10 @@ class PosixDrive:
 
     @property
     def failure(self) -> str:
-        """The write error that the drive has had, or "" if there was none."""
         return self._shards.failure
 
     @property
     def is_disabled(self) -> bool:
-        """Whether a failed fsync has disabled the drive until it is reopened."""
         return self._shards.is_disabled
 
     def retire(self, cause: str) -> None:
@@ -166,7 +164,6 @@ class PosixDrive:
 
     @property
     def is_suspended(self) -> bool:
-        """Whether calls fail immediately because the drive hangs."""
         return bool(self._suspension)
 
     def suspend(self, cause: str) -> None:
@@ -338,10 +335,8 @@ def is_served(directory: Path) -> bool:
 
 def _lock(directory: Path) -> int:
     """Lock a directory's identity file and return the descriptor. Raises `DriveUnavailable`."""
-    for access in (
-        os.O_RDONLY,
-        os.O_RDWR,
-    ):  # network filesystems need write access for an exclusive lock
+    # Network filesystems need write access for an exclusive lock.
+    for access in (os.O_RDONLY, os.O_RDWR):
         fd = os.open(directory / IDENTITY_NAME, access | os.O_CLOEXEC)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

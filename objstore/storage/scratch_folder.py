@@ -29,7 +29,6 @@ class ScratchFolder:
         self.path, self._lock = _make()
 
     def close(self) -> None:
-        """Remove the folder and its contents."""
         _remove(self.path, self._lock)
 
 

@@ -136,7 +136,6 @@ class ShardDirectory:
 
     @property
     def is_disabled(self) -> bool:
-        """Whether all operations fail until the directory is reopened."""
         return bool(self._failure)
 
     def disable(self, cause: str) -> None:
@@ -211,7 +210,6 @@ class ShardDirectory:
             raise
 
     def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
-        """Return a verified range of a shard, which may be in the trash."""
         self._check_identity_if_due()
         stop = start + length
         opened = self._open_shards.get(shard_id)
@@ -274,7 +272,6 @@ class ShardDirectory:
 
     @property
     def open_files_count(self) -> int:
-        """Number of files in the open file cache."""
         return len(self._open_shards)
 
     def close_idle(self) -> None:
@@ -348,9 +345,8 @@ class ShardDirectory:
         try:
             with os.scandir(self.trash) as entries:
                 for entry in entries:
-                    if (
-                        entry.is_dir()
-                    ):  # not ours: a NAS may put an index folder into every directory
+                    # Not ours: a NAS may put an index folder into every directory.
+                    if entry.is_dir():
                         continue
                     status = entry.stat()
                     if deleted_before is None or status.st_mtime_ns < deleted_before * _NS_PER_MS:
@@ -366,7 +362,6 @@ class ShardDirectory:
         return TrashReport(count, size)
 
     def trash_bytes(self) -> int:
-        """Return the size of the files that `purge_trash` can remove."""
         self.check_in_service()
         size = 0
         try:
@@ -379,7 +374,6 @@ class ShardDirectory:
         return size
 
     def list_names(self, directory: int) -> tuple[str, ...]:
-        """Return the names in one fan-out directory, sorted."""
         self.check_in_service()
         try:
             return tuple(sorted(os.listdir(self._shards / f"{directory:02x}")))  # noqa: PTH208 -- names, no paths

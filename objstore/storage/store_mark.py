@@ -60,7 +60,6 @@ def read_mark(directory: Path, drive: DriveId) -> tuple[StoreMark, bool] | None:
 
 
 def write_mark(directory: Path, mark: StoreMark, system: System = SYSTEM) -> None:
-    """Durably write a drive's store mark. Raises `OSError`."""
     inode = (directory / IDENTITY_NAME).stat().st_ino
     record = _MarkFile(_FORMAT_VERSION, inode, mark, _checksum(mark, inode))
     data = msgspec.json.format(msgspec.json.encode(record), indent=2) + b"\n"

@@ -37,7 +37,6 @@ class System:
         return os.open(directory, machine.UNNAMED | os.O_WRONLY | os.O_CLOEXEC, _FILE_MODE)
 
     def open_named(self, path: Path) -> int:
-        """Create a file exclusively and open it for writing."""
         flags = os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC
         return os.open(path, flags, _FILE_MODE)
 
@@ -82,7 +81,6 @@ class System:
         os.ftruncate(fd, size_bytes)
 
     def sync(self, fd: int) -> None:
-        """Fsync a file or directory."""
         os.fsync(fd)
 
     def link_unnamed(self, fd: int, path: Path) -> None:
@@ -109,7 +107,6 @@ class System:
         os.unlink(path)  # noqa: PTH108 -- consistent with `rename`
 
     def make_directory(self, path: Path) -> None:
-        """Create a directory with mode 0700."""
         os.mkdir(path, _DIRECTORY_MODE)  # noqa: PTH102 -- consistent with `rename`
 
     def close(self, fd: int) -> None:

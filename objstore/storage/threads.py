@@ -34,7 +34,6 @@ class ThreadCall(Generic[T]):
         self._on_end = on_end
 
     def run(self) -> None:
-        """Execute the call on the current thread."""
         if self.future.done():
             self.skip()
             return
@@ -47,7 +46,6 @@ class ThreadCall(Generic[T]):
             self._report(self.future.set_result, result)
 
     def skip(self) -> None:
-        """Cancel the call without executing it."""
         self._report(self.future.cancel, None)
 
     def _report(self, settle: Callable[[Any], object], outcome: object) -> None:

@@ -32,7 +32,6 @@ class Connectivity:
         return node == other or not (other in self._down[node] or other in self.cut_from(node))
 
     def cut_from(self, node: NodeId) -> Collection[NodeId]:
-        """Return the reporting nodes to which a node has no working link."""
         return self._cuts.get(node, ())
 
     def cut_links(self) -> set[tuple[NodeId, NodeId]]:

@@ -93,14 +93,12 @@ class Coordinator:
         self._ready_transfers: dict[PartitionId, ReplicaId] = {}
 
     def change_layout(self, layout: Layout) -> None:
-        """Switch to a new ring or electorate."""
         if layout.ring_version != self.layout.ring_version:
             self._members.clear()
             self._decided_at = float("-inf")
         self.layout = layout
 
     def record_report(self, report: NodeReport, now: float) -> None:
-        """Record a node's periodic report."""
         node = report.node_id
         if node in self._reports and now - self._reports[node][0] > CUT_S:
             # The node was down, which explains its broken links so far.

@@ -128,7 +128,6 @@ class CoordinatorDriver:
             await self._control.get(PROBE_KEY)
 
     async def run_jobs(self, jobs: Sequence[CoordinatorJob]) -> None:
-        """Run each coordinator job once, if this node is the coordinator."""
         if self._term is not None:
             store = TermStore(self._control, self._term)
             for job in jobs:

@@ -43,7 +43,6 @@ _CODEC: Final = RecordCodec(CoordinatorRecord, version=1)
 
 
 def coordinator_in(value: bytes) -> NodeId:
-    """Decode the coordinator's node ID from its control store record."""
     return _CODEC.decode(value).node_id
 
 

@@ -26,7 +26,6 @@ class Layout:
 
     @classmethod
     def of(cls, ring: Ring, homes: Mapping[ReplicaId, NodeId], removed: Collection[NodeId]) -> Self:
-        """Return the layout for the newest ring."""
         return cls(
             ring.version,
             frozenset(member.node for member in ring.members if member.node not in removed),

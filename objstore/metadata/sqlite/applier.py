@@ -84,20 +84,17 @@ class Applier:
             result = apply(self.state, command, is_cluster_entry=self.is_cluster_entry)
         except REJECTIONS as error:
             if self.state.change_count != before:
-                raise InvariantError("a command was refused after its first write") from error
+                raise InvariantError("a command was rejected after its first write") from error
             self.reject(command, error)
             return error
         self._results.stage(command.op_id, result)
         return result
 
     def reject(self, command: Command, error: ObjstoreError) -> None:
-        """Record an error as the result of a command."""
         self._results.stage(command.op_id, Refused(*error.to_parts()))
 
     def finish_entry(self, index: int, at: Instant) -> None:
-        """Finish a log entry: store its results, and update the applied index and state hash. Call `state.flush` before
-        COMMIT.
-        """
+        """Store a log entry's results, and update the applied index and state hash. Call `state.flush` before COMMIT."""
         state = self.state
         state.applied = index
         record = self._results.write(index, at)

@@ -40,10 +40,7 @@ class Owner(NamedTuple):
 def owners_of(
     path: Path, partitions: Collection[PartitionId], data_ids: Collection[DataId]
 ) -> Iterator[tuple[Owner, DataId]]:
-    """Yield the objects and uploads that refer to these data IDs, with each such ID.
-
-    Reads every row of the partitions, and skips damaged ones.
-    """
+    """Yield the objects and uploads that refer to these data IDs, with each ID. Scans all rows, and skips damaged ones."""
     with closing(open_catalog_reader(path)) as connection:
         for partition in partitions:
             with suppress(apsw.CorruptError, UnicodeDecodeError):

@@ -93,7 +93,6 @@ _OF_BUCKET: Final = sorted(
     key=lambda table: not table.has_inline,
 )
 _NUMBERED: Final = [table for table in _TABLES.values() if "partition" in table.columns]
-"""Tables that have a `partition` column."""
 _OF_PARTITION: Final = [
     table
     for table in _TABLES.values()
@@ -315,7 +314,6 @@ class SnapshotStage:
 
 
 def _present(connection: apsw.Connection, tables: Sequence[_Table]) -> list[_Table]:
-    """Return those of the tables that exist in the file's format version."""
     found = format_of(connection)
     return [table for table in tables if table.file_format <= found]
 

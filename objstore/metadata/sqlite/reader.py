@@ -142,9 +142,7 @@ class CatalogReader:
         partition: PartitionId,
         names: Sequence[tuple[ObjectKey, VersionId]],
     ) -> list[ObjectVersion | None]:
-        """Look up several versions by key and ID. Current ones are read in one transaction, which is faster than `find` for
-        each.
-        """
+        """Look up several versions by key and ID. Current ones share a transaction, which is faster than repeated `find`."""
         terms = [(key, bucket_id, partition) for key, _ in names]
         with self._connection:
             rows: list[Any] = self._connection.executemany(sql.FIND_CURRENT, terms).fetchall()
@@ -230,9 +228,7 @@ class CatalogReader:
         return [self._listed_upload(*row) for row in rows]
 
     def _listed_upload(self, key: ObjectKey, record: bytes, upload_id: UploadId) -> Row:
-        """Return an upload's listing row. One with a corrupt record is listed without attributes, so that a client can abort
-        it.
-        """
+        """Return an upload's listing row. A corrupt one is listed without attributes, so that a client can abort it."""
         if decode_unless_lost(self._execute, UPLOAD_CODEC, record) is None:
             unknown = CanonicalId("")
             record = UPLOAD_CODEC.encode(Upload(upload_id, key, Instant(0), unknown, unknown))
@@ -300,7 +296,6 @@ class CatalogReader:
     def changes(
         self, bucket_id: BucketId, partition: PartitionId, after: int, limit: int
     ) -> LogPage:
-        """Return a page of a change log. Raises `NoSuchBucket`."""
         number = self.bucket(bucket_id, partition).number
         return read_page(self._connection, number, (bucket_id, partition), after, limit)
 

@@ -52,7 +52,6 @@ class OpResults:
         return dict(RESULTS_CODEC.decode(record))[op_id]
 
     def stage(self, op_id: bytes, outcome: Outcome) -> None:
-        """Stage a command's result for the log entry that is being applied."""
         self._staged[op_id] = outcome
 
     def write(self, index: int, at: Instant) -> bytes:

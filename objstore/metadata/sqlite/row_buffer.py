@@ -43,7 +43,6 @@ class RowBuffer:
         self._changes: list[tuple[Any, ...]] = []
 
     def clear(self) -> None:
-        """Empty the buffer, discarding unwritten changes."""
         self._known.clear()
         self._changed.clear()
         self._added.clear()
@@ -61,7 +60,6 @@ class RowBuffer:
     # --- `objects`
 
     def read_ahead(self, bucket: int, keys: Iterable[bytes]) -> None:
-        """Prefetch the current rows of many keys with few statements."""
         known = self._known
         missing = [key for key in dict.fromkeys(keys) if (bucket, key) not in known]
         for chunk in _chunks(missing):
@@ -102,7 +100,6 @@ class RowBuffer:
         self._changes.append((bucket, *row))
 
     def write_changes(self) -> None:
-        """Flush only the buffered change log rows."""
         self._run(sql.ADD_CHANGE_ROWS, (), self._changes)
         self._changes.clear()
 

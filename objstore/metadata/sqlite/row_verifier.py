@@ -44,7 +44,6 @@ __all__ = [
 ]
 
 READ_ERRORS: Final = (Corrupt, apsw.Error, ValueError, TypeError)
-"""The exceptions that reading a damaged database can raise."""
 WRONG_INLINE_ID: Final = ("the inline data is missing", "the inline data belongs to another object")
 """Error messages for a row whose `inline_id` does not refer to its own data."""
 OBJECT_TABLES: Final = ("parts", "uploads", "objects", "versions")

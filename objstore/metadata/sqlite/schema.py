@@ -39,7 +39,6 @@ __all__ = ["METADATA", "ddl", "generated_files"]
 
 METADATA: Final = MetaData()
 REPLICA_METADATA: Final = MetaData()
-"""The additional tables of a replicated catalog."""
 
 
 @compiles(PrimaryKeyConstraint, "sqlite")
@@ -290,12 +289,10 @@ REPLICA_LOG: Final = _clustered(
 
 
 def _format(table: Table) -> int:
-    """Return the file format that introduced a table."""
     return int(table.info.get("format", BASE_FORMAT))
 
 
 def ddl(tables: Iterable[Table], *, if_not_exists: bool = False) -> str:
-    """Return the statements that create the tables."""
     dialect = sqlite.dialect()
     statements = []
     for table in tables:

@@ -274,7 +274,6 @@ class SqlState:
         return self._rows.current(bucket.number, key)
 
     def read_ahead(self, bucket: BucketPartition, keys: Iterable[ObjectKey]) -> None:
-        """Prefetch the current versions of keys that upcoming commands will read."""
         self._rows.read_ahead(bucket.number, keys)
 
     def newest_noncurrent(self, bucket: BucketPartition, key: ObjectKey) -> VersionRow | None:

@@ -266,7 +266,7 @@ READ_REPAIRS: Final = (
     "WHERE partition=? AND (since, data_id, part)>(?,?,?) ORDER BY since, data_id, part LIMIT ?"
 )
 
-# --- listings of several bucket partitions at once
+# --- listings of several bucket partitions in one query
 #
 # Parameters: ?1 first key, ?2 position within that key, ?3 upper bound, ?4 limit, then one number for each bucket partition.
 # Every term is read in the order of its primary key, so SQLite merges the terms lazily and reads no more rows than it returns.

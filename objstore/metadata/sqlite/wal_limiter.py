@@ -97,9 +97,7 @@ class WalLimiter:
         return self._pages * self._page_bytes - self._free_pages.reclaimable_bytes
 
     def maintain(self, has_writes: Callable[[], bool]) -> None:
-        """Run idle maintenance: checkpoint, reclaim free pages until a write arrives, restore the ballast. Raises
-        `apsw.Error`.
-        """
+        """When idle: checkpoint, reclaim free pages until a write arrives, and restore the ballast. Raises `apsw.Error`."""
         self.restart()
         self.reclaim(has_writes)
         self._ballast.allocate_if_due()
@@ -127,16 +125,11 @@ class WalLimiter:
         self._reset(apsw.SQLITE_CHECKPOINT_TRUNCATE)
 
     def restart(self) -> bool:
-        """Checkpoint the whole WAL but keep its blocks, so that the next commit reuses them.
-
-        Return whether that freed space in the WAL. Raises `apsw.Error`.
-        """
+        """Checkpoint the whole WAL but keep its blocks for reuse. Return whether that freed space. Raises `apsw.Error`."""
         return not self.is_empty and self._reset(apsw.SQLITE_CHECKPOINT_RESTART)
 
     def free_space(self) -> bool:
-        """On a full drive, free space by a checkpoint or by releasing the ballast. Return whether to retry. Raises
-        `apsw.Error`.
-        """
+        """On a full drive, checkpoint or release the ballast. Return whether a retry may succeed. Raises `apsw.Error`."""
         if self.restart():
             return True
         if not self._ballast.release():

@@ -55,7 +55,6 @@ def open_bucket(state: CatalogState, command: OpenShard) -> Done:
 
 
 def close_bucket(state: CatalogState, command: CloseShard) -> Done:
-    """Close an empty bucket partition to writes, and abort its open uploads."""
     bucket = state.bucket(command.bucket_id)
     if bucket is None:
         raise NoSuchBucket
@@ -83,7 +82,6 @@ def reopen_bucket(state: CatalogState, command: ReopenShard) -> Done:
 
 
 def drop_bucket(state: CatalogState, command: DropShard) -> Done:
-    """Remove a closed bucket partition. Does nothing if it does not exist."""
     bucket = state.bucket(command.bucket_id)
     if bucket is not None:
         if bucket.is_open:
@@ -105,7 +103,6 @@ def set_versioning(state: CatalogState, bucket: BucketPartition, command: SetVer
 
 
 def fence_bucket(state: CatalogState, bucket: BucketPartition, command: FenceShard) -> Done:
-    """Fence an empty bucket partition for one DeleteBucket attempt."""
     usage = bucket.usage
     if usage.versions or usage.delete_markers or (usage.uploads and command.spares_uploads):
         raise BucketNotEmpty
@@ -127,7 +124,6 @@ def unfence_bucket(state: CatalogState, bucket: BucketPartition, command: Unfenc
 
 
 def drop_fenced_bucket(state: CatalogState, command: DropFencedShard) -> Done:
-    """Remove a fenced bucket partition. Repeating this changes nothing."""
     bucket = state.bucket(command.bucket_id)
     if bucket is None:
         return DONE

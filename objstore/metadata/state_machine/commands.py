@@ -552,7 +552,6 @@ AnyCommand: TypeAlias = (
     | MergeVersion
     | MarkReplication
 )
-"""The union of all commands, for decoding log entries."""
 GROWING: Final = (PutVersion, MergeVersion, PutPart, CreateUpload, SetTags, UpdateAttributes)
 """Commands that add data. They are rejected early on a nearly full drive, to leave space for deletes."""
 COMMAND_BYTES: Final = 512

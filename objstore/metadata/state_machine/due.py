@@ -164,9 +164,8 @@ class KeySchedule:
         if rows[-1] is None:
             state.remove_due(bucket, self._key, VERSION, version_id)
         if self.rules is not None and bucket.versioning is not Versioning.UNSET:
-            first = int(
-                current is None
-            )  # Without a current object, the newest row is the current marker.
+            # Without a current object, the newest row is the current marker.
+            first = int(current is None)
             positions = [0, first, *(first + count for count in self.rules.retained_counts)]
             newest = state.newest_noncurrents(bucket, self._key, positions[-1] + 1)
             rows += [newest[position] for position in positions if position < len(newest)]

@@ -34,7 +34,6 @@ replace = msgspec.structs.replace
 
 
 def forget_garbage(state: CatalogState, command: ForgetGarbage) -> Done:
-    """Remove entries from the GC queue. Missing entries are ignored."""
     state.remove_garbage(command.sequences)
     return DONE
 
@@ -113,10 +112,7 @@ def _change(
     command: MoveShards | ReplaceExtent,
     change: Callable[[Extent], Extent],
 ) -> Extent | None:
-    """Update the extent that a command refers to, and its entry in the repair queue.
-
-    Return the previous extent, or None if the version or part no longer refers to it.
-    """
+    """Update a command's extent and its repair queue entry. Return the old extent, or None if it is no longer referenced."""
     found = (
         _change_in_version(state, bucket, command, change)
         if command.upload_id is None

@@ -82,7 +82,6 @@ def merge_version(state: CatalogState, bucket: BucketPartition, command: MergeVe
 def find_row(
     state: CatalogState, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
 ) -> VersionRow | None:
-    """Return a version or delete marker by its ID."""
     current = state.current(bucket, key)
     if current is not None and current.version_id == version_id:
         return current
@@ -90,7 +89,6 @@ def find_row(
 
 
 def store_row(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:
-    """Replace the row of an existing version."""
     current = state.current(bucket, ObjectKey(row.key))
     if current is not None and current.version_id == row.version_id:
         state.put_current(bucket, row)

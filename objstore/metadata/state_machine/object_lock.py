@@ -42,7 +42,6 @@ def check_lockable(bucket: BucketPartition) -> None:
 def check_removable(
     bucket: BucketPartition, version: ObjectVersion, now: Instant | None, *, bypass_governance: bool
 ) -> None:
-    """Raise `ObjectLocked` for a protected version."""
     if version.is_delete_marker or not has_object_lock(bucket):
         return
     if is_protected(version.lock, now or _NO_TIME, bypass_governance=bypass_governance):

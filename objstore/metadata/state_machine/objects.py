@@ -311,7 +311,6 @@ def set_tags(state: CatalogState, bucket: BucketPartition, command: SetTags) -> 
 def update_attributes(
     state: CatalogState, bucket: BucketPartition, command: UpdateAttributes
 ) -> Written:
-    """Replace the attributes that the command sets."""
     values = ((name, getattr(command, name, None)) for name in ObjectAttributes.__struct_fields__)
     changes = {name: value for name, value in values if value is not None}
     return _update(state, bucket, command, changes)
@@ -320,7 +319,6 @@ def update_attributes(
 def set_lock(
     state: CatalogState, bucket: BucketPartition, command: SetRetention | SetLegalHold
 ) -> Written:
-    """Change the retention or the legal hold of a version."""
     row, _ = _find(state, bucket, command.key, command.version_id)
     lock = changed_lock(bucket, version_of(row).lock, command)
     return _update(state, bucket, command, {"lock": lock})
@@ -368,12 +366,10 @@ def check_fence(state: CatalogState, extent: Extent) -> None:
 
 
 def has_lost_shards(extent: Extent) -> bool:
-    """Return whether any shard of the extent is recorded as missing."""
     return any(shard.drive is None for shard in extent.misplaced)
 
 
 def key_text(key: ObjectKey) -> str:
-    """Decode a key for use in error messages."""
     return key.decode("utf-8", "replace")
 
 

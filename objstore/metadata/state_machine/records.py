@@ -155,7 +155,6 @@ class RepairItem(NamedTuple):
 
     @property
     def position(self) -> RepairPosition:
-        """The entry's sort key in the partition's repair queue."""
         return self.since, self.extent.data_id, self.extent.part
 
 

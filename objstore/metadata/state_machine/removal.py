@@ -31,9 +31,7 @@ _UNKNOWN_LOCK: Final = (
 
 
 def version_unless_lost(bucket: BucketPartition, row: VersionRow) -> ObjectVersion | None:
-    """Decode a row's version, or return None if its record is damaged beyond repair. Raises `CorruptRecord` if it is
-    repairable.
-    """
+    """Decode a row's version; None if its record is damaged beyond repair. Raises `CorruptRecord` if it is repairable."""
     try:
         return version_of(row)
     except CorruptRecord:

@@ -88,6 +88,5 @@ def _create_upload(
 
 
 def _put_part(state: CatalogState, bucket: BucketPartition, command: PutPart) -> Done | None:
-    """Detect a replayed part, even after its upload was completed."""
     row = state.part(bucket, command.upload_id, command.part.number)
     return Done() if row is not None and is_same_write(row.record, command.part.body) else None

@@ -101,9 +101,8 @@ def retire(state: CatalogState, bucket: BucketPartition, row: VersionRow, at: In
     retired_at = Instant(max(at, (arrived or row.last_modified) + 1))
     sequence = state.next_sequence()
     key, version_id = ObjectKey(RETIRED + row.key), retired_id(retired_at, sequence, row.version_id)
-    if (
-        version is None
-    ):  # Retain the damaged row, so that a restore fails instead of treating the key as absent.
+    # Retain the damaged row, so that a restore fails instead of treating the key as absent.
+    if version is None:
         retired = row._replace(key=key, version_id=version_id, sequence=sequence)
     else:
         version = replace(version, key=key, version_id=version_id, sequence=sequence)

@@ -113,9 +113,7 @@ class CatalogState(Protocol):
         """Return this partition's record of a bucket, if it has one."""
         ...
 
-    def add_bucket(self, bucket_id: BucketId) -> None:
-        """Create an empty, open bucket partition."""
-        ...
+    def add_bucket(self, bucket_id: BucketId) -> None: ...
 
     def save_bucket(self, bucket: BucketPartition) -> None:
         """Persist the changes that were made to a `BucketPartition` in place."""
@@ -151,17 +149,13 @@ class CatalogState(Protocol):
 
     def due(
         self, bucket: BucketPartition, key: ObjectKey, kind: int, entry_id: str
-    ) -> DueEntry | None:
-        """Return an entry of the lifecycle due index."""
-        ...
+    ) -> DueEntry | None: ...
 
-    def put_due(self, bucket: BucketPartition, entry: DueEntry) -> None:
-        """Add or replace an entry of the lifecycle due index."""
-        ...
+    def put_due(self, bucket: BucketPartition, entry: DueEntry) -> None: ...
 
-    def remove_due(self, bucket: BucketPartition, key: ObjectKey, kind: int, entry_id: str) -> None:
-        """Remove an entry of the lifecycle due index, if it exists."""
-        ...
+    def remove_due(
+        self, bucket: BucketPartition, key: ObjectKey, kind: int, entry_id: str
+    ) -> None: ...
 
     # --- versions
 
@@ -181,9 +175,7 @@ class CatalogState(Protocol):
 
     def newest_noncurrents(
         self, bucket: BucketPartition, key: ObjectKey, limit: int
-    ) -> Sequence[VersionRow]:
-        """Return a key's noncurrent versions and delete markers, newest first."""
-        ...
+    ) -> Sequence[VersionRow]: ...
 
     def newer_times(
         self, bucket: BucketPartition, key: ObjectKey, sequence: int, limit: int
@@ -207,27 +199,19 @@ class CatalogState(Protocol):
         """Yield all versions of a given size that have no inline data. This scans the whole bucket partition."""
         ...
 
-    def put_current(self, bucket: BucketPartition, row: VersionRow) -> None:
-        """Insert or replace the current version of a key."""
-        ...
+    def put_current(self, bucket: BucketPartition, row: VersionRow) -> None: ...
 
-    def put_noncurrent(self, bucket: BucketPartition, row: VersionRow) -> None:
-        """Insert or replace a noncurrent version or a delete marker."""
-        ...
+    def put_noncurrent(self, bucket: BucketPartition, row: VersionRow) -> None: ...
 
     def remove_current(self, bucket: BucketPartition, key: ObjectKey) -> None: ...
 
-    def remove_noncurrent(self, bucket: BucketPartition, row: VersionRow) -> None:
-        """Remove a noncurrent version or a delete marker."""
-        ...
+    def remove_noncurrent(self, bucket: BucketPartition, row: VersionRow) -> None: ...
 
     def add_inline(self, data: bytes) -> int:
         """Store the data of a small object or part, and return its ID."""
         ...
 
-    def remove_inline(self, inline_id: int) -> None:
-        """Delete the data of a small object or part."""
-        ...
+    def remove_inline(self, inline_id: int) -> None: ...
 
     # --- uploads and parts
 
@@ -250,14 +234,12 @@ class CatalogState(Protocol):
         ...
 
     def part_rows(self, bucket: BucketPartition, upload_id: UploadId) -> Sequence[PartRow]:
-        """Return all parts of an upload, by number."""
+        """Return all parts of an upload, ordered by number."""
         ...
 
     def add_upload(self, bucket: BucketPartition, upload: Upload) -> None: ...
 
-    def save_upload(self, bucket: BucketPartition, upload: Upload) -> None:
-        """Replace the record of an open upload."""
-        ...
+    def save_upload(self, bucket: BucketPartition, upload: Upload) -> None: ...
 
     def touch_uploads(self, bucket: BucketPartition, key: ObjectKey) -> None:
         """Flag the open uploads of a key to record that the key was written or deleted."""
@@ -298,9 +280,7 @@ class CatalogState(Protocol):
 
     def add_finished(
         self, bucket: BucketPartition, upload_id: UploadId, finished: Finished, at: Instant
-    ) -> None:
-        """Record a completed upload, for retries."""
-        ...
+    ) -> None: ...
 
     def forget_finished(self, before: Instant) -> None:
         """Delete the records of uploads that were completed before a time, up to a limit per call."""
@@ -312,9 +292,7 @@ class CatalogState(Protocol):
         """Queue an unreferenced extent for GC, and remove it from the repair queue."""
         ...
 
-    def remove_garbage(self, sequences: Sequence[int]) -> None:
-        """Remove entries from the GC queue."""
-        ...
+    def remove_garbage(self, sequences: Sequence[int]) -> None: ...
 
     def put_repair(self, bucket: BucketPartition, item: RepairItem) -> None:
         """Add an extent to the repair queue, or update its entry."""
@@ -326,6 +304,4 @@ class CatalogState(Protocol):
         """Remove a version's entries from the repair queue, when its extent is unknown because its record is damaged."""
         ...
 
-    def remove_repair(self, data_id: DataId, part: int) -> None:
-        """Remove an extent from the repair queue."""
-        ...
+    def remove_repair(self, data_id: DataId, part: int) -> None: ...

@@ -68,7 +68,6 @@ def create_upload(state: CatalogState, bucket: BucketPartition, command: CreateU
 
 
 def put_part(state: CatalogState, bucket: BucketPartition, command: PutPart) -> Done:
-    """Add a part, replacing any part with the same number."""
     part = command.part
     body = part.body
     if type(body) is ExtentBody:
