@@ -1,4 +1,4 @@
-"""The admin API operation `GET activity`: the status of background jobs on all nodes."""
+"""The admin API operations on background jobs: `GET activity` for their status on all nodes, and `POST resume`."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.redaction import job_error
 from objstore.jobs.activity import JobActivity
+from objstore.jobs.pauses import Kind, Pauses
 from objstore.s3.dates import iso_date
 
-__all__ = ["Activity", "Job", "OtherJob", "activity_operation"]
-
+__all__ = ["Activity", "Job", "OtherJob", "activity_operation", "resume_operation"]
 
 _StandardJob: TypeAlias = Literal["repair", "rebuild", "move", "sweep", "garbage"]
 """The released API limits `Activity.jobs` to these names."""
@@ -69,4 +69,32 @@ def activity_operation(activity: JobActivity) -> Operation:
         serve=serve,
         gives=Activity,
         action="objstore:GetActivity",
+    )
+
+
+class JobsToResume(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The kinds of jobs to resume. A kind that is not paused is ignored."""
+
+    kinds: list[Kind]
+
+
+class PausedJobs(msgspec.Struct, frozen=True):
+    """The kinds of jobs that are still paused."""
+
+    paused: list[Kind]
+
+
+def resume_operation(pauses: Pauses) -> Operation:
+    async def resume(principal: AdminPrincipal, request: JobsToResume) -> PausedJobs:
+        await pauses.resume(request.kinds, principal.now)
+        return PausedJobs(pauses.paused)
+
+    return Operation(
+        method="POST",
+        path="resume",
+        meaning="Resume lifecycle, replication or notifications in a store that was restored from a backup.",
+        serve=resume,
+        takes=JobsToResume,
+        gives=PausedJobs,
+        action="objstore:ChangeCluster",
     )

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from functools import cached_property, partial
+from typing import Final, TypeVar
 
 import msgspec
 from starlette.requests import Request
@@ -12,7 +14,6 @@ from starlette.routing import Mount
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from objstore.admin.body import read_json
-from objstore.admin.disconnect import until_disconnect
 from objstore.admin.errors import ConsoleError
 from objstore.admin.openapi import describe
 from objstore.admin.operation import Operation
@@ -20,8 +21,15 @@ from objstore.admin.permissions import require
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.responses import JsonResponse
 from objstore.admin.routing import MethodRoute, strict_router
+from objstore.model.errors import ClientDisconnected
+from objstore.tasks import cancel_and_wait
 
-__all__ = ["AdminApi"]
+__all__ = ["AdminApi", "until_disconnect"]
+
+T = TypeVar("T")
+
+_GONE: Final = "gone"
+"""The `cause` that the HTTP server reports in `http.disconnect` for a closed connection."""
 
 
 class AdminApi:
@@ -71,3 +79,21 @@ async def _serve(operation: Operation, request: Request) -> Response:
     return JsonResponse(
         await (until_disconnect(request.receive, work) if operation.is_long else work())
     )
+
+
+async def until_disconnect(receive: Receive, work: Callable[[], Awaitable[T]]) -> T:
+    """Run `work` after the request body has been read. If the client disconnects, cancel it and raise `ClientDisconnected`."""
+    task = asyncio.ensure_future(work())  # noqa: TID251 - awaited below
+
+    async def watch() -> None:
+        if (await receive()).get("cause") == _GONE:
+            task.cancel()
+
+    watcher = asyncio.get_running_loop().create_task(watch())
+    try:
+        await asyncio.wait([task])
+    finally:
+        await cancel_and_wait([task, watcher])
+    if task.cancelled():
+        raise ClientDisconnected("the client disconnected before the response")
+    return task.result()

@@ -19,7 +19,6 @@ from starlette.types import Scope
 from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Nothing
 from objstore.admin.principal import AdminPrincipal, denial
-from objstore.admin.share_link import presigned_url
 from objstore.iam.directory import Directory, link_caller
 from objstore.iam.records import Kind, Share
 from objstore.iam.users import new_id, new_key
@@ -30,14 +29,18 @@ from objstore.model.objects import BucketRecord
 from objstore.observability import audit
 from objstore.policy.caller import Temporary
 from objstore.s3.dates import iso_date
+from objstore.s3.signature.canonical import canonical_query, canonical_request, encode_component
+from objstore.s3.signature.client import ClientSigner
+from objstore.s3.uris import encode_key
 from objstore.service.permits import FindVersion
 from objstore.service.registry import BucketRegistry
 from objstore.service.share_counters import Fetched, ShareCounters
 
-__all__ = ["NewShare", "ShareNamed", "ShareViews", "Shares", "ShownShare"]
+__all__ = ["NewShare", "ShareNamed", "ShareViews", "Shares", "ShownShare", "presigned_url"]
 
 _SHARES_MAX: Final = 10_000
 """Per account. Every process keeps all links in memory."""
+_ALGORITHM: Final = b"AWS4-HMAC-SHA256"
 
 
 class NewShare(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -240,3 +243,38 @@ class ShareViews:
             fetched=fetched.times,
             last_fetched=iso_date(fetched.last) if fetched.times else None,
         )
+
+
+def presigned_url(  # noqa: PLR0913 - all that a signature covers, each by its name
+    base: str,
+    bucket: str,
+    key: ObjectKey,
+    *,
+    version_id: str | None,
+    access_key: str,
+    secret: str,
+    region: str,
+    signed_at: Instant,
+    expires_s: int,
+    session_token: str = "",
+) -> str:
+    """Return a presigned GET URL. `base` is the S3 endpoint, without a path."""
+    signer = ClientSigner(access_key, secret, region=region, service="s3", now=signed_at)
+    values = {
+        b"X-Amz-Algorithm": _ALGORITHM,
+        b"X-Amz-Credential": signer.credential.encode(),
+        b"X-Amz-Date": signer.timestamp.encode(),
+        b"X-Amz-Expires": b"%d" % expires_s,
+        b"X-Amz-SignedHeaders": b"host",
+    }
+    if version_id is not None:
+        values[b"versionId"] = version_id.encode()
+    if session_token:
+        values[b"X-Amz-Security-Token"] = session_token.encode()
+    query = canonical_query((name, encode_component(value)) for name, value in values.items())
+    path = f"/{bucket}/{encode_key(key)}"
+    host = base.partition("://")[2]
+    request = canonical_request(
+        "GET", path.encode(), query, f"host:{host}\n".encode(), b"host", b"UNSIGNED-PAYLOAD"
+    )
+    return f"{base}{path}?{query.decode('ascii')}&X-Amz-Signature={signer.sign(request)}"

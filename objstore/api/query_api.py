@@ -14,7 +14,6 @@ from urllib.parse import parse_qsl
 from objstore.api.body import Receive
 from objstore.api.edge import Edge
 from objstore.api.pipeline import Pipeline
-from objstore.api.query_documents import refusal, result
 from objstore.api.respond import Send, send_reply
 from objstore.iam.actions import UNSIGNED, UnknownAction
 from objstore.iam.call import Handler, IamCall, Origin
@@ -32,6 +31,7 @@ from objstore.model.errors import (
 from objstore.model.instant import Instant
 from objstore.observability import audit
 from objstore.policy.caller import Caller
+from objstore.s3.errors import error_code
 from objstore.s3.reply import Reply
 from objstore.s3.signature import (
     Authenticated,
@@ -40,9 +40,10 @@ from objstore.s3.signature import (
     SignedParts,
     SigningKeyCache,
 )
+from objstore.s3.xml import escape_text
 from objstore.service.identities import NOBODY
 
-__all__ = ["QueryApi", "is_query_request", "read_body"]
+__all__ = ["QueryApi", "is_query_request", "read_body", "refusal", "result"]
 
 _FORM: Final = b"application/x-www-form-urlencoded"
 _SCOPE: Final = re.compile(rb"Credential=[^,&]*(?:/|%2F)(iam|sts)(?:/|%2F)aws4_request")
@@ -51,6 +52,19 @@ _METHODS: Final = frozenset({"GET", "POST"})
 _BODY_BYTES_MAX: Final = 256 * 1024
 """Room for every policy that IAM takes, encoded as a form."""
 _PARAMETERS_MAX: Final = 1000
+NAMESPACES: Final = {
+    "iam": "https://iam.amazonaws.com/doc/2010-05-08/",
+    "sts": "https://sts.amazonaws.com/doc/2011-06-15/",
+}
+_TYPE: Final = (b"Content-Type", b"text/xml")
+_CODES: Final = {
+    "InvalidAccessKeyId": "InvalidClientTokenId",
+    "AuthorizationHeaderMalformed": "IncompleteSignature",
+}
+"""The IAM error codes that replace those of S3."""
+_SERVER_ERROR: Final = 500
+_EMPTY_RESULTS: Final = frozenset({"UpdateRole"})
+"""Actions that need a result element although it is empty, because boto3 fails without one."""
 
 
 class _MissingToken(QueryRefusal):
@@ -194,3 +208,49 @@ def _parameters(body: bytes, query: bytes) -> Parameters:
     except ValueError as error:
         raise MaxMessageLengthExceeded(max_message_length_bytes=_BODY_BYTES_MAX) from error
     return Parameters(dict(reversed(pairs)))
+
+
+def result(service: str, action: str, answer: Mapping[str, Any], request_id: str) -> Reply:
+    """Render the result document of an action (s3 rule 7.1.3)."""
+    inner = _elements(answer)
+    shown = f"<{action}Result>{inner}</{action}Result>" if inner or action in _EMPTY_RESULTS else ""
+    text = (
+        f'<{action}Response xmlns="{NAMESPACES[service]}">{shown}'
+        f"<ResponseMetadata><RequestId>{request_id}</RequestId></ResponseMetadata></{action}Response>"
+    )
+    return Reply(200, [_TYPE], text.encode())
+
+
+def refusal(service: str, error: ObjstoreError, request_id: str) -> Reply:
+    """Render the error document of an action (s3 rule 7.1.4)."""
+    if isinstance(error, QueryRefusal):
+        code, status, message = error.code, error.status, error.message
+    else:
+        row = error_code(error)
+        code, status = _CODES.get(row.code, row.code), row.status
+        message = row.message if row.is_internal else error.message or row.message
+    side = "Sender" if status < _SERVER_ERROR else "Receiver"
+    text = (
+        f'<ErrorResponse xmlns="{NAMESPACES[service]}"><Error><Type>{side}</Type><Code>{code}</Code>'
+        f"<Message>{escape_text(message)}</Message></Error><RequestId>{request_id}</RequestId></ErrorResponse>"
+    )
+    return Reply(status, [_TYPE], text.encode())
+
+
+def _elements(members: Mapping[str, Any]) -> str:
+    """Render XML elements. A tuple repeats the element, and a list becomes the members of one element."""
+    return "".join(
+        f"<{name}>{_content(one)}</{name}>"
+        for name, value in members.items()
+        for one in (value if isinstance(value, tuple) else (value,))
+    )
+
+
+def _content(value: Any) -> str:
+    if isinstance(value, Mapping):
+        return _elements(value)
+    if isinstance(value, list):
+        return "".join(f"<member>{_content(member)}</member>" for member in value)
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    return escape_text(str(value))

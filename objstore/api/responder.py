@@ -5,14 +5,13 @@ from __future__ import annotations
 import base64
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
 from objstore.api.edge import Edge
-from objstore.api.event_stream import send_events
 from objstore.api.exchange import Exchange
-from objstore.api.respond import send_reply, send_stream
+from objstore.api.respond import Send, send_reply, send_stream
 from objstore.model.errors import (
     InvariantError,
     NoSuchBucket,
@@ -33,6 +32,8 @@ from objstore.service.notifications import EventStream
 from objstore.service.objects import ObjectStream
 
 __all__ = ["AuthorizedEvents", "Responder"]
+
+_PING: Final = b'{"Records":null}\n'
 
 
 class AuthorizedEvents(NamedTuple):
@@ -141,3 +142,28 @@ class Responder:
         if exchange.region is not None:
             headers.append((b"x-amz-bucket-region", exchange.region.encode("ascii")))
         return headers
+
+
+async def send_events(
+    send: Send,
+    headers: HeaderPairs,
+    stream: EventStream,
+    authorize: Callable[[], Awaitable[BucketRecord]],
+) -> int:
+    """Stream ListenBucketNotification until the client leaves, the server stops or `authorize` fails. Return the bytes sent.
+
+    Authorization is repeated for each page, so a revoked key or a changed policy ends the stream. Clients then reconnect, and
+    get the error. A line without records keeps the connection alive and detects a client that has left.
+    """
+    await send({"type": "http.response.start", "status": 200, "headers": headers})
+    sent, lines = 0, _PING
+    with suppress(ObjstoreError):
+        bucket = await authorize()
+        while True:
+            await send({"type": "http.response.body", "body": lines, "more_body": True})
+            sent += len(lines)
+            lines = await stream.read(bucket) or _PING
+            bucket = await authorize()
+    with suppress(ObjstoreError):
+        await send({"type": "http.response.body", "body": b""})
+    return sent

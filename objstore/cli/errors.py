@@ -1,16 +1,19 @@
-"""Terminal output of startup errors."""
+"""Terminal output of startup errors. A failed `cluster` command reports that nothing changed only if that is certain."""
 
 from __future__ import annotations
 
 import os
 import shutil
 import sys
+from typing import Final
 
 import click
 
 from objstore.model.startup import EXIT_STARTUP_ERROR, StartupError
 
-__all__ = ["print_startup_error"]
+__all__ = ["NodeUnavailable", "UnknownOutcome", "print_failure", "print_startup_error"]
+
+EXIT_UNKNOWN_OUTCOME: Final = 3
 
 
 def print_startup_error(error: StartupError, what: str) -> int:
@@ -41,3 +44,21 @@ def _as_typed() -> str:
         return os.path.relpath(sys.argv[0])
     except FileNotFoundError:  # the working directory was deleted
         return sys.argv[0]
+
+
+class NodeUnavailable(StartupError):
+    """The node did not run the request: it is unreachable, still starting, or too old."""
+
+
+class UnknownOutcome(StartupError):
+    """The node received the request, and then failed or did not respond in time."""
+
+
+def print_failure(error: StartupError, unchanged: str = "Nothing was changed:") -> int:
+    """Print why a command that changes the cluster failed. Return its exit code."""
+    if not isinstance(error, UnknownOutcome):
+        return print_startup_error(error, unchanged)
+    step = "check `objstore-node cluster status`, then repeat the command; repeating it is safe"
+    heading = "The command did not finish. The change may have been applied:"
+    print_startup_error(StartupError(*error.causes, next_step=step), heading)
+    return EXIT_UNKNOWN_OUTCOME

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import socket
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -15,17 +16,17 @@ from itertools import islice
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from objstore.config.addresses import parse_address, parse_network
+from objstore.config.addresses import host_names, parse_address, parse_network
 from objstore.config.kms import kms_problems
 from objstore.config.nodes import cluster_problems
 from objstore.config.settings import Secret, Settings, setting_rows
-from objstore.config.website import website_problems
 from objstore.model.limits import INLINE_BYTES_MAX, KIB, MIB
 from objstore.model.names import is_bucket_name
 from objstore.s3.public_policies import ACCESS_LEVELS
+from objstore.s3.website import ANY_DOMAIN
 from objstore.storage.layout import IDENTITY_NAME, foreign_directories
 
-__all__ = ["check"]
+__all__ = ["check", "website_problems"]
 
 _BLOCK_BYTES_MIN = 64 * KIB
 _BLOCK_BYTES_MAX = 64 * MIB
@@ -54,6 +55,7 @@ _HOST = re.compile(r"(?:[A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?", re.
 _DOMAIN = re.compile(
     r"(?:[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 )
+_WEBSITE_DOMAIN = re.compile(r"([a-z0-9]([a-z0-9-]*[a-z0-9])?\.)*[a-z]([a-z0-9-]*[a-z0-9])?")
 
 
 def check(settings: Settings) -> list[str]:
@@ -110,6 +112,21 @@ def _names(settings: Settings) -> Iterator[str]:
             yield f"issuer_key_hosts: {host!r} is not HOST or HOST:PORT"
     if not _REGION.fullmatch(settings.s3.region):
         yield f"region: {settings.s3.region!r} must consist of at most 63 of a-z, 0-9 and -"
+
+
+def website_problems(settings: Settings) -> Iterator[str]:
+    """Yield a message for each website domain that is malformed, or that is a name of the S3 API or the console."""
+    listen = settings.listen
+    try:
+        names = host_names(listen, machine=socket.gethostname())
+        console = parse_address(listen.console_address or ":0").host.lower()
+    except ValueError:
+        return  # The rule for addresses reports it.
+    for domain in listen.website_domains:
+        if domain != ANY_DOMAIN and not _WEBSITE_DOMAIN.fullmatch(domain):
+            yield f"website_domains: {domain!r} is not a domain name in lower case, without a scheme or port"
+        elif domain in {*names.domains, *names.own, console}:
+            yield f"website_domains: {domain!r} is a name of the S3 API or the console; use another, such as web.{domain}"
 
 
 def _buckets(settings: Settings) -> Iterator[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hmac
 import secrets
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -20,7 +21,6 @@ from objstore.admin.permissions import menu_of
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.responses import JsonResponse
 from objstore.console.cookies import Cookies, Session
-from objstore.console.login_throttle import LoginThrottle
 from objstore.console.openid import OpenId
 from objstore.console.origin_checks import require_own_origin, require_page
 from objstore.console.revoked_sessions import RevokedSessions
@@ -31,7 +31,7 @@ from objstore.policy.caller import Caller
 from objstore.s3.dates import iso_date
 from objstore.service.identities import Identities
 
-__all__ = ["LASTS_MS", "Sessions", "SignedIn"]
+__all__ = ["LASTS_MS", "LoginThrottle", "Sessions", "SignedIn"]
 
 LASTS_MS: Final = 12 * 3_600_000
 _IDLE_MS: Final = 3_600_000
@@ -39,6 +39,36 @@ _RENEWED_MS: Final = 300_000
 """The cookie's time of last use is renewed at most this often."""
 _log = structlog.get_logger("objstore.console")
 _WRONG: Final = "Incorrect access key or secret key."
+_DELAY_S_MIN: Final = 0.25
+_DELAY_S_MAX: Final = 4.0
+_FORGOTTEN_MS: Final = 15 * 60 * 1000
+_PAIRS_MAX: Final = 10_000
+
+
+class _Failures(NamedTuple):
+    times: int
+    last: Instant
+
+
+class LoginThrottle:
+    """Delays failed logins exponentially, per access key and client address. A correct secret is never delayed or locked out."""
+
+    def __init__(self) -> None:
+        self._failures: OrderedDict[tuple[str, str], _Failures] = OrderedDict()
+
+    def failed(self, access_key: str, peer: str, now: Instant) -> float:
+        """Record a failure, and return the delay of its response in seconds."""
+        pair = (access_key[:128], peer)
+        before = self._failures.pop(pair, _Failures(0, now))
+        count = 1 if now - before.last > _FORGOTTEN_MS else before.times + 1
+        self._failures[pair] = _Failures(count, now)
+        if len(self._failures) > _PAIRS_MAX:
+            self._failures.popitem(last=False)
+        return float(min(_DELAY_S_MAX, _DELAY_S_MIN * 2 ** min(count - 1, 10)))
+
+    def succeeded(self, access_key: str, peer: str) -> None:
+        """Forget the failures."""
+        self._failures.pop((access_key[:128], peer), None)
 
 
 class SignedIn(NamedTuple):

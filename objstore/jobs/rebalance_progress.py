@@ -7,9 +7,9 @@ from typing import Final
 import msgspec
 
 from objstore.cluster.control.store import ControlStore
-from objstore.jobs.checkpoints import Checkpoint, last_checkpoint, save_checkpoint
 from objstore.model.names import NodeId
 from objstore.model.plural import counted
+from objstore.model.versioned import RecordCodec
 
 __all__ = [
     "THROTTLE_DEFAULT",
@@ -23,7 +23,22 @@ __all__ = [
 
 KIND: Final = "move"
 THROTTLE_DEFAULT: Final = 50
-_PACE: Final = "data/pace"
+_THROTTLE: Final = "data/pace"
+JOBS: Final = "jobs/"
+
+
+class Checkpoint(msgspec.Struct, frozen=True, array_like=True):
+    """The stored envelope of `MoveProgress`: the item `jobs/move-<ring version>`."""
+
+    kind: str
+    node_id: NodeId = NodeId("")
+    """The node that wrote the checkpoint."""
+    position: bytes = b""
+    """`MoveProgress` as JSON."""
+    is_done: bool = False
+
+
+_CODEC: Final = RecordCodec(Checkpoint, version=1)
 
 
 class MoveProgress(msgspec.Struct, frozen=True, kw_only=True):
@@ -61,23 +76,23 @@ def obstacle(progress: MoveProgress | None, ring_version: int, throttle: int) ->
 
 async def note_progress(control: ControlStore, node: NodeId, progress: MoveProgress) -> None:
     checkpoint = Checkpoint(KIND, node, msgspec.json.encode(progress), progress.is_done)
-    await save_checkpoint(control, progress.ring_version, checkpoint)
+    await control.put(f"{JOBS}{KIND}-{progress.ring_version:08d}", _CODEC.encode(checkpoint))
 
 
 async def read_progress(control: ControlStore) -> MoveProgress | None:
-    """Return how far the latest move is; None where there was none."""
-    checkpoint = await last_checkpoint(control, KIND)
-    if checkpoint is None:
+    """Return the progress of the latest rebalance, or None if there was none."""
+    items = await control.list(f"{JOBS}{KIND}-")
+    if not items:
         return None
-    return msgspec.json.decode(checkpoint.position, type=MoveProgress)
+    return msgspec.json.decode(_CODEC.decode(items[-1].value).position, type=MoveProgress)
 
 
 async def read_throttle(control: ControlStore) -> int:
     """Return the rebalancer's duty cycle in percent."""
-    item = await control.get(_PACE)
+    item = await control.get(_THROTTLE)
     return THROTTLE_DEFAULT if item is None else int(item.value)
 
 
-async def set_throttle(control: ControlStore, pace: int) -> None:
+async def set_throttle(control: ControlStore, percent: int) -> None:
     """Set the rebalancer's duty cycle in percent. It applies from the next extent on."""
-    await control.put(_PACE, b"%d" % pace)
+    await control.put(_THROTTLE, b"%d" % percent)

@@ -21,11 +21,11 @@ from objstore.policy.caller import Caller
 from objstore.policy.decision import ApplicablePolicies, Decision, decide
 from objstore.policy.document import compile_bucket_policy
 from objstore.policy.principals import bind_principals
-from objstore.policy.statement import AuthorizationRequest, Policy, Statement
+from objstore.policy.statement import AuthorizationRequest, Policy, Principal, Statement
 from objstore.s3.acl import WITH_LISTS, lists_of, owner_of, takes_acls
 from objstore.s3.auth_context import AuthorizationContext, Fact, FactAway, actions_of, resource_of
 from objstore.s3.operation import Access
-from objstore.s3.request_payment import require_payer
+from objstore.s3.request import S3Request
 
 __all__ = [
     "Refusal",
@@ -45,6 +45,7 @@ __all__ = [
 _PUBLIC: Final = Access.PUBLIC
 _BATCHES: Final = ("DeleteObjects", "MergeVersions")
 _ACCOUNT_ID: Final = re.compile(r"[0-9]{12}", re.ASCII)
+_PAYER: Final = "x-amz-request-payer"
 
 
 class Refusal(Exception):
@@ -248,3 +249,16 @@ def check_expected_owner(expected: str | None, bucket: BucketRecord) -> None:
         raise InvalidBucketOwnerAccountId
     if expected != bucket.owner_account:
         raise AccessDenied
+
+
+def require_payer(bucket: BucketRecord, principal: Principal, request: S3Request) -> None:
+    """Requester Pays: deny anonymous callers, and other accounts unless they accept the charges. Nothing is billed."""
+    if principal.account == bucket.owner or principal.is_administrator:
+        return
+    if not bucket.has_configuration("requestPayment"):
+        return
+    if not principal.account:
+        raise AccessDenied("Anonymous access to a Requester Pays bucket is not allowed.")
+    payer = request.headers.get(_PAYER) or request.query.get(_PAYER) or ""
+    if payer.lower() != "requester":
+        raise AccessDenied(f"This is a Requester Pays bucket. Send the header {_PAYER}: requester.")

@@ -20,8 +20,8 @@ from objstore.jobs.clock_guard import ClockGuard
 from objstore.jobs.metrics_history import History
 from objstore.observability.health import Readiness
 from objstore.server.backends.interface import Backend
+from objstore.server.jobs import restore_windows
 from objstore.server.request_path import RequestPath
-from objstore.server.restore import restore_windows
 from objstore.service.failed_events import FailedEvents
 from objstore.service.imports import ImportReports
 

@@ -1,27 +1,29 @@
-"""The list of a node's background jobs."""
+"""The construction of a node's background jobs."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
+from typing import TYPE_CHECKING, cast
 
 from objstore.bucket_replication.consumer import BucketReplicationConsumer, ReplicationParts
 from objstore.drives.capacity import CapacityJob
+from objstore.integrity.scrub.parts import ScrubParts
+from objstore.integrity.scrub.service import Scrub
 from objstore.jobs.bucket_recovery import BucketRecovery
-from objstore.jobs.change_consumer import ChangeConsumer
 from objstore.jobs.change_log import ChangeLogJob, ChangeLogParts
 from objstore.jobs.data_ring import DataRingJob
-from objstore.jobs.drive_gauges import DriveGauges
+from objstore.jobs.gauges import DriveGauges, ImportGauges, RepairGauges
 from objstore.jobs.gc import GarbageCollector, TrashPurger
 from objstore.jobs.idle_uploads import IdleUploadJob
-from objstore.jobs.import_gauges import ImportGauges
+from objstore.jobs.inventory import InventoryJob, InventorySources
 from objstore.jobs.job import Job
 from objstore.jobs.lifecycle import LifecycleContext, LifecycleJob, lifecycle_gauges
 from objstore.jobs.notifications import NotificationConsumer
 from objstore.jobs.pauses import Pauses
+from objstore.jobs.pitr import RestoreJob, RestoreParts, RestoreWindowGauges
 from objstore.jobs.rebalance import Rebalancer
 from objstore.jobs.rebuild import Rebuilder
 from objstore.jobs.repair import Repairer
-from objstore.jobs.repair_gauges import RepairGauges
 from objstore.jobs.rewrap import RewrapJob
 from objstore.jobs.share_counters import ShareCounterJob
 from objstore.jobs.sweep import Places, Sweeper, SweepSettings
@@ -29,14 +31,19 @@ from objstore.jobs.transitions import TransitionJob
 from objstore.jobs.usage_history import UsageSampler
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.model.instant import Instant
+from objstore.observability.health import Readiness
 from objstore.observability.metrics import Gauge
 from objstore.server.backends.interface import Backend
-from objstore.server.reports import inventory_job
-from objstore.server.request_path import RequestPath
-from objstore.server.restore import restore_jobs
+from objstore.server.request_path import RequestPath, object_delivery
 from objstore.service.imports import ImportReports
+from objstore.service.pitr.capacity import RestoreCapacity
+from objstore.service.pitr.master_keys import MasterKeyCheck
+from objstore.service.pitr.window import RestoreWindows
 
-__all__ = ["node_jobs"]
+if TYPE_CHECKING:
+    from objstore.server.backends.single import SingleBackend
+
+__all__ = ["node_jobs", "open_scrub", "restore_windows"]
 
 
 def node_jobs(
@@ -94,8 +101,8 @@ def node_jobs(
         ),
         _change_log_job(backend, path, trusted_now, pauses),
         RewrapJob(control, registry, path.gateway.catalog, path.gateway.keys, ids, clock),
-        *restore_jobs(path),
-        inventory_job(path.gateway),
+        *_restore_jobs(path),
+        _inventory_job(path),
         BucketRecovery(control, registry, clock),
         UsageSampler(control, registry, catalog, clock),
         ShareCounterJob(path.gateway.fetches),
@@ -108,8 +115,18 @@ def node_jobs(
     ]
 
 
-def _change_consumers(path: RequestPath) -> list[ChangeConsumer]:
-    return [NotificationConsumer(path.gateway.services.configurations, path.gateway.targets)]
+def _inventory_job(path: RequestPath) -> Job:
+    gateway = path.gateway
+    sources = InventorySources(
+        path.parts.control,
+        gateway.registry,
+        gateway.catalog,
+        gateway.services.lifecycle,
+        object_delivery(gateway),
+        path.parts.clock,
+        gateway.services.bucket_replication.status,
+    )
+    return InventoryJob(sources)
 
 
 def _change_log_job(
@@ -137,7 +154,8 @@ def _change_log_job(
         parts.ids,
         parts.clock,
     )
-    return ChangeLogJob(parts, [*_change_consumers(path), BucketReplicationConsumer(sending)])
+    notifications = NotificationConsumer(services.configurations, path.gateway.targets)
+    return ChangeLogJob(parts, [notifications, BucketReplicationConsumer(sending)])
 
 
 def _lifecycle_jobs(
@@ -182,3 +200,75 @@ def _backend_gauges(backend: Backend) -> Iterator[Gauge]:
         "1 if this node is connected to etcd; always 1 on a standalone node.",
         lambda: float(backend.is_control_store_up()),
     )
+
+
+def restore_windows(path: RequestPath) -> RestoreWindows:
+    gateway, parts = path.gateway, path.parts
+    return RestoreWindows(
+        gateway.registry,
+        gateway.catalog,
+        gateway.services.configurations,
+        parts.clock,
+        parts.trusted_time,
+        parts.ids,
+    )
+
+
+def _restore_jobs(path: RequestPath) -> list[Job]:
+    gateway, clock = path.gateway, path.parts.clock
+    parts = RestoreParts(
+        control=path.parts.control,
+        registry=gateway.registry,
+        catalog=gateway.catalog,
+        identities=gateway.identities,
+        data_keys=gateway.services.data_keys,
+        configurations=gateway.services.configurations,
+        capacity=RestoreCapacity(
+            control=path.parts.control,
+            catalog=gateway.catalog,
+            quota_of=gateway.directory.quota_of,
+            quotas=gateway.quotas,
+            drives=path.data.drives,
+            scheme_of=path.data.scheme_of,
+        ),
+        master_keys=MasterKeyCheck(gateway.keys, gateway.services.configurations),
+        windows=restore_windows(path),
+        writer=gateway.services.restore_writer(clock),
+        clock=clock,
+    )
+    return [RestoreJob(parts), RestoreWindowGauges(parts)]
+
+
+def open_scrub(
+    backend: Backend,
+    path: RequestPath,
+    repairer: Repairer,
+    readiness: Readiness,
+    gather: Callable[[], Awaitable[None]] | None,
+) -> Scrub:
+    """Build the scrub, serve its RPC methods, and add its findings to the node's status. The caller runs its jobs."""
+    peers, host = backend.peers, backend.replica_host()
+    scrub = Scrub(
+        ScrubParts(
+            settings=backend.settings.storage,
+            clock=path.parts.clock,
+            control=backend.control,
+            registry=path.gateway.registry,
+            catalog=backend.job_catalog,
+            drives=backend.drives,
+            locations=backend.rings,
+            repairer=repairer,
+            sites=backend.directories.listed,
+            host=host,
+            writer=cast("SingleBackend", backend).store.writer if host is None else None,
+            peers=None if peers is None else peers.others,
+            is_coordinator=backend.is_coordinator,
+            metrics=path.parts.metrics,
+            gather=gather,
+            is_streaming=lambda: path.data.streams_count > 0,
+        )
+    )
+    if peers is not None:
+        scrub.register(peers.router)
+    readiness.add_notice("scrub", scrub.notice)
+    return scrub

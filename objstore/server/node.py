@@ -6,6 +6,7 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -13,6 +14,7 @@ import structlog
 from msgspec import Struct
 
 from objstore.api.app import NodeApp
+from objstore.cluster.control.overlay_store import OverlayControlStore
 from objstore.cluster.ring_builder import PlacementError
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
@@ -20,6 +22,7 @@ from objstore.drives.ephemeral import ephemeral_directories
 from objstore.integrity.scrub.service import Scrub
 from objstore.jobs.activity import JobActivity
 from objstore.jobs.clock_guard import TRUSTED_TIME, ClockGuard
+from objstore.jobs.gauges import DriveGauges
 from objstore.jobs.job import Job
 from objstore.jobs.key_monitor import KeyMonitor
 from objstore.jobs.metrics_history import History
@@ -39,11 +42,13 @@ from objstore.server.console.lazy import AdminApiRouter, ConsoleApps, LazyConsol
 from objstore.server.gateway.instruments import check_instruments
 from objstore.server.http.listener import AsgiApp
 from objstore.server.initial_buckets import BucketDirectories, create_configured_buckets
-from objstore.server.jobs import node_jobs
-from objstore.server.offline import offline_backend, read_status_once
-from objstore.server.recorded_settings import missing_key_protection, record_settings
+from objstore.server.jobs import node_jobs, open_scrub
+from objstore.server.recorded_settings import (
+    missing_key_protection,
+    record_settings,
+    with_recorded_settings,
+)
 from objstore.server.request_path import Mode, Process, RequestPath, new_ids, open_request_path
-from objstore.server.scrub import open_scrub
 from objstore.service.targets import TargetRegistry
 
 if TYPE_CHECKING:
@@ -54,6 +59,8 @@ __all__ = ["Node", "open_node"]
 _QUICK_START_S: Final = 1.0
 
 _log = structlog.get_logger("objstore.node")
+_STATUS_JOBS: Final = (DriveGauges, KeyMonitor)
+"""Jobs that write nothing, and only collect what `status` shows."""
 
 
 class Node(Struct, frozen=True):
@@ -154,15 +161,27 @@ async def _open_store(process: Process, settings: Settings) -> Backend:
     except PlacementError as error:
         raise StartupError(error.message, next_step=error.next_step) from error
     register_catalog_metrics(process.metrics, backend.catalog_writers, backend.replica_statistics)
-    return backend if process.mode is Mode.SERVER else await offline_backend(backend, process.mode)
+    return backend if process.mode is Mode.SERVER else await _offline_backend(backend, process.mode)
 
 
 async def _start_jobs(process: Process, runner: JobRunner, scrub: Scrub) -> None:
+    """A node that a command opens on a stopped store only collects its status."""
     if process.mode is Mode.SERVER:
         await process.start(runner.run)
     else:
-        await read_status_once(runner.jobs)
+        for job in runner.jobs:
+            if isinstance(job, _STATUS_JOBS):
+                await job.work()
         await scrub.refresh()
+
+
+async def _offline_backend(backend: Backend, mode: Mode) -> Backend:
+    """Apply the settings of the last server. For a reading command, keep all changes of the control store in memory."""
+    control = backend.control
+    if mode is Mode.OFFLINE_READ:
+        control = OverlayControlStore(control, await control.revision())
+    settings = await with_recorded_settings(control, backend.settings)
+    return replace(backend, control=control, settings=settings)
 
 
 async def _open_backend(process: Process, settings: Settings) -> Backend:
@@ -302,7 +321,7 @@ def _make_console(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     scrub: Scrub,
     pauses: Pauses,
 ) -> ConsoleApps:
-    from objstore.admin.pauses import resume_operation
+    from objstore.admin.activity import resume_operation
     from objstore.admin.scrub import ScrubView
     from objstore.server.admin_operations import store_operations
     from objstore.server.console.mount import mount_console

@@ -11,6 +11,7 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import NamedTuple
 
+from objstore.api.access_recorder import AccessRecorder
 from objstore.cluster.control.store import ControlStore, MirroredStore
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
@@ -25,11 +26,20 @@ from objstore.replication.data_rings import DataRings
 from objstore.replication.locations import DamageReport, Drives
 from objstore.replication.store import DataStore
 from objstore.server.gateway.build import Gateway, GatewayParts, open_gateway
-from objstore.server.reports import attach_access_log
+from objstore.service.access_log import AccessLogBuffer
+from objstore.service.delivery import Delivery
 from objstore.service.ports import Ids
 from objstore.tasks import Loop, background
 
-__all__ = ["Mode", "Process", "RequestPath", "Stores", "new_ids", "open_request_path"]
+__all__ = [
+    "Mode",
+    "Process",
+    "RequestPath",
+    "Stores",
+    "new_ids",
+    "object_delivery",
+    "open_request_path",
+]
 
 
 class Mode(Enum):
@@ -126,5 +136,28 @@ async def open_request_path(
     await gateway.directory.loaded()
     gateway.feed.is_read_only = process.mode is not Mode.SERVER
     if process.mode is Mode.SERVER:
-        await process.stack.enter_async_context(attach_access_log(gateway).delivering())
+        await process.stack.enter_async_context(_attach_access_log(gateway).delivering())
     return RequestPath(data, parts, gateway)
+
+
+def _attach_access_log(gateway: Gateway) -> AccessLogBuffer:
+    """Make the pipeline record its requests, and return the buffer that has to deliver them."""
+    parts, targets = gateway.parts, gateway.services.access_logs
+    flush_s = parts.settings.s3.access_log_flush_s
+    buffer = AccessLogBuffer(targets, object_delivery(gateway), parts.clock, parts.metrics, flush_s)
+    gateway.pipeline.recorder = AccessRecorder(
+        buffer,
+        targets,
+        registry=gateway.registry,
+        catalog=gateway.catalog,
+        clock=parts.clock,
+    )
+    return buffer
+
+
+def object_delivery(gateway: Gateway) -> Delivery:
+    services = gateway.services
+    put_object = services.handlers()["put_object"]
+    return Delivery(
+        gateway.registry, services.deliveries, put_object, gateway.parts.clock, services.hash_pool
+    )

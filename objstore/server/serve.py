@@ -46,16 +46,15 @@ from objstore.observability.metrics import Gauge, Metrics
 from objstore.server.banner import banner, ready_event
 from objstore.server.console.lazy import LazyConsole
 from objstore.server.console.port import ConsolePort
-from objstore.server.http.certificate_reload import reload_certificate
-from objstore.server.http.certificate_watch import see_files, watch_files
+from objstore.server.http.certificate_watch import reload_certificate, see_files, watch_files
 from objstore.server.http.listener import AsgiApp, Listener
 from objstore.server.http.startup_gate import StartupGate
 from objstore.server.http.tls import expiry_notice, expiry_s, load_tls
 from objstore.server.process.allocator import keep_freed_memory, settle_objects
 from objstore.server.process.event_loop import new_event_loop
+from objstore.server.process.resource_limits import require_threads
 from objstore.server.process.signals import EXIT_IN_ORDER, ShutdownSignals
 from objstore.server.process.supervisor import Supervisor
-from objstore.server.process.thread_limit import require_threads
 from objstore.server.workers.count import ProcessCount, choose_process_count
 from objstore.tasks import background
 

@@ -11,7 +11,7 @@ from urllib.parse import quote
 import click
 
 from objstore.cli.admin.commands import admin_command
-from objstore.cli.aliases import hidden_alias
+from objstore.cli.options import hidden_alias
 from objstore.cli.output import echo, echo_json, format_size
 from objstore.model.plural import counted
 

@@ -11,10 +11,8 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec
 import click
 
 from objstore.cli.admin.access_keys import chosen_key, create_key, key_options, print_key
-from objstore.cli.admin.offline import is_reading
-from objstore.cli.admin.quota import update_quota
-from objstore.cli.aliases import hidden_alias
 from objstore.cli.errors import print_startup_error
+from objstore.cli.options import hidden_alias
 from objstore.cli.output import echo, echo_json
 from objstore.model.startup import StartupError
 
@@ -29,6 +27,16 @@ _SHARED: Final = """
 
 Uses the running server, or opens the data directories itself if the server is stopped.
 """
+_READING: Final = frozenset(
+    {
+        *("access denied", "access explain", "account list", "bucket list", "key list"),
+        *("lifecycle preview", "locate", "master-keys list", "master-keys status", "pitr status"),
+        *("policy list", "reports status", "scrub list", "scrub status", "search", "share list"),
+        *("status", "target list", "target test", "user list", "watch"),
+    }
+)
+"""The commands that only read. On a stopped store, their changes to the control store are discarded."""
+_LIMITS: Final = ("Bytes", "Objects")
 
 
 def admin_command(
@@ -43,7 +51,8 @@ def admin_command(
         def run(
             *, data: tuple[Path, ...], url: str | None, config: Path | None, **given: Any
         ) -> int:
-            reads = is_reading(f"{group.name} {name}" if group.name else name, given)
+            command = f"{group.name} {name}" if group.name else name
+            reads = command in _READING or bool(given.get("dry_run"))
             return _run(lambda client: function(client, **given), data, url, config, reads=reads)  # type: ignore[call-arg]  # click knows them
 
         text = f"{summary}{_SHARED}\n\b\nExamples:\n{examples}"
@@ -174,7 +183,7 @@ def access() -> None:
 async def add_user(
     client: AdminClient, name: str, policies: tuple[str, ...], **credentials: Any
 ) -> None:
-    from objstore.cli.admin.policy_names import all_policies, resolve  # noqa: PLC0415
+    from objstore.cli.admin.policies import all_policies, resolve  # noqa: PLC0415
 
     chosen = chosen_key(**credentials)
     known = await all_policies(client) if policies else []
@@ -191,16 +200,16 @@ async def add_user(
 
 @admin_command(user, "list", "List users and their policies.", "  objstore-node user list")
 async def list_users(client: AdminClient) -> None:
-    from objstore.cli.admin import policy_names  # noqa: PLC0415
+    from objstore.cli.admin import policies  # noqa: PLC0415
 
     for found in await client.members("ListUsers", "Users"):
         name = found.findtext("UserName", "")
-        policies = list(map(policy_names.label, await policy_names.attached_policies(client, name)))
+        labels = list(map(policies.label, await policies.attached_policies(client, name)))
         for member in await client.members("ListUserPolicies", "PolicyNames", UserName=name):
             inline = member.text or ""
-            is_ambiguous = inline in policies or policy_names.built_in_named(inline)
-            policies.append(f"{inline} (inline)" if is_ambiguous else inline)
-        echo(f"{name:<20} {', '.join(policies) or 'no policy'}")
+            is_ambiguous = inline in labels or policies.built_in_named(inline)
+            labels.append(f"{inline} (inline)" if is_ambiguous else inline)
+        echo(f"{name:<20} {', '.join(labels) or 'no policy'}")
 
 
 @admin_command(
@@ -274,8 +283,7 @@ async def list_policies(client: AdminClient) -> None:
 @click.argument("name")
 @click.argument("file", type=click.File("rb"))
 async def add_policy(client: AdminClient, name: str, file: Any) -> None:
-    from objstore.cli.admin.policy_file import send_policy  # noqa: PLC0415
-    from objstore.cli.admin.policy_names import built_in_named  # noqa: PLC0415
+    from objstore.cli.admin.policies import built_in_named, send_policy  # noqa: PLC0415
 
     await send_policy(
         file, lambda text: client("iam", "CreatePolicy", PolicyName=name, PolicyDocument=text)
@@ -290,7 +298,7 @@ async def add_policy(client: AdminClient, name: str, file: Any) -> None:
 @click.argument("user_name", metavar="USER")
 @click.argument("name", metavar="POLICY")
 async def attach_policy(client: AdminClient, user_name: str, name: str) -> None:
-    from objstore.cli.admin.policy_names import all_policies, resolve  # noqa: PLC0415
+    from objstore.cli.admin.policies import all_policies, resolve  # noqa: PLC0415
 
     arn = resolve(name, await all_policies(client))
     await client("iam", "AttachUserPolicy", UserName=user_name, PolicyArn=arn)
@@ -305,7 +313,7 @@ async def attach_policy(client: AdminClient, user_name: str, name: str) -> None:
 @click.argument("user_name", metavar="USER")
 @click.argument("name", metavar="POLICY")
 async def detach_policy(client: AdminClient, user_name: str, name: str) -> None:
-    from objstore.cli.admin.policy_names import attached_policies, resolve  # noqa: PLC0415
+    from objstore.cli.admin.policies import attached_policies, resolve  # noqa: PLC0415
 
     attached = await attached_policies(client, user_name)
     arn = resolve(name, attached, missing=f"is not attached to user {user_name}")
@@ -341,7 +349,7 @@ async def remove_bucket(client: AdminClient, name: str) -> None:
 @click.argument("file", required=False, type=click.File("rb"))
 @click.option("--remove", "removes", is_flag=True, help="Delete the bucket policy.")
 async def bucket_policy(client: AdminClient, name: str, file: Any, *, removes: bool) -> None:
-    from objstore.cli.admin.policy_file import send_policy  # noqa: PLC0415
+    from objstore.cli.admin.policies import send_policy  # noqa: PLC0415
 
     if file is not None and removes:
         raise click.UsageError("Use either FILE or --remove, not both.")
@@ -546,3 +554,36 @@ async def account_quota(
         await client("iam", "PutAccountQuota", AccountName=name, **limits)
 
     await update_quota(read, write, bytes_max, objects_max, removes=removes)
+
+
+async def update_quota(
+    read: Callable[[], Awaitable[dict[str, str]]],
+    write: Callable[[dict[str, str]], Awaitable[None]],
+    size: str | None,
+    count: str | None,
+    *,
+    removes: bool,
+) -> None:
+    """Change the given limits and print the usage. The server replaces both at once, so the other is resent unless `removes`."""
+    given = zip(_LIMITS, (size, count), strict=True)
+    changes = {name: _parse_limit(name, text) for name, text in given if text is not None}
+    if changes or removes:
+        limits = ({} if removes else await read()) | changes
+        await write({name: limits[name] for name in _LIMITS if limits.get(name)})
+    shown = await read()
+    for name in _LIMITS:
+        echo(f"{name:<8} {shown[f'Used{name}']} of {shown.get(name, 'no limit')}")
+
+
+def _parse_limit(name: str, text: str) -> str:
+    """Return a limit in decimal digits, or an empty string for `none`."""
+    from objstore.config.sources import parse_bytes  # noqa: PLC0415 - `--help` does not need it
+
+    if text.lower() == "none":
+        return ""
+    try:
+        if name == "Bytes":
+            return str(parse_bytes(text))
+        return str(click.IntRange(0).convert(int(text), None, None))
+    except (ValueError, click.BadParameter) as error:
+        raise click.BadParameter(str(error), param_hint=f"--{name.lower()}") from error

@@ -6,23 +6,20 @@ import json
 import os
 import stat
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
+from typing import Literal
 
 import click
 
-from objstore.cli.aliases import hidden_alias
-from objstore.cli.cluster.backup_commands import backup, restore
-from objstore.cli.cluster.failures import print_failure
-from objstore.cli.cluster.finalize_command import finalize
-from objstore.cli.cluster.options import node_options
-from objstore.cli.cluster.recover_command import recover
-from objstore.cli.cluster.resolve_command import resolve
-from objstore.cli.errors import print_startup_error
+from objstore.cli.errors import print_failure, print_startup_error
+from objstore.cli.options import hidden_alias
 from objstore.cli.output import echo, echo_json
+from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 
-__all__ = ["cluster"]
+__all__ = ["cluster", "finalize", "node_options", "resolve"]
 
 _HELP_OF_GENERATION = """Generate the secret that authenticates the nodes of a cluster.
 
@@ -134,6 +131,93 @@ _HELP_OF_PAUSE = """Pause the rebalance after the current object. `cluster throt
 Example:
   objstore-node cluster pause
 """
+_Command = Callable[..., int]
+_HELP_OF_BACKUP = """Back up the control store to FILE: buckets, users, keys, settings, drives and rings.
+
+FILE holds no objects. To back up the whole cluster, run `objstore-node backup --to FOLDER` with the same options.
+
+Every node mirrors the control store, so you need FILE only if all mirrors are lost or damaged. Its secrets are encrypted with the
+cluster secret, so keep a copy of that too. Master keys are in plaintext, unless a KMS secret key or Vault protects them.
+
+\b
+Examples:
+  objstore-node cluster backup cluster.bak
+  objstore-node cluster backup cluster.bak --config /etc/objstore.toml --json
+"""
+_HELP_OF_RESTORE = """Restore a node's mirror of the control store from FILE, if no node has one any more.
+
+Stop the node first; DIR is its first directory. Then start all nodes and run `cluster recover`, which rebuilds etcd from the
+mirror. Changes made after the backup are lost. A mirror that is at least as recent as FILE is not replaced.
+
+To restore a backup from `objstore-node backup`, use `objstore-node restore`.
+
+\b
+Example:
+  objstore-node cluster restore cluster.bak /mnt/a
+"""
+_HELP_OF_RECOVER = """Restore service after etcd or the catalog has permanently lost its majority.
+
+Start every surviving node first, even if it cannot finish its startup. Turn the lost nodes off, and list each with --without.
+
+The command prints its plan and what may be missing, and then acts without asking. It rebuilds etcd from the newest copy on any
+node. Each metadata partition without a majority continues from its most advanced surviving replica; the lost nodes are then
+removed, and can return only with empty directories. An interrupted recovery can be repeated.
+
+Exit code: 0 nothing is missing; 1 something may be missing, as printed; 2 nothing was changed; 3 interrupted.
+
+\b
+Examples:
+  objstore-node cluster recover --config /etc/objstore.toml
+  objstore-node cluster recover --without 10.0.0.2 --without 10.0.0.3 --dry-run
+"""
+_HELP_OF_RESOLVE = """Resolve conflicts after a rollback of etcd.
+
+If etcd is restored to an older state, the nodes write the lost changes back by themselves. They need a decision only for a
+bucket, IAM record or ring that was changed differently before and after the rollback. Without --keep, the command lists these
+records. If two different buckets have the same name, the one that is not chosen is kept as NAME-conflict-ID.
+
+Exit code: 0 no conflict is left; 1 there are conflicts; 2 nothing was changed; 3 the outcome is unknown, so repeat the command.
+
+\b
+Examples:
+  objstore-node cluster resolve
+  objstore-node cluster resolve --keep mirror
+"""
+_HELP_OF_FINALIZE = """Finish a rolling upgrade: raise the cluster feature level to the highest one that this version supports.
+
+Buckets that are created afterwards are spread over all nodes. Older versions can no longer start, so you cannot roll back
+afterwards. The command fails while a node runs an older version, even if that node is offline. It is safe to repeat.
+
+Exit code: 0 the cluster is at the highest level; 2 nothing was changed; 3 the outcome is unknown.
+
+\b
+Example:
+  objstore-node cluster finalize --config /etc/objstore.toml
+"""
+
+
+def node_options(command: _Command) -> _Command:
+    """Add the options that select the node to connect to."""
+    for option in (
+        click.option("--json", "is_json", is_flag=True, help="Output JSON."),
+        click.option(
+            "--config",
+            type=click.Path(path_type=Path, readable=False),
+            metavar="FILE",
+            help="The server's settings file.  [env OBJSTORE_CONFIG]",
+        ),
+        click.option(
+            "--cluster-secret-file",
+            type=click.Path(readable=False),
+            metavar="PATH",
+            help="File that contains the cluster secret.",
+        ),
+        click.option(
+            "--peer-address", metavar="HOST:PORT", help="Peer address of any running node."
+        ),
+    ):
+        command = option(command)
+    return command
 
 
 @click.group(short_help="Manage a cluster of several nodes.")
@@ -273,8 +357,149 @@ def pause(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     return _change(config, given, is_json=is_json, pace=0)
 
 
-for _command in (backup, restore, recover, resolve, finalize):
-    cluster.add_command(_command)
+@cluster.command(help=_HELP_OF_BACKUP, short_help="Back up the control store, without objects.")
+@click.argument("file", type=click.Path(path_type=Path, readable=False))
+@node_options
+def backup(config: Path | None, *, file: Path, is_json: bool, **given: str | None) -> int:
+    from objstore.cli.cluster import backup as saving  # noqa: PLC0415 - keeps --help fast
+
+    try:
+        saved, is_own = saving.save_control(given, os.environ, config, file)
+    except StartupError as error:
+        return print_startup_error(error, "No backup was created:")
+    if is_json:
+        click.echo(saving.json_of(saved, is_own=is_own))
+        return 0
+    click.echo(f"Saved {counted(len(saved.items), 'record')} of cluster {saved.cluster} to {file}")
+    if is_own:
+        click.echo(
+            "etcd does not respond, so the backup comes from this node's mirror and may lack recent changes."
+        )
+    return 0
+
+
+@cluster.command(help=_HELP_OF_RESTORE, short_help="Restore the control store on a node.")
+@click.option("--json", "is_json", is_flag=True, help="Output JSON.")
+@click.argument("file", type=click.Path(path_type=Path, readable=False))
+@click.argument("directory", metavar="DIR", type=click.Path(path_type=Path, readable=False))
+def restore(*, file: Path, directory: Path, is_json: bool) -> int:
+    from objstore.cli.cluster import backup as saving  # noqa: PLC0415 - keeps --help fast
+
+    try:
+        saved = saving.restore_copy(file, directory)
+    except StartupError as error:
+        return print_startup_error(error, "Nothing was changed:")
+    if is_json:
+        click.echo(saving.json_of(saved, is_own=True))
+        return 0
+    click.echo(
+        f"Restored the control store in {directory} to its state at {saving.time_of(saved.at)}"
+    )
+    click.echo("Next step: start all nodes, then run: objstore-node cluster recover")
+    return 0
+
+
+@cluster.command(
+    help=_HELP_OF_RECOVER, short_help="Restore service after losing most nodes or etcd."
+)
+@click.option(
+    "--without", multiple=True, metavar="HOST:PORT", help="A permanently lost node (repeatable)."
+)
+@click.option("--dry-run", is_flag=True, help="Print the plan and what may be missing, and stop.")
+@node_options
+def recover(
+    config: Path | None,
+    *,
+    without: tuple[str, ...],
+    dry_run: bool,
+    is_json: bool,
+    **given: str | None,
+) -> int:
+    import msgspec  # noqa: PLC0415 - keeps --help fast
+
+    from objstore.cli.cluster.connection import dial_node  # noqa: PLC0415
+    from objstore.cli.cluster.recover import result_lines, run_recovery  # noqa: PLC0415
+    from objstore.membership.cluster_recovery import RecoverCommand  # noqa: PLC0415
+
+    command, show = RecoverCommand(without, dry_run), partial(click.echo, err=is_json)
+    try:
+        report = dial_node(
+            given, os.environ, config, partial(run_recovery, command=command, show=show)
+        )
+    except StartupError as error:
+        return print_failure(error, "Nothing was recovered:")
+    for line in [msgspec.json.encode(report).decode()] if is_json else result_lines(report):
+        click.echo(line)
+    return 0 if report.is_complete else 1
+
+
+@cluster.command(help=_HELP_OF_RESOLVE, short_help="Resolve conflicts after a rollback of etcd.")
+@click.option(
+    "--keep",
+    type=click.Choice(["mirror", "etcd"]),
+    help="The version to keep: `mirror` is from before the rollback, `etcd` was written after it.",
+)
+@node_options
+def resolve(
+    config: Path | None,
+    *,
+    keep: Literal["mirror", "etcd"] | None,
+    is_json: bool,
+    **given: str | None,
+) -> int:
+    import msgspec  # noqa: PLC0415 - keeps --help fast
+
+    from objstore.cli.cluster.connection import call_node  # noqa: PLC0415 - the same
+    from objstore.membership.control_repair import RESOLVE  # noqa: PLC0415 - the same
+
+    try:
+        result = call_node(given, os.environ, config, RESOLVE, keep)
+    except StartupError as error:
+        return print_failure(error)
+    lines = _conflict_lines(result.conflicts, is_resolved=result.is_resolved)
+    for line in [msgspec.json.encode(result).decode()] if is_json else lines:
+        click.echo(line)
+    return 1 if result.conflicts and not result.is_resolved else 0
+
+
+def _conflict_lines(conflicts: Sequence[str], *, is_resolved: bool) -> Iterator[str]:
+    if not conflicts:
+        yield "This node reports no conflicts."
+        return
+    yield "These records were changed both before and after the rollback:"
+    yield from (f"  {key}" for key in conflicts)
+    if not is_resolved:
+        yield "Choose a version with --keep mirror or --keep etcd."
+        return
+    yield "Resolved. Review these records, and repeat any revocation that only the other version had."
+    if any(key.startswith("rings/") for key in conflicts):
+        yield "A ring was affected: restart all nodes, then run `objstore-node cluster check`."
+
+
+@cluster.command(help=_HELP_OF_FINALIZE, short_help="Finish a rolling upgrade (irreversible).")
+@node_options
+def finalize(config: Path | None, *, is_json: bool, **given: str | None) -> int:
+    import msgspec  # noqa: PLC0415 - keeps --help fast
+
+    from objstore.cli.cluster.connection import call_node  # noqa: PLC0415
+    from objstore.cluster.feature_level import FINALIZE  # noqa: PLC0415
+
+    try:
+        result = call_node(given, os.environ, config, FINALIZE, None)
+    except StartupError as error:
+        return print_failure(error)
+    if is_json:
+        click.echo(msgspec.json.encode(result).decode())
+    elif result.level == result.previous:
+        click.echo(f"Feature level is already {result.level}.")
+    else:
+        click.echo(
+            f"Feature level raised from {result.previous} to {result.level}. "
+            "New buckets are spread over all nodes; older versions can no longer start."
+        )
+    return 0
+
+
 cluster.add_command(hidden_alias(throttle, "pace"))
 cluster.add_command(hidden_alias(pause, "stop"))
 

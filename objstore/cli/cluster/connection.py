@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from objstore import __version__
-from objstore.cli.cluster.failures import NodeUnavailable, UnknownOutcome
+from objstore.cli.errors import NodeUnavailable, UnknownOutcome
 from objstore.clock import SystemClock
 from objstore.cluster.peers.credentials import credentials_of
 from objstore.cluster.peers.dial import dial

@@ -10,8 +10,8 @@ from typing import Final
 import msgspec
 
 from objstore.cli.cluster.connection import Given, dial_node
-from objstore.cli.cluster.failures import NodeUnavailable, UnknownOutcome
 from objstore.cli.cluster.status import query_status
+from objstore.cli.errors import NodeUnavailable, UnknownOutcome
 from objstore.membership.changes import CHANGE, ChangeRequest
 from objstore.membership.redundancy import line_of
 from objstore.rpc.client import Client

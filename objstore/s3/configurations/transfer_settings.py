@@ -1,21 +1,32 @@
-"""The request payment and transfer acceleration settings of a bucket. `objstore.s3.request_payment` enforces the first."""
+"""The request payment and transfer acceleration settings of a bucket. `objstore.s3.access` enforces the first."""
 
 from __future__ import annotations
 
 from typing import Final
 
+from msgspec import Struct
+
 from objstore.model.errors import BadRequestError, MalformedXml
 from objstore.model.objects import BucketRecord
-from objstore.model.transfer_settings import (
-    ACCELERATION_CODEC,
-    REQUESTER_PAYS_CODEC,
-    Acceleration,
-    RequesterPays,
-)
+from objstore.model.versioned import RecordCodec
 from objstore.s3.configurations.kind import ConfigurationKind
 from objstore.s3.xml import Element, tag
 
 __all__ = ["ACCELERATE", "REQUEST_PAYMENT"]
+
+
+class RequesterPays(Struct, frozen=True, array_like=True):
+    """Stored only while the requester pays, so authorization needs no more than the reference in the bucket record."""
+
+
+class Acceleration(Struct, frozen=True, array_like=True):
+    """The status that clients read back. It has no effect on requests."""
+
+    is_enabled: bool
+
+
+REQUESTER_PAYS_CODEC: Final = RecordCodec(RequesterPays, version=1)
+ACCELERATION_CODEC: Final = RecordCodec(Acceleration, version=1)
 
 
 def _is_first(root: Element, name: str, first: str, second: str) -> bool:

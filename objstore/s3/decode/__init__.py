@@ -7,23 +7,11 @@ only the form; existence and authorization are checked elsewhere. Presigned URL 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeAlias
+from collections.abc import Mapping
+from typing import Final
 
 from objstore.s3 import inputs
-from objstore.s3.decode import (
-    bucket_access,
-    buckets,
-    cors,
-    listing,
-    multipart,
-    object_encryption,
-    object_lock,
-    objects,
-    quota,
-    settings,
-    tags,
-)
+from objstore.s3.decode import buckets, listing, multipart, objects, settings
 from objstore.s3.merge_batch import MergeBatch, decode_batch
 from objstore.s3.request import S3Request
 
@@ -102,21 +90,21 @@ DECODERS: Final[Mapping[str, Decoder]] = {
     "ListTagsForResource": buckets.bucket_input,
     "MergeVersions": decode_batch,
     "PostObject": objects.post_object,
-    "PreflightRequest": cors.preflight,
+    "PreflightRequest": buckets.preflight,
     "PutBucketAcl": settings.put_acl,
-    "PutBucketPolicy": bucket_access.put_policy,
-    "PutBucketQuota": quota.put_quota,
-    "PutBucketTagging": tags.put_bucket_tagging,
+    "PutBucketPolicy": settings.put_policy,
+    "PutBucketQuota": settings.put_quota,
+    "PutBucketTagging": settings.put_bucket_tagging,
     "PutBucketVersioning": buckets.put_bucket_versioning,
     "PutObject": objects.put_object,
     "PutObjectAcl": settings.put_acl,
-    "PutObjectLegalHold": object_lock.put_object_legal_hold,
-    "PutObjectRetention": object_lock.put_object_retention,
-    "PutObjectTagging": tags.put_object_tagging,
+    "PutObjectLegalHold": settings.put_object_legal_hold,
+    "PutObjectRetention": settings.put_object_retention,
+    "PutObjectTagging": settings.put_object_tagging,
     "RestoreObject": objects.restore_object,
-    "TagResource": tags.tag_resource,
-    "UntagResource": tags.untag_resource,
-    "UpdateObjectEncryption": object_encryption.update_object_encryption,
+    "TagResource": settings.tag_resource,
+    "UntagResource": settings.untag_resource,
+    "UpdateObjectEncryption": settings.update_object_encryption,
     "UploadPart": multipart.upload_part,
     "UploadPartCopy": multipart.upload_part_copy,
     **settings.UNSET_DECODERS,

@@ -1,4 +1,4 @@
-"""Decoders of the operations on buckets: create, list, versioning."""
+"""Decoders of the operations on buckets: create, list, versioning, and CORS preflight (s3 rule 6.5.2)."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import Final
 
 from objstore.model.errors import (
     IllegalVersioningConfiguration,
+    InsufficientPreflight,
     InvalidBucketName,
     MalformedXml,
     NotImplementedByStore,
@@ -16,12 +17,14 @@ from objstore.model.names import is_bucket_name
 from objstore.model.objects import Tags, Versioning
 from objstore.s3.acl import OWNERSHIPS, acl_of
 from objstore.s3.arguments import invalid_argument
+from objstore.s3.cors import Question, asked_names
 from objstore.s3.decode import unsupported as refusals
 from objstore.s3.decode.address import bucket_of, document_of
 from objstore.s3.inputs import (
     BucketInput,
     CreateBucketInput,
     ListBucketsInput,
+    PreflightInput,
     PutBucketVersioningInput,
 )
 from objstore.s3.request import Headers, S3Request
@@ -29,12 +32,7 @@ from objstore.s3.tagging import tag_set_of
 from objstore.s3.tokens import bucket_listing, decode_token
 from objstore.s3.xml import Element
 
-__all__ = [
-    "bucket_input",
-    "create_bucket",
-    "list_buckets",
-    "put_bucket_versioning",
-]
+__all__ = ["bucket_input", "create_bucket", "list_buckets", "preflight", "put_bucket_versioning"]
 
 _DIGITS: Final = re.compile(r"[0-9]{1,9}", re.ASCII)
 _OWNERSHIP: Final = "x-amz-object-ownership"
@@ -134,3 +132,15 @@ def put_bucket_versioning(request: S3Request, document: Element | None) -> PutBu
     if status not in {Versioning.ENABLED.value, Versioning.SUSPENDED.value}:
         raise MalformedXml
     return PutBucketVersioningInput(bucket_of(request), Versioning(status))
+
+
+def preflight(request: S3Request, _document: Element | None) -> PreflightInput:
+    """Raises `InsufficientPreflight` without an origin or a method, whether the bucket exists or not."""
+    headers = request.headers
+    origin, method = headers.get("origin"), headers.get("access-control-request-method")
+    if not origin:
+        raise InsufficientPreflight
+    if not method:
+        raise InsufficientPreflight("Invalid Access-Control-Request-Method: null")
+    question = Question(origin, method, asked_names(headers))
+    return PreflightInput(bucket_of(request), question, is_object=request.key is not None)

@@ -7,20 +7,10 @@ streams the body.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeAlias
+from collections.abc import Mapping
+from typing import Final
 
-from objstore.s3.encode import (
-    bucket_access,
-    buckets,
-    cors,
-    listing,
-    multipart,
-    object_lock,
-    objects,
-    quota,
-    settings,
-)
+from objstore.s3.encode import buckets, listing, multipart, objects, settings
 from objstore.s3.merge_batch import encode_outcomes
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
@@ -45,16 +35,16 @@ ENCODERS: Final[Mapping[str, Encoder]] = {
     "DeleteObjects": objects.delete_objects,
     "GetBucketAcl": settings.acl,
     "GetBucketLocation": buckets.get_bucket_location,
-    "GetBucketPolicy": bucket_access.policy,
-    "GetBucketPolicyStatus": bucket_access.policy_status,
-    "GetBucketQuota": quota.quota,
+    "GetBucketPolicy": settings.policy,
+    "GetBucketPolicyStatus": settings.policy_status,
+    "GetBucketQuota": settings.quota,
     "GetBucketTagging": objects.tagging,
     "GetBucketVersioning": buckets.get_bucket_versioning,
     "GetObject": objects.object_head,
     "GetObjectAcl": settings.acl,
     "GetObjectAttributes": objects.get_object_attributes,
-    "GetObjectLegalHold": object_lock.legal_hold,
-    "GetObjectRetention": object_lock.retention,
+    "GetObjectLegalHold": settings.legal_hold,
+    "GetObjectRetention": settings.retention,
     "GetObjectTagging": objects.tagging,
     "HeadBucket": buckets.head_bucket,
     "HeadObject": objects.object_head,
@@ -67,7 +57,7 @@ ENCODERS: Final[Mapping[str, Encoder]] = {
     "ListTagsForResource": objects.resource_tags,
     "MergeVersions": encode_outcomes,
     "PostObject": objects.post_object,
-    "PreflightRequest": cors.preflight,
+    "PreflightRequest": buckets.preflight,
     "PutBucketAcl": objects.done,
     "PutBucketPolicy": objects.done_without_content,
     "PutBucketQuota": objects.done,

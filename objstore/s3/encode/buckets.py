@@ -6,6 +6,7 @@ from typing import Final
 
 from objstore.model.names import BucketName
 from objstore.model.objects import BucketRecord, Versioning
+from objstore.s3.cors import Grant, grant_headers
 from objstore.s3.dates import iso_date
 from objstore.s3.encode.documents import owner_element, xml_reply
 from objstore.s3.outputs import (
@@ -26,6 +27,7 @@ __all__ = [
     "get_bucket_versioning",
     "head_bucket",
     "list_buckets",
+    "preflight",
 ]
 
 _REGION_WITHOUT_NAME: Final = "us-east-1"
@@ -91,3 +93,8 @@ def get_bucket_versioning(output: GetBucketVersioningOutput, _request: S3Request
 
 def _arn(bucket: BucketName) -> str:
     return f"arn:aws:s3:::{bucket}"
+
+
+def preflight(output: Grant, _request: S3Request) -> Reply:
+    """Write the response to a CORS preflight request (s3 rule 6.5.4)."""
+    return Reply(200, grant_headers(output))

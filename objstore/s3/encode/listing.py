@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import re
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import TypeVar
+from typing import Final, TypeVar
+from urllib.parse import urlencode
 
 from objstore.model.objects import Upload
 from objstore.s3.dates import iso_date
@@ -14,9 +16,9 @@ from objstore.s3.encode.documents import (
     upload_owners,
     xml_reply,
 )
-from objstore.s3.encode.listed_metadata import with_metadata
 from objstore.s3.encode.rows import common_prefixes, contents, versions
 from objstore.s3.inputs import ListObjectsInput, ListQuery
+from objstore.s3.metadata import DEFAULT_CONTENT_TYPE, encode_words
 from objstore.s3.outputs import (
     ListedMetadata,
     ListMultipartUploadsOutput,
@@ -32,6 +34,8 @@ from objstore.s3.xml import tag
 __all__ = ["list_multipart_uploads", "list_object_versions", "list_objects"]
 
 Row = TypeVar("Row")
+_ELEMENT_NAME: Final = re.compile(r"[A-Za-z0-9._-]+")
+"""A metadata name becomes an element name, so one with other characters cannot be listed."""
 
 
 def list_objects(output: ListObjectsOutput, request: S3Request) -> Reply:
@@ -156,3 +160,32 @@ def _page_fields(size_element: str, query: ListQuery, *, is_truncated: bool) -> 
 
 def _name(element: str, name: bytes, query: ListQuery) -> str:
     return f"<{element}>{name_text(name, encodes_url=query.encodes_url)}</{element}>"
+
+
+def with_metadata(entries: Iterable[str], metadata: Sequence[ListedMetadata]) -> str:
+    """MinIO's extension `metadata=true`: join rendered entries, adding the metadata and tags before the closing tag of each."""
+    parts: list[str] = []
+    for entry, found in zip(entries, metadata, strict=True):
+        end = entry.rindex("</")
+        parts += (entry[:end], _elements(found), entry[end:])
+    return "".join(parts)
+
+
+def _elements(found: ListedMetadata) -> str:
+    tags = tag("UserTags", urlencode(sorted(found.tags))) if found.tags else ""
+    system = found.system
+    if system is None:
+        return tags
+    headers = {
+        "content-type": system.content_type or DEFAULT_CONTENT_TYPE,
+        "cache-control": system.cache_control,
+        "content-disposition": system.content_disposition,
+        "content-encoding": system.content_encoding,
+        "content-language": system.content_language,
+        "expires": system.expires,
+    }
+    for name, value in found.user:
+        if _ELEMENT_NAME.fullmatch(name):
+            headers["X-Amz-Meta-" + "-".join(map(str.capitalize, name.split("-")))] = value
+    inner = "".join(tag(name, encode_words(value)) for name, value in headers.items() if value)
+    return f"<UserMetadata>{inner}</UserMetadata>{tags}"

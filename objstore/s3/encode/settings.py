@@ -1,18 +1,26 @@
-"""Encoders of unimplemented bucket configurations (s3 rule 6.1) and of ACLs (s3 rule 4.18)."""
+"""Encoders of the settings of buckets and objects: ACL, policy, quota, lock and unimplemented ones (s3 rule 6.1)."""
 
 from __future__ import annotations
 
 from typing import Final
 
+from objstore.model.object_lock import ObjectLock, Retention
 from objstore.s3.acl import WITHOUT_OWNER, grants_of
 from objstore.s3.encode.documents import account_elements, owner_element, version_header, xml_reply
-from objstore.s3.outputs import AclOutput, UnsetSettingOutput
+from objstore.s3.object_lock import date_text, status_text
+from objstore.s3.outputs import (
+    AclOutput,
+    PolicyOutput,
+    PolicyStatusOutput,
+    QuotaOutput,
+    UnsetSettingOutput,
+)
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
 from objstore.s3.unset import EMPTY_DOCUMENTS
 from objstore.s3.xml import tag
 
-__all__ = ["acl", "unset_setting"]
+__all__ = ["acl", "legal_hold", "policy", "policy_status", "quota", "retention", "unset_setting"]
 
 _GRANTEE: Final = '<Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type='
 """Clients read the type from the attribute, so the namespace is declared on the element (s3 rule 4.18.5)."""
@@ -46,3 +54,34 @@ def acl(output: AclOutput, request: S3Request) -> Reply:
 
 def _grant(kind: str, grantee: str, permission: str) -> str:
     return f'<Grant>{_GRANTEE}"{kind}">{grantee}</Grantee>{tag("Permission", permission)}</Grant>'
+
+
+def policy(output: PolicyOutput, _request: S3Request) -> Reply:
+    """Return the text as it was stored (s3 rule 6.3.1)."""
+    return Reply(200, [(b"Content-Type", b"application/json")], output.text)
+
+
+def policy_status(output: PolicyStatusOutput, _request: S3Request) -> Reply:
+    """Write GetBucketPolicyStatus."""
+    return xml_reply("PolicyStatus", tag("IsPublic", output.is_public))
+
+
+def quota(output: QuotaOutput, _request: S3Request) -> Reply:
+    """Write GetBucketQuota, an objstore extension: the limits that are set, and the usage."""
+    shown = {
+        "Bytes": output.quota.bytes_max,
+        "Objects": output.quota.objects_max,
+        "UsedBytes": output.used_bytes,
+        "UsedObjects": output.used_objects,
+    }
+    inner = "".join(tag(name, str(value)) for name, value in shown.items() if value is not None)
+    return xml_reply("QuotaConfiguration", inner)
+
+
+def retention(output: Retention, _request: S3Request) -> Reply:
+    until = tag("RetainUntilDate", date_text(output.until))
+    return xml_reply("Retention", tag("Mode", output.mode.value) + until)
+
+
+def legal_hold(output: ObjectLock, _request: S3Request) -> Reply:
+    return xml_reply("LegalHold", tag("Status", status_text(bool(output.legal_hold))))

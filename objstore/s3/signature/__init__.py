@@ -2,9 +2,13 @@
 
 from objstore.s3.signature.canonical import SignedParts
 from objstore.s3.signature.chunked import ChunkChain
-from objstore.s3.signature.credentials import CredentialSource
 from objstore.s3.signature.form import SIGNATURE_FIELDS
-from objstore.s3.signature.keys import SigningKey, SigningKeyCache, derive_signing_key
+from objstore.s3.signature.keys import (
+    CredentialSource,
+    SigningKey,
+    SigningKeyCache,
+    derive_signing_key,
+)
 from objstore.s3.signature.mechanism import Authenticator, is_presigned
 from objstore.s3.signature.outcome import (
     Anonymous,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-from typing import Final
+from typing import Final, Protocol
 
 from objstore.model.errors import check
 
@@ -16,6 +16,7 @@ __all__ = [
     "SERVICE",
     "SIGNING_KEYS_MAX",
     "TERMINAL",
+    "CredentialSource",
     "SigningKey",
     "SigningKeyCache",
     "derive_signing_key",
@@ -34,6 +35,14 @@ def derive_signing_key(secret: str, *, date: str, region: str, service: str = SE
     for part in (date, region, service, TERMINAL):
         key = hmac.digest(key, part.encode(), "sha256")
     return key
+
+
+class CredentialSource(Protocol):
+    """A lookup of secret keys. It must be served from memory, because signatures are verified on the event loop."""
+
+    def secret_of(self, access_key: str) -> str | None:
+        """Return the secret of an access key in use, or None for an unknown or disabled one."""
+        ...
 
 
 class SigningKey:

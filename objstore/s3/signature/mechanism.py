@@ -26,9 +26,8 @@ from objstore.s3.signature.canonical import (
     join_headers,
     query_pairs,
 )
-from objstore.s3.signature.credentials import CredentialSource
 from objstore.s3.signature.form import authenticate_form
-from objstore.s3.signature.keys import SigningKeyCache
+from objstore.s3.signature.keys import CredentialSource, SigningKeyCache
 from objstore.s3.signature.outcome import (
     MECHANISM_NOT_SUPPORTED,
     UNSIGNED,

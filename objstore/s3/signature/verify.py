@@ -33,8 +33,7 @@ from objstore.s3.signature.canonical import (
     canonical_request,
     query_pairs,
 )
-from objstore.s3.signature.credentials import CredentialSource
-from objstore.s3.signature.keys import SigningKey, SigningKeyCache
+from objstore.s3.signature.keys import CredentialSource, SigningKey, SigningKeyCache
 from objstore.s3.signature.outcome import RegionPolicy
 from objstore.s3.signature.scope import Scope
 from objstore.s3.signature.timestamps import format_basic, format_extended

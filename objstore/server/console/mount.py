@@ -7,11 +7,13 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
-from starlette.requests import HTTPConnection
+from starlette.requests import HTTPConnection, Request
+from starlette.routing import Mount
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from objstore import __version__
 from objstore.admin.api import AdminApi
+from objstore.admin.body import read_body
 from objstore.admin.bucket_replication import BucketReplicationApi
 from objstore.admin.buckets import (
     Buckets,
@@ -22,10 +24,12 @@ from objstore.admin.buckets import (
 )
 from objstore.admin.changes import ChangeFeedApi
 from objstore.admin.connection import host_name
+from objstore.admin.errors import ConsoleError
 from objstore.admin.iam import iam_operations
 from objstore.admin.lifecycle import LifecyclePreviews
 from objstore.admin.operation import Operation
 from objstore.admin.policies import PolicyViews
+from objstore.admin.principal import AdminPrincipal
 from objstore.admin.reports import ReportsApi
 from objstore.admin.responses import JsonResponse
 from objstore.admin.shares import (
@@ -36,9 +40,11 @@ from objstore.admin.shares import (
     ShownShare,
 )
 from objstore.api.app import NodeApp
+from objstore.api.edge import Edge
 from objstore.api.pipeline import CALLER
 from objstore.config.addresses import Address, parse_address
 from objstore.config.settings import Settings
+from objstore.console import API_PATH
 from objstore.console.app import console_app
 from objstore.console.cookies import Cookies
 from objstore.console.middleware import ConsoleMiddleware
@@ -51,8 +57,8 @@ from objstore.iam.records import account_named
 from objstore.model.errors import Unavailable
 from objstore.policy.caller import Caller
 from objstore.s3.operations import OPERATIONS
+from objstore.s3.signature import SignedParts
 from objstore.server.console.lazy import ConsoleApps
-from objstore.server.console.signed_api import signed_api
 from objstore.server.gateway.build import Gateway, GatewayParts
 from objstore.server.gateway.issuer_documents import fetch_document
 from objstore.server.gateway.issuer_secrets import secret_for
@@ -240,3 +246,21 @@ def _about(settings: Settings, scope: Scope, *, is_cluster: bool) -> dict[str, A
 def _has_nodes(operations: Sequence[Operation]) -> bool:
     """Only a cluster has the operation that adds and drains nodes."""
     return any((one.method, one.path) == ("POST", "nodes") for one in operations)
+
+
+def signed_api(edge: Edge, api: AdminApi) -> ASGIApp:
+    """Return the admin API of the S3 port, below `/_/api/`, authenticated with Signature Version 4."""
+    return ConsoleMiddleware(Mount(API_PATH.decode(), api.app(partial(_authenticate_signed, edge))))
+
+
+async def _authenticate_signed(edge: Edge, request: Request) -> AdminPrincipal:
+    scope, now = request.scope, edge.clock.now()
+    parts = SignedParts(request.method, scope["raw_path"], scope["query_string"], scope["headers"])
+    proof = edge.authenticator.authenticate_read(parts, await read_body(request), now=now)
+    if proof is None:
+        raise ConsoleError(403, "AccessDenied", "Sign the request with Signature Version 4 for s3.")
+    if proof.session_token is None:
+        caller = edge.identities.caller_of(proof.access_key)
+    else:
+        caller = edge.identities.session_of(proof.access_key, proof.session_token, now)
+    return AdminPrincipal(caller, edge.clock.now(), scope, edge.region)

@@ -21,7 +21,7 @@ import sys
 from collections import deque
 from contextlib import suppress
 from time import monotonic
-from typing import Any, cast
+from typing import Any, Final, cast
 
 import httptools
 import structlog
@@ -40,9 +40,8 @@ from objstore.server.http.head import HeadDate, render_error
 from objstore.server.http.proxies import TrustedProxies
 from objstore.server.http.rejections import REFUSALS, RefusedError, refuse_host
 from objstore.server.http.request_lines import decoded_path, escape_line, origin_form, part_end
-from objstore.server.http.send_queue import TLS_WRITE_BYTES_MAX, queue_bytes
 
-__all__ = ["ConnectionLimits", "HttpProtocol"]
+__all__ = ["ConnectionLimits", "HttpProtocol", "queue_bytes"]
 
 HEAD_BYTES_MAX = 64 * KIB
 """Bound of a request head in memory. The S3 limit (8 KiB, rule 1.6.6) is the application's, with S3's own answer.
@@ -59,6 +58,12 @@ REFUSALS_MAX = 64
 _ASGI = {"version": "3.0", "spec_version": "2.3"}
 
 _log = structlog.get_logger("objstore.http")
+QUEUE_BYTES_MAX: Final = 1 * MIB
+"""One piece of a block, so that reading and sending overlap."""
+QUEUE_BYTES_MIN: Final = 64 * KIB
+TLS_WRITE_BYTES_MAX: Final = 256 * KIB
+"""Bytes that are encrypted at once. The TLS layer copies them three times, which is cheap while they fit in the L2 cache."""
+_SHARED_BYTES: Final = 128 * MIB
 
 
 class ConnectionLimits:
@@ -616,3 +621,13 @@ class HttpProtocol(HttpToolsProtocol):
             render_error(status, code, message, self.limits.date, is_head_request=is_head_request)
         )
         self._linger()
+
+
+def queue_bytes(connections_count: int) -> int:
+    """Return the response bytes that a new connection may queue before the application has to wait.
+
+    Slow clients keep their queues full, so the limit falls with the number of open connections. Instead of 1 MiB each,
+    128 connections hold 128 MiB in total, and 4,096 hold about 600 MiB.
+    """
+    share = _SHARED_BYTES // (connections_count + 1)
+    return max(QUEUE_BYTES_MIN, min(QUEUE_BYTES_MAX, share))

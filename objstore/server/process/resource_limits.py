@@ -10,14 +10,21 @@ import resource
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+from threading import Event, Thread
 from typing import Final, NamedTuple
 
-__all__ = ["ResourceLimits", "memory_limit", "resource_limits"]
+from objstore.model.startup import StartupError
+
+__all__ = ["ResourceLimits", "memory_limit", "require_threads", "resource_limits"]
 
 _GROUPS: Final = Path("/sys/fs/cgroup")
 _OWN_GROUPS: Final = Path("/proc/self/cgroup")
 _UNLIMITED: Final = 1 << 50
 """For no limit, cgroup v1 has -1 or a number above this one, and cgroup v2 has `max`."""
+THREADS_ALONE: Final = 4
+"""The threads that every process needs."""
+THREADS_A_DIRECTORY: Final = 4
+"""The threads of a drive, its databases and its monitor."""
 
 
 class ResourceLimits(NamedTuple):
@@ -88,3 +95,27 @@ def _read(file: Path) -> str:
         return os.fsdecode(file.read_bytes())
     except OSError:
         return ""
+
+
+def require_threads(directories: int) -> None:
+    """Raise `StartupError` unless the process can start one thread for each activity that must never wait for another.
+
+    Threads count toward process limits. `objstore.machine.ThreadPool` uses more than this minimum if they are available.
+    """
+    needed = THREADS_ALONE + THREADS_A_DIRECTORY * directories
+    is_over = Event()
+    started: list[Thread] = []
+    try:
+        for _ in range(needed):
+            thread = Thread(target=is_over.wait, daemon=True)
+            thread.start()
+            started.append(thread)
+    except RuntimeError as error:
+        raise StartupError(
+            f"this process may start only {len(started)} threads, and needs {needed} for its directories",
+            next_step="raise the process limit (docker --pids-limit, TasksMax=, ulimit -u)",
+        ) from error
+    finally:
+        is_over.set()
+        for thread in started:
+            thread.join()

@@ -33,7 +33,7 @@ from objstore.observability.metrics import Metrics, ProcessCounts
 from objstore.rpc.framed_transport import FramedConnection, connect
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import PageReader
-from objstore.server.http.certificate_reload import reload_certificate
+from objstore.server.http.certificate_watch import reload_certificate
 from objstore.server.http.listener import Listener
 from objstore.server.http.tls import load_tls
 from objstore.server.process.allocator import keep_freed_memory, settle_objects

@@ -13,8 +13,8 @@ from typing import Any
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.store import CLUSTER_KEY, Change
 from objstore.cluster.peers.peer import BEAT, Beat
-from objstore.membership.control_health import ControlHealth
 from objstore.membership.control_repair import ControlRepair
+from objstore.membership.control_store import ControlHealth
 from objstore.membership.control_sync import PeerSync
 from objstore.model.errors import Unavailable
 from objstore.model.instant import Instant

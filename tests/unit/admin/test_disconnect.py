@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from objstore.admin.disconnect import until_disconnect
+from objstore.admin.api import until_disconnect
 from objstore.model.errors import ClientDisconnected
 
 

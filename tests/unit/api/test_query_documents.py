@@ -6,8 +6,7 @@ import botocore.parsers
 import botocore.session
 import pytest
 
-from objstore.api.query_api import is_query_request
-from objstore.api.query_documents import refusal, result
+from objstore.api.query_api import is_query_request, refusal, result
 from objstore.iam.errors import NoSuchEntity
 from objstore.model.errors import InvalidAccessKeyId, InvariantError
 

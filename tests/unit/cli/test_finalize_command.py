@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from objstore.cli.cluster import connection
-from objstore.cli.cluster.finalize_command import finalize
+from objstore.cli.cluster.commands import finalize
 from objstore.cluster.feature_level import Finalized
 from objstore.model.startup import StartupError
 

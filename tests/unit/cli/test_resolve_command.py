@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from objstore.cli.cluster import connection
-from objstore.cli.cluster.resolve_command import resolve
+from objstore.cli.cluster.commands import resolve
 from objstore.membership.control_repair import Resolution
 
 

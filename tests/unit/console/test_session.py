@@ -10,8 +10,8 @@ from starlette.responses import Response
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.console.cookies import Cookies, Session
-from objstore.console.login_throttle import LoginThrottle
 from objstore.console.revoked_sessions import RevokedSessions
+from objstore.console.session import LoginThrottle
 from objstore.model.errors import Unavailable
 from objstore.model.instant import Instant
 

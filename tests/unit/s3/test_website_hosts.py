@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from objstore.config.settings import ListenSettings, Settings
-from objstore.config.website import website_problems
+from objstore.config.validation import website_problems
 from objstore.s3.hosts import HostNames
 from objstore.s3.website import website_bucket
 

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from objstore.cli.admin.client import AdminClient, RequestError
-from objstore.cli.admin.policy_names import resolve
+from objstore.cli.admin.policies import resolve
 
 BUILT_IN = "arn:aws:iam::aws:policy/"
 OWN = "arn:aws:iam::123456789012:policy/"

@@ -1,6 +1,6 @@
 """Requests on tags."""
 
-from objstore.s3.decode.tags import untag_resource
+from objstore.s3.decode.settings import untag_resource
 from objstore.s3.request import Query, RawRequest, S3Request
 
 

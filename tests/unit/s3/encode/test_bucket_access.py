@@ -1,7 +1,7 @@
 """Answers about access, as boto clients read them."""
 
 from objstore.model.objects import PublicAccessBlock
-from objstore.s3.encode import bucket_access
+from objstore.s3.encode import settings
 from objstore.s3.outputs import PolicyOutput, PolicyStatusOutput
 
 
@@ -26,4 +26,4 @@ def test_clients_read_what_is_set(seen_by_client):
 
 def test_a_policy_is_no_document_of_ours():
     """It goes out byte for byte (s3 rule 6.3.1)."""
-    assert bucket_access.policy(PolicyOutput(b"{ }"), None).body == b"{ }"
+    assert settings.policy(PolicyOutput(b"{ }"), None).body == b"{ }"

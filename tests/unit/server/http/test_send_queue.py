@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from objstore.model.limits import KIB, MIB
-from objstore.server.http.send_queue import queue_bytes
+from objstore.server.http.protocol import queue_bytes
 
 
 async def _app(scope, receive, send) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from objstore.machine import ThreadPool
 from objstore.model.startup import StartupError
-from objstore.server.process.thread_limit import require_threads
+from objstore.server.process.resource_limits import require_threads
 
 
 @pytest.fixture

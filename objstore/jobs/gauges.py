@@ -1,0 +1,157 @@
+"""Jobs that poll the drives, the repair queue and the import reports for metrics, so that a scrape never waits for I/O."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from objstore.jobs.job import COUNTED_MAX, Job, JobState, Scope
+from objstore.jobs.repair import survives
+from objstore.metadata.catalog import Catalog
+from objstore.model.errors import ObjstoreError
+from objstore.model.instant import Clock
+from objstore.model.names import DriveId
+from objstore.observability.metrics import Gauge
+from objstore.service.imports import ImportReports, ImportStatus
+from objstore.storage.drive import Drive, DriveUsage
+
+__all__ = ["DriveGauges", "ImportGauges", "RepairGauges"]
+
+_TIMEOUT_S: Final = 5.0
+_OFFLINE: Final = DriveUsage(0, 0, 0, 0, 0, 0)
+_DRIVE_GAUGES: Final[tuple[tuple[str, str, Callable[[DriveUsage], float]], ...]] = (
+    ("up", "1 if the drive is in service.", lambda usage: float(usage.total_bytes > 0)),
+    ("size_bytes", "Size of the drive's filesystem.", lambda usage: usage.total_bytes),
+    ("free_bytes", "Free space, including the reserve.", lambda usage: usage.free_bytes),
+    (
+        "reserve_bytes",
+        "Space reserved for deletes, the catalog and repairs.",
+        lambda usage: usage.reserve_bytes,
+    ),
+    ("inodes", "Inodes; 0 if the filesystem has no limit.", lambda usage: usage.total_files),
+    (
+        "free_inodes",
+        "Free inodes; 0 if the filesystem has no limit.",
+        lambda usage: usage.free_files,
+    ),
+    (
+        "errors",
+        "Failed operations and damaged shards since the drive was opened.",
+        lambda usage: usage.errors_count,
+    ),
+)
+
+
+class DriveGauges(Job):
+    """Caches the last response of each drive."""
+
+    name = "drive-gauges"
+    scope = Scope.NODE
+    interval_s = 15.0
+
+    def __init__(self, drives: Mapping[DriveId, Drive]) -> None:
+        super().__init__()
+        self._drives = drives
+        self._found: dict[DriveId, DriveUsage] = {}
+
+    def gauges(self) -> Iterator[Gauge]:
+        for name, meaning, value in _DRIVE_GAUGES:
+            yield Gauge(f"objstore_drive_{name}", meaning, partial(self._read, value), "drive")
+
+    async def work(self) -> JobState:
+        """Poll each drive once. A drive that does not respond counts as out of service."""
+        slots = list(self._drives)
+        usages = await asyncio.gather(*map(self._usage, slots))
+        self._found = dict(zip(slots, usages, strict=True))
+        return JobState.IDLE
+
+    async def _usage(self, slot: DriveId) -> DriveUsage:
+        try:
+            async with asyncio.timeout(_TIMEOUT_S):
+                return await self._drives[slot].usage()
+        except (ObjstoreError, TimeoutError):
+            before = self._found.get(slot, _OFFLINE)
+            return msgspec.structs.replace(_OFFLINE, errors_count=before.errors_count)
+
+    def _read(self, value: Callable[[DriveUsage], float]) -> dict[str, float]:
+        return {str(slot): value(usage) for slot, usage in self._found.items()}
+
+
+class RepairGauges(Job):
+    """Counts the queued extents of the partitions that this node leads."""
+
+    name = "repair-gauges"
+    scope = Scope.PARTITION_LEADER
+    interval_s = 15.0
+
+    def __init__(self, catalog: Catalog) -> None:
+        super().__init__()
+        self._catalog = catalog
+        self._counts = {"none": 0, "reduced": 0}
+
+    def gauges(self) -> Iterator[Gauge]:
+        yield Gauge(
+            "objstore_repair_queue_extents",
+            f"Extents with missing shards, by remaining redundancy. A node counts up to {COUNTED_MAX}.",
+            lambda: self._counts,
+            label="redundancy",
+        )
+
+    async def work(self) -> JobState:
+        entries = await self._catalog.repairs(limit=COUNTED_MAX)
+        at_risk = sum(survives(item.extent) <= 0 for _, item in entries)
+        self._counts = {"none": at_risk, "reduced": len(entries) - at_risk}
+        return JobState.IDLE
+
+
+class ImportGauges(Job):
+    """Reads the reports periodically. Every node shows the same values."""
+
+    name = "import-gauges"
+    scope = Scope.NODE
+    interval_s = 10.0
+
+    def __init__(self, reports: ImportReports, clock: Clock) -> None:
+        super().__init__()
+        self._reports = reports
+        self._clock = clock
+        self._latest: list[ImportStatus] = []
+
+    async def work(self) -> JobState:
+        self._latest = await self._reports.list(self._clock.now())
+        return JobState.IDLE
+
+    def gauges(self) -> Iterator[Gauge]:
+        yield Gauge(
+            "objstore_import_versions_left",
+            "Versions that imports into this store have listed and not yet copied.",
+            lambda: sum(report.progress.versions_left for report in self._latest),
+        )
+        yield Gauge(
+            "objstore_import_bytes_left",
+            "The size of the versions that imports have not yet copied.",
+            lambda: sum(report.progress.bytes_left for report in self._latest),
+        )
+        yield Gauge(
+            "objstore_import_failures",
+            "Versions, configurations and identities that failed in the latest pass of each import.",
+            lambda: sum(report.progress.failed for report in self._latest),
+        )
+        yield Gauge(
+            "objstore_import_lag_seconds",
+            "The longest time since a running import began its last complete pass. It keeps growing if the importer dies.",
+            self._lag_s,
+        )
+
+    def _lag_s(self) -> float:
+        now = self._clock.now()
+        lags = [
+            (report.progress.lag_seconds or 0) + (now - report.updated) / 1000
+            for report in self._latest
+            if report.is_running
+        ]
+        return max([0.0, *lags])
