@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
-from typing import Final, Literal, Protocol, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 import msgspec
 import xxhash
@@ -15,9 +15,10 @@ from objstore.admin.principal import AdminPrincipal
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partition_of
 from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError, ShardMissing
-from objstore.model.names import DriveId, ObjectKey, PartitionId, VersionId
+from objstore.model.names import DriveId, ObjectKey, VersionId
 from objstore.model.objects import BucketRecord, Extent, ExtentBody, ObjectVersion, PartsBody
-from objstore.replication.locations import ShardLocations, block_id, located, shard_ids
+from objstore.replication.data_rings import DataRings
+from objstore.replication.locations import block_id, located, shard_ids
 from objstore.service.registry import BucketRegistry
 from objstore.storage import Drive, ShardId
 from objstore.tasks import gather
@@ -27,14 +28,6 @@ __all__ = ["Block", "ExplainAsked", "Explainer", "Explanation", "Shard"]
 _BLOCKS_SHOWN: Final = 32
 _ANSWER_S: Final = 5.0
 State: TypeAlias = Literal["good", "missing", "damaged", "away"]
-
-
-class DataRing(ShardLocations, Protocol):
-    """Shard locations, plus the ring partition of a block, which the console draws."""
-
-    def partition(self, block_id: bytes, ring_version: int) -> PartitionId:
-        """Return the ring partition of a block."""
-        ...
 
 
 class ExplainAsked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -89,7 +82,7 @@ class Explainer:
         self,
         registry: BucketRegistry,
         catalog: Catalog,
-        ring: DataRing,
+        ring: DataRings,
         drives: Mapping[DriveId, Drive],
     ) -> None:
         self._registry = registry

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from objstore.cli.errors import print_startup_error
+from objstore.cli.options import PATH
 from objstore.cli.resume import paused_note
 from objstore.config.text import printable
 from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
@@ -124,13 +125,13 @@ class _Line:
     "dirs",
     metavar="[DIR]...",
     nargs=-1,
-    type=click.Path(path_type=Path, readable=False),
+    type=PATH,
 )
 @click.option(
     "--to",
     metavar="FOLDER",
     required=True,
-    type=click.Path(path_type=Path, readable=False),
+    type=PATH,
     help="Directory in which to create the backup, preferably on another disk.",
 )
 @click.option(
@@ -152,7 +153,7 @@ class _Line:
 @click.option(
     "--config",
     metavar="FILE",
-    type=click.Path(path_type=Path, readable=False),
+    type=PATH,
     help="Cluster: a node's settings file, instead of the two options above.  [env OBJSTORE_CONFIG]",
 )
 def backup(
@@ -208,14 +209,14 @@ def _save_cluster(
 
 
 @click.command(help=_RESTORE_HELP, short_help="Restore a store from a backup.")
-@click.argument("folder", metavar="BACKUP", type=click.Path(path_type=Path, readable=False))
+@click.argument("folder", metavar="BACKUP", type=PATH)
 @click.option(
     "--to",
     "dirs",
     metavar="DIR",
     required=True,
     multiple=True,
-    type=click.Path(path_type=Path, readable=False),
+    type=PATH,
     help="Empty target directory. Repeat it for each directory that the store had.",
 )
 @click.option(

@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
-from objstore import machine
+from objstore import __version__, machine
 from objstore.cli.errors import print_startup_error
+from objstore.cli.options import PATH, config_option
 from objstore.cli.output import echo
 from objstore.config.setting_table import Kind, SettingRow
 from objstore.config.settings import GROUP_TITLES, Settings, setting_rows
@@ -108,7 +109,7 @@ _MINIO_KEYS = (
     *("MINIO_VOLUMES", "MINIO_OPTS", "MINIO_CONFIG_ENV_FILE", "MINIO_DEFAULT_BUCKETS"),
 )
 """Variables that show that the operator expects MinIO's behavior."""
-_ELSEWHERE = {
+_LAZY_COMMANDS = {
     **dict.fromkeys(
         ("access", "account", "bucket", "key", "policy", "user"),
         "objstore.cli.admin.commands",
@@ -131,7 +132,7 @@ _ELSEWHERE = {
     "watch": "objstore.cli.watch",
     "target": "objstore.cli.admin.targets",
 }
-"""Commands that stand in modules of their own, and in which: `serve` starts without loading them."""
+"""The module of each lazily imported command. `serve` starts without loading them."""
 
 
 class _Commands(click.Group):
@@ -139,13 +140,13 @@ class _Commands(click.Group):
 
     def list_commands(self, _context: click.Context) -> list[str]:
         """Return all names."""
-        return sorted({*self.commands, *_ELSEWHERE})
+        return sorted({*self.commands, *_LAZY_COMMANDS})
 
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
         """Return the command of a name, None if there is none."""
-        if name in _ELSEWHERE and name not in self.commands:
+        if name in _LAZY_COMMANDS and name not in self.commands:
             attribute = "import_" if name == "import" else name.replace("-", "_")
-            self.add_command(getattr(import_module(_ELSEWHERE[name]), attribute))
+            self.add_command(getattr(import_module(_LAZY_COMMANDS[name]), attribute))
         return super().get_command(context, name)
 
 
@@ -155,7 +156,7 @@ def main() -> None:
 
 
 def run_command(command: click.Command) -> NoReturn:
-    """Run a command on this process's arguments, tell what goes wrong in plain words, and end."""
+    """Run a command with this process's arguments, print any error without a traceback, and exit."""
     try:
         code = command.main(standalone_mode=False)
     except click.ClickException as error:
@@ -163,17 +164,17 @@ def run_command(command: click.Command) -> NoReturn:
         code = error.exit_code
     except click.Abort:
         code = 130
-    except StartupError as refusal:
-        code = print_startup_error(refusal, "objstore-node cannot start:")
+    except StartupError as error:
+        code = print_startup_error(error, "objstore-node cannot start:")
     sys.exit(code if isinstance(code, int) else 0)
 
 
 @click.group(
     cls=_Commands, help=_CLI_HELP, context_settings={"help_option_names": ["-h", "--help"]}
 )
-@click.version_option(package_name="objstore", prog_name="objstore-node")
+@click.version_option(__version__, prog_name="objstore-node")
 def cli() -> None:
-    """Group the commands; each of them is listed by what registers itself here."""
+    """The root of all commands."""
 
 
 def _serve(dirs: tuple[Path, ...], config: Path | None, **options: Any) -> int:
@@ -304,12 +305,12 @@ def serve_command(serve: Callable[..., int] = _serve) -> click.Command:
         ["dirs"],
         metavar="DIR...",
         nargs=-1,
-        type=click.Path(path_type=Path, readable=False),
+        type=PATH,
         required=False,
     )
     config = click.Option(
         ["--config"],
-        type=click.Path(path_type=Path, readable=False),
+        type=PATH,
         metavar="FILE",
         help="Read settings from this TOML file.  [env OBJSTORE_CONFIG]",
     )
@@ -336,12 +337,7 @@ def _http_url(_context: click.Context, _parameter: click.Parameter, url: str | N
     callback=_http_url,
     help="Base URL of the server.  [default: from the settings]",
 )
-@click.option(
-    "--config",
-    type=click.Path(path_type=Path, readable=False),
-    metavar="FILE",
-    help="The server's settings file.  [env OBJSTORE_CONFIG]",
-)
+@config_option
 @click.option(
     "--timeout-s",
     type=click.FloatRange(min=0, min_open=True),
@@ -351,14 +347,13 @@ def _http_url(_context: click.Context, _parameter: click.Parameter, url: str | N
     help="Time limit for the response.",
 )
 def healthcheck(url: str | None, config: Path | None, timeout_s: float) -> int:
-
     from objstore.cli.healthcheck import ask_readiness, own_url  # noqa: PLC0415
 
     try:
         asked = url or own_url(os.environ, config)
-    except StartupError as refusal:
+    except StartupError as error:
         return print_startup_error(
-            refusal, "objstore-node healthcheck cannot determine the server address:"
+            error, "objstore-node healthcheck cannot determine the server address:"
         )
     except ValueError as error:
         raise click.UsageError(f"address: {error}") from error
@@ -377,16 +372,15 @@ def healthcheck(url: str | None, config: Path | None, timeout_s: float) -> int:
     metavar="DIR...",
     nargs=-1,
     required=True,
-    type=click.Path(path_type=Path, readable=False),
+    type=PATH,
 )
 def check_command(dirs: tuple[Path, ...]) -> int:
-
     from objstore.integrity.store_check import check_store  # noqa: PLC0415 - see the module docstring
 
     try:
         result = check_store(dirs)
-    except StartupError as refusal:
-        return print_startup_error(refusal, "objstore-node check cannot open the store:")
+    except StartupError as error:
+        return print_startup_error(error, "objstore-node check cannot open the store:")
     for line in result.lines():
         echo(line)
     return 0 if result.is_whole else 1
@@ -394,7 +388,6 @@ def check_command(dirs: tuple[Path, ...]) -> int:
 
 @click.command(help=_VERSION_HELP, short_help="Show the versions of objstore and its libraries.")
 def version() -> None:
-
     from objstore.observability.versions import version_lines  # noqa: PLC0415
 
     for line in version_lines():

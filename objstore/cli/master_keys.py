@@ -10,6 +10,7 @@ from urllib.parse import quote
 import click
 
 from objstore.cli.admin.commands import admin_command
+from objstore.cli.options import json_option
 from objstore.cli.output import echo, echo_json
 from objstore.model.plural import counted
 
@@ -27,7 +28,6 @@ _PROTECTIONS: Final = {
     "key-file": "a secret key encrypts the key ring",
     "vault": "Vault holds new master keys",
 }
-_as_json: Final = click.option("--json", "is_json", is_flag=True, help="Output JSON.")
 
 
 @click.group("master-keys", short_help="Manage the master keys of server-side encryption.")
@@ -43,7 +43,7 @@ def master_keys() -> None:
 
 
 @admin_command(master_keys, "list", "List the master keys.", "  objstore-node master-keys list")
-@_as_json
+@json_option
 async def list_keys(client: AdminClient, *, is_json: bool) -> None:
     keys = (await client.api("GET", "master-keys"))["keys"]
     if is_json:
@@ -119,7 +119,7 @@ async def protect(client: AdminClient) -> int:
     "  objstore-node master-keys status --wait",
 )
 @click.option("--wait", "waits", is_flag=True, help="Wait until the rewrap job has ended.")
-@_as_json
+@json_option
 async def status(client: AdminClient, *, waits: bool, is_json: bool) -> int:
     state = await client.api("GET", "master-keys")
     if waits and state["rewrap"]["is_running"]:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from objstore.cli.admin.commands import admin_command
+from objstore.cli.options import json_option
 from objstore.cli.output import echo, echo_json, format_size
 from objstore.model.plural import counted
 
@@ -22,7 +23,6 @@ _POLL_S: Final = 0.5
 _EXIT_CODES: Final = (
     "Exit code: 0 no problems; 1 objects are unrecoverable, or the last pass was incomplete."
 )
-_as_json: Final = click.option("--json", "is_json", is_flag=True, help="Output JSON.")
 _with_wait: Final = click.option(
     "--wait", is_flag=True, help="Show the progress until the current pass has ended."
 )
@@ -47,7 +47,7 @@ def scrub() -> None:
     "  objstore-node scrub status",
 )
 @_with_wait
-@_as_json
+@json_option
 async def status(client: AdminClient, *, wait: bool, is_json: bool) -> int:
     await client.api("GET", "scrub/unrecoverable")  # This clears the entries of deleted objects.
     found = await client.api("GET", "scrub")
@@ -67,7 +67,7 @@ async def status(client: AdminClient, *, wait: bool, is_json: bool) -> int:
 )
 @click.argument("bucket", default="")
 @_with_wait
-@_as_json
+@json_option
 async def start(client: AdminClient, bucket: str, *, wait: bool, is_json: bool) -> int:
     found = await client.api("POST", "scrub", {"action": "start", "bucket": bucket})
     if wait:
@@ -86,7 +86,7 @@ async def start(client: AdminClient, bucket: str, *, wait: bool, is_json: bool) 
 
 def _add_command(action: str, summary: str) -> None:
     @admin_command(scrub, action, summary, f"  objstore-node scrub {action}")
-    @_as_json
+    @json_option
     async def command(client: AdminClient, *, is_json: bool) -> None:
         found = await client.api("POST", "scrub", {"action": action})
         _print(found, _status_lines(found), is_json=is_json)
@@ -103,7 +103,7 @@ _add_command("cancel", "End the current pass. No scheduled pass starts for one d
     "List the damaged objects that the scrub cannot repair.\n\nExit code: 0 there are none; 1 objects are listed.",
     "  objstore-node scrub list",
 )
-@_as_json
+@json_option
 async def list_unrecoverable(client: AdminClient, *, is_json: bool) -> int:
     objects: list[dict[str, str]] = []
     after: str | None = ""
@@ -130,7 +130,7 @@ async def list_unrecoverable(client: AdminClient, *, is_json: bool) -> int:
 @click.option(
     "--version-id", default="", help="Dismiss only this version, as `scrub list` shows it."
 )
-@_as_json
+@json_option
 async def dismiss(
     client: AdminClient, bucket: str, key: str, version_id: str, *, is_json: bool
 ) -> None:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from objstore.cli.main import prepare_start, run_node
+from objstore.cli.options import PATH
 from objstore.config.addresses import Address, parse_address
 from objstore.config.minio.certificates import tls_settings
 from objstore.config.minio.notify import notify_targets
@@ -45,7 +46,7 @@ Examples:
   objstore-node server '/mnt/disk{1...4}'
   objstore-node server 'http://node{1...4}/data{1...2}'
 """
-_DIRECTORY = click.Path(path_type=Path, readable=False)
+_DIRECTORY = PATH
 
 
 class Translation(NamedTuple):

@@ -2,39 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from typing import Protocol
 
-from objstore.model.names import DataId, DriveId
-from objstore.model.objects import Extent, Scheme
-from objstore.replication.store import BodyReader
+from objstore.model.names import DataId
+from objstore.model.objects import Extent
+from objstore.replication.store import DataStore
 from objstore.storage import Buffer
 
-__all__ = ["RewritableStore", "copy_extent"]
+__all__ = ["copy_extent"]
 
 
-class RewritableStore(Protocol):
-    """The operations of `DataStore` that replace an extent with a copy."""
-
-    def scheme_of(self, size: int, *, is_reduced: bool = False) -> Scheme: ...
-
-    def is_reduced(self, extent: Extent) -> bool: ...
-
-    def read(self, extent: Extent, start: int, length: int) -> AsyncGenerator[Buffer, None]: ...
-
-    async def write(
-        self, data_id: DataId, part: int, source: BodyReader, *, is_reduced: bool = False
-    ) -> Extent: ...
-
-    def lives(self) -> Mapping[DriveId, DriveId]: ...
-
-    def report_replaced(self, extent: Extent, before: Mapping[DriveId, DriveId]) -> None: ...
-
-
-async def copy_extent(
-    data: RewritableStore, old: Extent, data_id: DataId, *, is_reduced: bool
-) -> Extent:
+async def copy_extent(data: DataStore, old: Extent, data_id: DataId, *, is_reduced: bool) -> Extent:
     """Write the stored bytes of an extent again under a new ID, in constant memory."""
     async with aclosing(data.read(old, 0, old.size)) as pieces:
         return await data.write(

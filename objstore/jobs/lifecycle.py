@@ -10,14 +10,14 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple
 
 import structlog
 
 from objstore.jobs.job import COUNTED_MAX, Job, JobState, JobStatus, Pause, Scope
+from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import (
     ApplyLifecycle,
-    Command,
     CommandResult,
     LifecycleApplied,
     PostponeDue,
@@ -32,7 +32,7 @@ from objstore.model.names import BucketId, PartitionId
 from objstore.observability.metrics import Gauge
 from objstore.service.ports import Ids
 
-__all__ = ["DueCatalog", "DueItem", "LifecycleContext", "LifecycleJob", "lifecycle_gauges"]
+__all__ = ["DueItem", "LifecycleContext", "LifecycleJob", "lifecycle_gauges"]
 
 _IDLE_POLL_S: Final = 8.0
 """A poll of a replicated catalog takes up to 1.2 ms of CPU time, and an idle node may spend 1 second per hour."""
@@ -50,16 +50,6 @@ class DueItem(NamedTuple):
     partition: PartitionId
     bucket_id: BucketId
     entry: DueEntry
-
-
-class DueCatalog(Protocol):
-    """The catalog operations that the lifecycle jobs use. See `Catalog`."""
-
-    async def due(
-        self, *, lane: int, until: Instant, limit: int
-    ) -> Sequence[tuple[PartitionId, BucketId, DueEntry]]: ...
-
-    async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult: ...
 
 
 @dataclass
@@ -106,7 +96,7 @@ class LifecycleJob(Job):
     """How long an entry waits after it failed."""
 
     def __init__(
-        self, catalog: DueCatalog, context: LifecycleContext, pause: Pause | None = None
+        self, catalog: Catalog, context: LifecycleContext, pause: Pause | None = None
     ) -> None:
         super().__init__(pause)
         self._catalog = catalog

@@ -25,7 +25,7 @@ import structlog
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.rings import BALANCED_RING, is_balanced
-from objstore.jobs.extent_copy import RewritableStore, copy_extent
+from objstore.jobs.extent_copy import copy_extent
 from objstore.jobs.job import NO_BUCKET, Job, JobState, JobStatus, Pause, Scope
 from objstore.jobs.partition_walk import PartitionWalk
 from objstore.jobs.rebalance_progress import (
@@ -56,7 +56,7 @@ from objstore.model.names import NodeId, PartitionId
 from objstore.model.objects import Extent, Scheme
 from objstore.model.versioned import RecordCodec
 from objstore.observability.metrics import Gauge
-from objstore.replication.migration import ExtentPlacement
+from objstore.replication.store import DataStore
 from objstore.service.ports import Ids
 
 __all__ = ["MovableCatalog", "Rebalancer"]
@@ -109,16 +109,6 @@ class MovableCatalog(Protocol):
         ...
 
 
-class MovableStore(RewritableStore, Protocol):
-    """The operations of `DataStore` that the rebalancer uses to rewrite and migrate extents."""
-
-    async def standing(self, extent: Extent) -> ExtentPlacement: ...
-
-    async def rehome(self, extent: Extent) -> Extent: ...
-
-    async def leave(self, before: Extent, after: Extent) -> None: ...
-
-
 class Rebalancer(Job):
     """Moves extents until all of them match the current ring and scheme."""
 
@@ -130,7 +120,7 @@ class Rebalancer(Job):
         self,
         control: ControlStore,
         catalog: MovableCatalog,
-        data: MovableStore,
+        data: DataStore,
         ring_version: Callable[[], int],
         ids: Ids,
         clock: Clock,

@@ -19,7 +19,6 @@ import structlog
 from objstore.cluster.control.store import ControlStore
 from objstore.jobs.job import Job, JobState, JobStatus, Pause, Scope
 from objstore.jobs.partition_walk import SLICE_ROWS, PartitionWalk
-from objstore.jobs.repair import RepairableStore
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.sqlite.reference_walk import ReferencePosition
 from objstore.model.errors import (
@@ -33,6 +32,7 @@ from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Extent
 from objstore.model.versioned import RecordCodec
 from objstore.replication.locations import ShardLocations, located
+from objstore.replication.store import DataStore
 
 __all__ = ["ExtentWalk", "Rebuilder", "mark_for_rebuild", "marked_for_rebuild"]
 
@@ -94,7 +94,7 @@ class Rebuilder(Job):
         self,
         control: ControlStore,
         catalog: ExtentWalk,
-        data: RepairableStore,
+        data: DataStore,
         locations: ShardLocations,
         *,
         pause: Pause | None = None,

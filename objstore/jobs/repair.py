@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from time import monotonic
-from typing import Final, Protocol
+from typing import Final
 
 import msgspec
 import structlog
@@ -21,9 +21,10 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError, OperationAbor
 from objstore.model.instant import Clock
 from objstore.model.names import DataId, DriveId, PartitionId
 from objstore.model.objects import Extent, Misplaced
+from objstore.replication.store import DataStore
 from objstore.service.ports import Ids
 
-__all__ = ["MoveGuard", "RepairableStore", "Repairer", "survives"]
+__all__ = ["MoveGuard", "Repairer", "survives"]
 
 _BATCH: Final = 64
 _DAMAGED_MAX: Final = 10_000
@@ -31,27 +32,6 @@ _MOVED_MAX: Final = 100_000
 _IDLE_S: Final = 5.0
 
 _log = structlog.get_logger("objstore.worker")
-
-
-class RepairableStore(Protocol):
-    """The data store operations that repair blocks."""
-
-    async def repair(
-        self, extent: Extent, block: int, *, expected: DriveId | None = None
-    ) -> tuple[Misplaced, ...]:
-        """Rebuild a block's missing shards; return what must be recorded as misplaced for it.
-
-        Raises `Unavailable` where the shard on the `expected` drive could not be looked at.
-        """
-        ...
-
-    def lives(self) -> Mapping[DriveId, DriveId]:
-        """See `DataStore`."""
-        ...
-
-    def report_replaced(self, extent: Extent, before: Mapping[DriveId, DriveId]) -> None:
-        """See `DataStore`."""
-        ...
 
 
 class MoveGuard:
@@ -107,12 +87,12 @@ class Repairer(Job):
         self._ids = ids
         self._clock = clock
         self.guard = MoveGuard()
-        self._data: RepairableStore | None = None
+        self._data: DataStore | None = None
         self._damaged: dict[tuple[DataId, int, int], Extent] = {}
         self._rounds: QueueScan[RepairPosition] = QueueScan(lambda at: (at[0], at[1], at[2] - 1))
         self._wake = asyncio.Event()
 
-    def serve(self, data: RepairableStore) -> None:
+    def serve(self, data: DataStore) -> None:
         """Take the store to repair; it is built after its reporter."""
         self._data = data
 
@@ -196,9 +176,7 @@ class Repairer(Job):
             await self._record(data, partition, item, misplaced, lives)
         return msgspec.structs.replace(extent, misplaced=tuple(misplaced))
 
-    async def _repair(
-        self, data: RepairableStore, partition: PartitionId, item: RepairItem
-    ) -> bool:
+    async def _repair(self, data: DataStore, partition: PartitionId, item: RepairItem) -> bool:
         """Repair one extent, as far as that can be done yet, and record where its shards are now; False if nothing changed."""
         extent, lives = item.extent, data.lives()
         misplaced: list[Misplaced] = []
@@ -214,7 +192,7 @@ class Repairer(Job):
 
     async def _record(
         self,
-        data: RepairableStore,
+        data: DataStore,
         partition: PartitionId,
         item: RepairItem,
         misplaced: Sequence[Misplaced],

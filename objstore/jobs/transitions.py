@@ -8,11 +8,12 @@ removed by the sweep.
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Final, Protocol
+from typing import Final
 
-from objstore.jobs.extent_copy import RewritableStore, copy_extent
+from objstore.jobs.extent_copy import copy_extent
 from objstore.jobs.job import Pause
-from objstore.jobs.lifecycle import DueCatalog, DueItem, LifecycleContext, LifecycleJob
+from objstore.jobs.lifecycle import DueItem, LifecycleContext, LifecycleJob
+from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import (
     CommandResult,
     LifecycleApplied,
@@ -22,6 +23,7 @@ from objstore.metadata.state_machine.due import REDUCED, REWRITE_LANE
 from objstore.model.errors import Conflict, DriveUnavailable, StorageFull
 from objstore.model.names import DataId, VersionId
 from objstore.model.objects import Extent
+from objstore.replication.store import DataStore
 
 __all__ = ["TransitionJob"]
 
@@ -29,12 +31,6 @@ _Replacements = list[tuple[DataId, Extent]]
 _POLL_S: Final = 40.0
 _BLOCKED_S: Final = 60.0
 _NO_PLACE: Final = "a drive that the new storage class needs is offline or full"
-
-
-class TransitionStore(RewritableStore, Protocol):
-    """The operations of `DataStore` that a transition uses."""
-
-    async def discard(self, extent: Extent) -> None: ...
 
 
 class TransitionJob(LifecycleJob):
@@ -49,8 +45,8 @@ class TransitionJob(LifecycleJob):
 
     def __init__(
         self,
-        catalog: DueCatalog,
-        data: TransitionStore,
+        catalog: Catalog,
+        data: DataStore,
         context: LifecycleContext,
         pause: Pause | None = None,
     ) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Final, Protocol
+from typing import Final
 
 import msgspec
 
@@ -15,6 +15,7 @@ from objstore.cluster.rings import DATA_RINGS, is_balanced, read_rings
 from objstore.jobs.rebalance import Urgency
 from objstore.jobs.rebalance_progress import MoveProgress, read_progress
 from objstore.jobs.rebuild import marked_for_rebuild
+from objstore.metadata.nodes.replication_status import ReplicationStatusBoard
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId
 from objstore.placement.ring import Ring
@@ -63,22 +64,13 @@ _SURVIVING: Final = Method[None, int]("catalogue.surviving", 10.0, response=_DEC
 """Returns how many of the partitions that a node leads survive the loss of any node. Only older nodes call it."""
 
 
-class _Catalogue(Protocol):
-    """What the nodes know of it: `objstore.metadata.nodes.replication_status.ReplicationStatusBoard`."""
-
-    @property
-    def partitions_count(self) -> int: ...
-
-    async def surviving(self, *, is_local: bool = False) -> int: ...
-
-
 class RedundancyHandler:
     """Computes the redundancy of the whole cluster."""
 
     def __init__(
         self,
         control: ControlStore,
-        catalogue: _Catalogue,
+        catalogue: ReplicationStatusBoard,
         drives: Mapping[DriveId, Drive],
         *,
         is_reduced: bool = False,

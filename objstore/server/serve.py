@@ -28,7 +28,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import structlog
 
@@ -58,7 +58,10 @@ from objstore.server.process.supervisor import Supervisor
 from objstore.server.workers.count import ProcessCount, choose_process_count
 from objstore.tasks import background
 
-__all__ = ["OpenNode", "ServedNode", "Workers", "run"]
+if TYPE_CHECKING:
+    from objstore.server.workers.group import WorkerGroup
+
+__all__ = ["OpenNode", "ServedNode", "run"]
 
 EXIT_REQUESTS_CUT = 1
 
@@ -75,7 +78,7 @@ class ServedNode(Protocol):
 
     @property
     def readiness(self) -> Readiness:
-        """What `/_/health/ready` answers from; serving marks it when draining begins."""
+        """The source of `/_/health/ready`. The server marks it when draining begins."""
         ...
 
     @property
@@ -85,7 +88,7 @@ class ServedNode(Protocol):
 
     @property
     def notices(self) -> tuple[str, ...]:
-        """Facts that the person at the terminal should know, for the banner."""
+        """Lines for the start banner."""
         ...
 
     @property
@@ -99,31 +102,8 @@ class ServedNode(Protocol):
         ...
 
     @property
-    def workers(self) -> Workers | None:
-        """The other processes that serve; None where this one is alone."""
-        ...
-
-
-class Workers(Protocol):
-    """The worker processes that serve S3 for this node."""
-
-    def start(self, listener: Listener, *, divides_limit: bool) -> None:
-        """Launch them in the background, and share the listener's new connections with those that serve.
-
-        With `divides_limit`, the connection limit applies to all processes together, and otherwise to each.
-        """
-        ...
-
-    async def started(self) -> None:
-        """Wait until each of them serves or has failed to start."""
-        ...
-
-    def reload_certificates(self) -> None:
-        """Let each of them read its certificate again."""
-        ...
-
-    async def drain(self, deadline_s: float) -> int:
-        """Let all of them finish their requests and end; return how many requests were cut."""
+    def workers(self) -> WorkerGroup | None:
+        """None if there are no worker processes."""
         ...
 
 

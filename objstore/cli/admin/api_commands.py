@@ -11,7 +11,7 @@ from urllib.parse import quote
 import click
 
 from objstore.cli.admin.commands import admin_command
-from objstore.cli.options import hidden_alias
+from objstore.cli.options import hidden_alias, json_option
 from objstore.cli.output import echo, echo_json, format_size
 from objstore.model.plural import counted
 
@@ -22,7 +22,6 @@ __all__ = ["explain", "locate", "search", "share", "status"]
 
 _top: Final = click.Group()
 """Holds the top-level commands, which `cli/main.py` imports by name."""
-_as_json: Final = click.option("--json", "is_json", is_flag=True, help="Output JSON.")
 
 
 def _print(response: Any, lines: Iterator[str], *, is_json: bool) -> None:
@@ -42,7 +41,7 @@ def _print(response: Any, lines: Iterator[str], *, is_json: bool) -> None:
 @click.argument("bucket")
 @click.argument("key")
 @click.option("--version-id", metavar="ID", help="Object version.  [default: the current version]")
-@_as_json
+@json_option
 async def locate(
     client: AdminClient, bucket: str, key: str, version_id: str | None, *, is_json: bool
 ) -> None:
@@ -87,7 +86,7 @@ def _placement_lines(found: Mapping[str, Any], places: Mapping[str, str]) -> Ite
     "Show drive health, problems, background jobs and policy warnings.\n\nExit code: 0 no problems; 1 problems are listed.",
     "  objstore-node status",
 )
-@_as_json
+@json_option
 async def status(client: AdminClient, *, is_json: bool) -> int:
     cluster = await client.api("GET", "cluster")
     activity = await client.api("GET", "activity")
@@ -167,7 +166,7 @@ def _status_lines(
     metavar="COUNT",
     help="Maximum number of objects to list.",
 )
-@_as_json
+@json_option
 async def search(client: AdminClient, /, *, is_json: bool, limit: int, **parameters: str) -> None:
     found = await client.api("GET", "search", query={**parameters, "limit": str(limit)})
     lines = [
@@ -213,7 +212,7 @@ async def share_add(client: AdminClient, bucket: str, key: str, hours: float) ->
 
 
 @admin_command(share, "list", "List active share links.", "  objstore-node share list")
-@_as_json
+@json_option
 async def share_list(client: AdminClient, *, is_json: bool) -> None:
     found = await client.api("GET", "shares")
     lines = [

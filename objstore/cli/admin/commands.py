@@ -12,7 +12,7 @@ import click
 
 from objstore.cli.admin.access_keys import chosen_key, create_key, key_options, print_key
 from objstore.cli.errors import print_startup_error
-from objstore.cli.options import hidden_alias
+from objstore.cli.options import PATH, config_option, hidden_alias
 from objstore.cli.output import echo, echo_json
 from objstore.model.startup import StartupError
 
@@ -56,19 +56,14 @@ def admin_command(
             return _run(lambda client: function(client, **given), data, url, config, reads=reads)  # type: ignore[call-arg]  # click knows them
 
         text = f"{summary}{_SHARED}\n\b\nExamples:\n{examples}"
-        decorated = click.option(
-            "--config",
-            type=click.Path(path_type=Path, readable=False),
-            metavar="FILE",
-            help="The server's settings file.  [env OBJSTORE_CONFIG]",
-        )(run)
+        decorated = config_option(run)
         decorated = click.option(
             "--url", metavar="URL", help="S3 endpoint of the server.  [default: from the settings]"
         )(decorated)
         decorated = click.option(
             "--data",
             multiple=True,
-            type=click.Path(path_type=Path, readable=False),
+            type=PATH,
             metavar="DIR",
             help="Data directory of the store (repeatable).  [default: from the settings]",
         )(decorated)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 import click
 
 from objstore.cli.admin.commands import admin_command
+from objstore.cli.options import json_option
 from objstore.cli.output import echo, echo_json, format_size
 from objstore.model.plural import counted
 
@@ -68,7 +69,7 @@ def lifecycle() -> None:
     metavar="COUNT",
     help="Number of keys to show for each rule and action.",
 )
-@click.option("--json", "is_json", is_flag=True, help="Output JSON.")
+@json_option
 async def preview(
     client: AdminClient, /, *, file: BinaryIO | None, is_json: bool, **request: Any
 ) -> None:

@@ -12,6 +12,7 @@ from urllib.parse import quote
 import click
 
 from objstore.cli.admin.commands import admin_command
+from objstore.cli.options import json_option
 from objstore.cli.output import echo, echo_json, format_size
 from objstore.model.plural import counted
 
@@ -28,7 +29,6 @@ _HINTS: Final = {
     "--allow-incomplete. To destroy it, add --allow-data-loss.",
     "DeletionWithheld": "Resolve the other failures and repeat the restore, or add --delete-after-failures.",
 }
-_as_json: Final = click.option("--json", "is_json", is_flag=True, help="Output JSON.")
 
 
 @click.group(short_help="Restore a bucket or prefix to a point in time.")
@@ -74,7 +74,7 @@ def pitr() -> None:
     help="Delete the keys that were created later even if other keys could not be restored.",
 )
 @click.option("--no-wait", is_flag=True, help="Return as soon as the restore has started.")
-@_as_json
+@json_option
 async def restore(client: AdminClient, /, *, no_wait: bool, is_json: bool, **request: Any) -> int:
     no_wait = no_wait and not client.has_store_open  # Only this process can run the restore.
     run = await client.api("POST", "restores", request)
@@ -93,7 +93,7 @@ async def restore(client: AdminClient, /, *, no_wait: bool, is_json: bool, **req
 )
 @click.argument("bucket")
 @click.argument("name", metavar="[ID]", required=False)
-@_as_json
+@json_option
 async def status(client: AdminClient, bucket: str, name: str | None, *, is_json: bool) -> None:
     if name:
         run = await client.api("GET", _path(name), query={"bucket": bucket})
@@ -112,7 +112,7 @@ async def status(client: AdminClient, bucket: str, name: str | None, *, is_json:
 )
 @click.argument("bucket")
 @click.argument("name", metavar="ID")
-@_as_json
+@json_option
 async def cancel(client: AdminClient, bucket: str, name: str, *, is_json: bool) -> None:
     run = await _wait(client, await client.api("DELETE", _path(name), query={"bucket": bucket}))
     _print(run, _report(run), is_json=is_json)
@@ -138,7 +138,7 @@ def _seconds(_context: click.Context, _parameter: click.Parameter, text: str | N
 )
 @click.argument("bucket")
 @click.argument("seconds", metavar="[LENGTH]", required=False, callback=_seconds)
-@_as_json
+@json_option
 async def window(client: AdminClient, bucket: str, seconds: int | None, *, is_json: bool) -> None:
     if seconds is None:
         found = await client.api("GET", "restore-window", query={"bucket": bucket})

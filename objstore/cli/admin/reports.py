@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from objstore.cli.admin.commands import admin_command
+from objstore.cli.options import json_option
 from objstore.cli.output import echo, echo_json, format_size
 from objstore.model.plural import counted
 
@@ -36,7 +37,7 @@ def reports() -> None:
     "  objstore-node reports status photos",
 )
 @click.argument("bucket")
-@click.option("--json", "is_json", is_flag=True, help="Output JSON.")
+@json_option
 async def status(client: AdminClient, /, *, bucket: str, is_json: bool) -> int:
     log = await client.api("GET", "access-log", query={"bucket": bucket})
     inventories = await _inventories(client, bucket)
@@ -63,7 +64,7 @@ async def status(client: AdminClient, /, *, bucket: str, is_json: bool) -> int:
 @click.argument("bucket")
 @click.argument("name", metavar="ID")
 @click.option("--wait", is_flag=True, help="Wait for the report. Exit with 1 if it fails.")
-@click.option("--json", "is_json", is_flag=True, help="Output JSON.")
+@json_option
 async def run(client: AdminClient, /, *, bucket: str, name: str, wait: bool, is_json: bool) -> int:
     import asyncio  # noqa: PLC0415 - `--help` does not need it
 

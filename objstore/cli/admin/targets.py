@@ -10,6 +10,7 @@ from urllib.parse import quote
 import click
 
 from objstore.cli.admin.commands import admin_command
+from objstore.cli.options import json_option
 from objstore.cli.output import echo, echo_json
 
 if TYPE_CHECKING:
@@ -74,7 +75,7 @@ async def add(
     "List the targets, and check that each accepts a connection.",
     "  objstore-node target list",
 )
-@click.option("--json", "is_json", is_flag=True, help="Output JSON.")
+@json_option
 async def list_targets(client: AdminClient, *, is_json: bool) -> None:
     targets = (await client.api("GET", "targets"))["targets"]
     if is_json:

@@ -14,7 +14,7 @@ from typing import Literal
 import click
 
 from objstore.cli.errors import print_failure, print_startup_error
-from objstore.cli.options import hidden_alias
+from objstore.cli.options import PATH, config_option, hidden_alias, json_option
 from objstore.cli.output import echo, echo_json
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
@@ -199,13 +199,8 @@ Example:
 def node_options(command: _Command) -> _Command:
     """Add the options that select the node to connect to."""
     for option in (
-        click.option("--json", "is_json", is_flag=True, help="Output JSON."),
-        click.option(
-            "--config",
-            type=click.Path(path_type=Path, readable=False),
-            metavar="FILE",
-            help="The server's settings file.  [env OBJSTORE_CONFIG]",
-        ),
+        json_option,
+        config_option,
         click.option(
             "--cluster-secret-file",
             type=click.Path(readable=False),
@@ -358,7 +353,7 @@ def pause(config: Path | None, *, is_json: bool, **given: str | None) -> int:
 
 
 @cluster.command(help=_HELP_OF_BACKUP, short_help="Back up the control store, without objects.")
-@click.argument("file", type=click.Path(path_type=Path, readable=False))
+@click.argument("file", type=PATH)
 @node_options
 def backup(config: Path | None, *, file: Path, is_json: bool, **given: str | None) -> int:
     from objstore.cli.cluster import backup as saving  # noqa: PLC0415 - keeps --help fast
@@ -379,9 +374,9 @@ def backup(config: Path | None, *, file: Path, is_json: bool, **given: str | Non
 
 
 @cluster.command(help=_HELP_OF_RESTORE, short_help="Restore the control store on a node.")
-@click.option("--json", "is_json", is_flag=True, help="Output JSON.")
-@click.argument("file", type=click.Path(path_type=Path, readable=False))
-@click.argument("directory", metavar="DIR", type=click.Path(path_type=Path, readable=False))
+@json_option
+@click.argument("file", type=PATH)
+@click.argument("directory", metavar="DIR", type=PATH)
 def restore(*, file: Path, directory: Path, is_json: bool) -> int:
     from objstore.cli.cluster import backup as saving  # noqa: PLC0415 - keeps --help fast
 

@@ -10,49 +10,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from objstore.s3 import inputs
 from objstore.s3.decode import buckets, listing, multipart, objects, settings
-from objstore.s3.merge_batch import MergeBatch, decode_batch
-from objstore.s3.request import S3Request
+from objstore.s3.merge_batch import decode_batch
+from objstore.s3.operation import Decoder
 
-__all__ = ["DECODERS", "Decoder", "OperationInput"]
-
-OperationInput: TypeAlias = (
-    inputs.AbortMultipartUploadInput
-    | inputs.AclInput
-    | inputs.BucketInput
-    | inputs.CompleteMultipartUploadInput
-    | inputs.CopyObjectInput
-    | inputs.CreateBucketInput
-    | inputs.CreateMultipartUploadInput
-    | inputs.DeleteObjectInput
-    | inputs.DeleteObjectsInput
-    | inputs.GetObjectAttributesInput
-    | inputs.GetObjectInput
-    | inputs.ListBucketsInput
-    | inputs.ListMultipartUploadsInput
-    | inputs.ListObjectVersionsInput
-    | inputs.ListObjectsInput
-    | inputs.ListPartsInput
-    | inputs.ObjectInput
-    | inputs.PostObjectInput
-    | inputs.PreflightInput
-    | inputs.PutBucketPolicyInput
-    | inputs.PutBucketQuotaInput
-    | inputs.PutBucketTaggingInput
-    | inputs.PutBucketVersioningInput
-    | inputs.PutObjectInput
-    | inputs.PutObjectLockInput
-    | inputs.PutObjectTaggingInput
-    | inputs.UnsetSettingInput
-    | inputs.UntagResourceInput
-    | inputs.UpdateObjectEncryptionInput
-    | inputs.UploadPartCopyInput
-    | inputs.UploadPartInput
-    | MergeBatch
-)
-
-Decoder: TypeAlias = Callable[[S3Request, Any], OperationInput]
+__all__ = ["DECODERS"]
 
 DECODERS: Final[Mapping[str, Decoder]] = {
     "AbortMultipartUpload": multipart.abort_multipart_upload,

@@ -12,14 +12,10 @@ from typing import Final
 
 from objstore.s3.encode import buckets, listing, multipart, objects, settings
 from objstore.s3.merge_batch import encode_outcomes
-from objstore.s3.reply import Reply
-from objstore.s3.request import S3Request
+from objstore.s3.operation import Encoder
 from objstore.s3.unset import DELETES_OF_NOTHING, UNSET_SETTINGS
 
-__all__ = ["ENCODERS", "Encoder"]
-
-Encoder: TypeAlias = Callable[[Any, S3Request], Reply]
-"""Takes the output class of its operation."""
+__all__ = ["ENCODERS"]
 
 ENCODERS: Final[Mapping[str, Encoder]] = {
     "AbortMultipartUpload": objects.done_without_content,

@@ -61,14 +61,17 @@ class WorkerGroup:
         await self._stack.__aexit__(kind, error, trace)
 
     def start(self, listener: Listener, *, divides_limit: bool) -> None:
-        """See `objstore.server.serve.Workers`."""
+        """Launch the workers in the background, and share the listener's new connections with those that serve.
+
+        With `divides_limit`, the connection limit applies to all processes together, and otherwise to each.
+        """
         limit = self._settings.listen.connections_max
         balancer = Balancer(listener, limit, divides_limit=divides_limit)
         listener.dispatch = balancer.dispatch
         self._balancer.set_result(balancer)
 
     async def started(self) -> None:
-        """See `objstore.server.serve.Workers`."""
+        """Wait until each worker serves or has failed to start."""
         with suppress(TimeoutError):
             async with asyncio.timeout(START_S):
                 for worker in self._workers:
@@ -112,11 +115,11 @@ class WorkerGroup:
                 self._setup.metrics.take(str(worker.number), counts)
 
     def reload_certificates(self) -> None:
-        """See `objstore.server.serve.Workers`. One that is starting may have read the old files, and reloads once it serves."""
+        """Make every worker reload. One that is starting may have read the old files, and reloads once it serves."""
         self._stale_certificates.update(self._workers)
 
     async def drain(self, deadline_s: float) -> int:
-        """See `objstore.server.serve.Workers`."""
+        """Let all workers finish their requests and exit. Return how many requests were cut."""
         self._stop_starting()
         workers = self.serving()
         results = await DRAIN.broadcast(workers, deadline_s, timeout_s=deadline_s + DRAIN.timeout_s)
