@@ -128,11 +128,7 @@ def print_times() -> None:
     for key in KEYS:
         ring.homes(ring.partition_for(key))
     one_s = (time.perf_counter() - begin) / len(KEYS)
-    begin = time.perf_counter()
-    ring.homes_for(KEYS)
-    batch_s = (time.perf_counter() - begin) / len(KEYS)
     print(f"| lookup of one key | {one_s * 1e6:.2f} us |")
-    print(f"| lookup in a batch, each | {batch_s * 1e6:.2f} us |")
 
 
 if __name__ == "__main__":

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import secrets
-import stat
 import string
 import tomllib
 from collections.abc import Mapping, Sequence
@@ -78,11 +77,6 @@ class RootKeys:
     """Where the pair is kept, if it is kept by the store."""
     store_key: Secret = _NONE
     """In hex. It opens the secrets of all users."""
-
-    @property
-    def is_readable_by_others(self) -> bool:
-        """Whether the file can be read by every user of the machine; worth a warning, not a refusal."""
-        return self.file is not None and bool(self.file.stat().st_mode & stat.S_IROTH)
 
 
 def find_root_keys(access: AccessSettings, directory: Path, *, is_dev: bool) -> RootKeys:

@@ -88,32 +88,16 @@ class Ring:
         object.__setattr__(self, "_shift", HASH_BITS - (count.bit_length() - 1))
         object.__setattr__(self, "_homes", homes)
 
-    def partition_of(self, key_hash64: int) -> PartitionId:
-        """Return the partition of a 64-bit hash: its top bits."""
-        return PartitionId(key_hash64 >> self._shift)
-
     def partition_for(self, key: bytes) -> PartitionId:
-        """Return the partition of a key."""
+        """Return the partition of a key: the top bits of its hash."""
         return PartitionId(xxhash.xxh3_64_intdigest(key) >> self._shift)
-
-    def partitions_for(self, keys: Iterable[bytes]) -> list[PartitionId]:
-        """Return the partition of each key, in order."""
-        shift = self._shift
-        return [PartitionId(digest >> shift) for digest in map(xxhash.xxh3_64_intdigest, keys)]
 
     def homes(self, partition: PartitionId) -> tuple[DriveId, ...]:
         """Return the drives of a partition in shard order."""
         return self._homes[partition]
 
-    def homes_for(self, keys: Iterable[bytes]) -> list[tuple[DriveId, ...]]:
-        """Return the drives of each key in shard order, key by key."""
-        shift, homes = self._shift, self._homes
-        return [homes[digest >> shift] for digest in map(xxhash.xxh3_64_intdigest, keys)]
-
     def rows(self) -> list[tuple[int, ...]]:
-        """Return the table as indices into `members`: one tuple for each partition, in shard
-        order.
-        """
+        """Return the table as indices into `members`: one tuple for each partition, in shard order."""
         flat = _unpack(self.table).tolist()
         return [tuple(flat[at : at + self.width]) for at in range(0, len(flat), self.width)]
 

@@ -111,11 +111,6 @@ class FrameDecoder:
         self._buffer = bytearray()
         self._bytes_max = bytes_max
 
-    @property
-    def pending_bytes(self) -> int:
-        """How many bytes of an unfinished frame are held."""
-        return len(self._buffer)
-
     def feed(self, data: bytes) -> list[Frame]:
         """Take bytes and return the frames that are whole now, in order.
 

@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from objstore.model.errors import NotImplementedByStore, check
+from objstore.model.errors import check
 from objstore.s3 import merge_batch
 from objstore.s3.configurations import KINDS
 from objstore.s3.control import CONTROL_OPERATIONS
@@ -31,7 +31,6 @@ __all__ = [
     "OPERATIONS_BY_NAME",
     "SUBRESOURCES",
     "check_table",
-    "handler_of",
     "require_sound_table",
 ]
 
@@ -167,16 +166,6 @@ SUBRESOURCES: Final[frozenset[str]] = frozenset(
     flag for operation in OPERATIONS for flag in operation.flags
 )
 """Every sub-resource name of the model. None of them may ever reach a row without flags."""
-
-
-def handler_of(operation: Operation) -> str:
-    """Return the name of the method that serves the operation; raises `NotImplementedByStore`."""
-    if operation.handler is None:
-        raise NotImplementedByStore(
-            f"The operation {operation.name} is not implemented by this server.",
-            operation=operation.name,
-        )
-    return operation.handler
 
 
 def check_table(operations: Sequence[Operation] = OPERATIONS) -> list[str]:

@@ -30,9 +30,7 @@ def test_file_is_for_its_owner_only_and_nothing_else_is_left(tmp_path) -> None:
     keys = find_root_keys(NONE_GIVEN, tmp_path, is_dev=False)
     assert [path.name for path in tmp_path.iterdir()] == [ROOT_KEYS_FILE]
     assert stat.S_IMODE((tmp_path / ROOT_KEYS_FILE).stat().st_mode) == 0o600
-    assert not keys.is_readable_by_others
-    (tmp_path / ROOT_KEYS_FILE).chmod(0o644)
-    assert keys.is_readable_by_others
+    assert keys.file == tmp_path / ROOT_KEYS_FILE
 
 
 def test_given_keys_win_and_leave_the_file_alone(tmp_path) -> None:

@@ -26,34 +26,28 @@ def small_ring() -> Ring:
 def test_partition_is_the_top_bits_of_the_hash():
     """Partitions are equal arcs of the hash space, in its order."""
     ring = small_ring()
-    assert ring.partition_of(0) == 0
-    assert ring.partition_of((1 << 61) - 1) == 0
-    assert ring.partition_of(1 << 61) == 1
-    assert ring.partition_of((1 << 64) - 1) == 7
+    assert [ring.partition_for(key) for key in KEYS] == [key_hash64(key) >> 61 for key in KEYS]
     assert key_hash64(b"key") == xxhash.xxh3_64_intdigest(b"key")
 
 
-def test_one_and_many_lookups_agree():
-    """Batches exist for speed only."""
+def test_partition_for_many_keys_reaches_every_partition():
     ring = small_ring()
     singly = [ring.partition_for(key) for key in KEYS]
-    assert singly == ring.partitions_for(KEYS) == [ring.partition_of(key_hash64(k)) for k in KEYS]
-    assert [ring.homes(partition) for partition in singly] == ring.homes_for(KEYS)
-    assert sorted(dict.fromkeys(singly)) == list(range(8)), "keys reach every partition"
+    assert sorted(dict.fromkeys(singly)) == list(range(8))
 
 
 def test_one_partition_holds_everything():
     """The smallest power of two leaves no bit of the hash."""
     ring = assign(cluster(1), None, partitions_count=1, width=1, version=1)
-    assert ring.partitions_for(KEYS) == [0] * len(KEYS)
+    assert {ring.partition_for(key) for key in KEYS} == {0}
 
 
 def test_homes_follow_the_table():
     """The drive in slot i holds shard i, so homes come in the table's order."""
     members = tuple(cluster(3))
     ring = Ring(1, 2, 2, members, pack_table([(2, 0), (1, 2)]))
-    assert ring.homes(ring.partition_of(0)) == ("d2", "d0")
-    assert ring.homes(ring.partition_of(1 << 63)) == ("d1", "d2")
+    assert ring.homes(0) == ("d2", "d0")
+    assert ring.homes(1) == ("d1", "d2")
     assert ring.loads() == (1, 1, 2)
     assert ring.rows() == [(2, 0), (1, 2)]
 

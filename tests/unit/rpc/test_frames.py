@@ -46,7 +46,7 @@ def test_frames_survive_every_cut_of_the_stream(frames, data) -> None:
         found += decoder.feed(stream[:size])
         stream = stream[size:]
     assert found == frames
-    assert decoder.pending_bytes == 0
+    assert len(decoder._buffer) == 0
 
 
 @given(st.binary(max_size=400))
@@ -58,7 +58,7 @@ def test_garbage_is_refused_or_waited_for(garbage) -> None:
     except CorruptRecord:
         return
     assert all(isinstance(frame, Hello | Request | Answer | Failure | Cancel) for frame in frames)
-    assert decoder.pending_bytes <= len(garbage)
+    assert len(decoder._buffer) <= len(garbage)
 
 
 @pytest.mark.parametrize("size", [0, FRAME_BYTES_MAX + 1, 2**32 - 1])

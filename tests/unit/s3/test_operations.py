@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from objstore.api.pipeline import _not_built
 from objstore.model.errors import InvariantError, NotImplementedByStore
 from objstore.s3 import operations as table
 from objstore.s3.configurations import KINDS
@@ -16,7 +17,6 @@ from objstore.s3.operations import (
     OPERATIONS_BY_NAME,
     SUBRESOURCES,
     check_table,
-    handler_of,
     require_sound_table,
 )
 
@@ -159,10 +159,12 @@ def test_handler_names_are_the_operation_names_in_snake_case() -> None:
 
 def test_what_is_not_built_says_so_by_name() -> None:
     """A client must learn which operation is missing (s3 rule 1.4.5)."""
-    with pytest.raises(NotImplementedByStore) as caught:
-        handler_of(OPERATIONS_BY_NAME["PutBucketMetricsConfiguration"])
-    assert caught.value.detail == {"operation": "PutBucketMetricsConfiguration"}
-    assert handler_of(OPERATIONS_BY_NAME["PutObject"]) == "put_object"
+    missing = OPERATIONS_BY_NAME["PutBucketMetricsConfiguration"]
+    assert missing.handler is None
+    error = _not_built(missing)
+    assert isinstance(error, NotImplementedByStore)
+    assert error.detail == {"operation": "PutBucketMetricsConfiguration"}
+    assert OPERATIONS_BY_NAME["PutObject"].handler == "put_object"
 
 
 def test_reads_and_deletes_take_no_body() -> None:
