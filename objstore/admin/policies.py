@@ -63,7 +63,6 @@ class PolicyViews:
         self._directory = directory
 
     def operations(self) -> Iterator[Operation]:
-        """Yield the routes."""
         yield Operation(
             method="GET",
             path="bucket-access",

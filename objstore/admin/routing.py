@@ -24,7 +24,6 @@ class MethodRoute(Route):
         self._method = method
 
     def matches(self, scope: Scope) -> tuple[Match, Scope]:
-        """Match the method, then the path."""
         method = "GET" if scope["method"] == "HEAD" else scope["method"]
         if method != self._method:
             return Match.NONE, {}

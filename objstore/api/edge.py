@@ -30,9 +30,7 @@ class Observer(Protocol):
         bytes_in: int,
         bytes_out: int,
         request_id: str,
-    ) -> None:
-        """Take note of an answered request."""
-        ...
+    ) -> None: ...
 
     def request_refused(
         self, operation: str, request_id: str, status: int, error: ObjstoreError

@@ -58,7 +58,6 @@ class Responder:
     def send_output(
         self, exchange: Exchange, encode: Encoder, extra: HeaderPairs
     ) -> Awaitable[int]:
-        """Encode and send the output of the handler."""
         request: S3Request = exchange.request  # type: ignore[assignment]  # parsed before the handler ran
         output, send, headers = exchange.output, exchange.send, self._headers(exchange) + extra
         if isinstance(output, ObjectStream):
@@ -77,12 +76,10 @@ class Responder:
         return send_reply(send, reply, headers, is_head=request.method == "HEAD")
 
     def send_reply(self, exchange: Exchange, reply: Reply) -> Awaitable[int]:
-        """Send a reply that is already encoded."""
         exchange.status, is_head = reply.status, exchange.scope["method"] == "HEAD"
         return send_reply(exchange.send, reply, self._headers(exchange), is_head=is_head)
 
     async def send_error(self, exchange: Exchange, failure: Exception) -> int:
-        """Send the S3 error document for an exception."""
         request, error = exchange.request, self.note_error(exchange, failure)
         if request is not None:
             error = explained(error, request, exchange.operation)

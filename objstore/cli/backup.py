@@ -99,7 +99,6 @@ class _Line:
         self._is_shown = sys.stderr.isatty()
 
     def show(self, done: int, total: int, copied_bytes: int = 0) -> None:
-        """Show how many shards are done."""
         share = f"{done / total:.0%}" if total else ""
         size = f", {copied_bytes / 1e6:,.0f} MB copied" if copied_bytes else ""
         self._draw(f"{self._verb} {done:,} of {total:,} shards {share}{size}")
@@ -115,7 +114,6 @@ class _Line:
             click.echo(f"\r\x1b[2K{text}", nl=False, err=True)
 
     def end(self) -> None:
-        """Erase the progress line."""
         if self._is_shown:
             click.echo("\r\x1b[2K", nl=False, err=True)
 

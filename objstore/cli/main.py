@@ -139,7 +139,6 @@ class _Commands(click.Group):
     """A command group that imports each command on first use."""
 
     def list_commands(self, _context: click.Context) -> list[str]:
-        """Return all names."""
         return sorted({*self.commands, *_LAZY_COMMANDS})
 
     def get_command(self, context: click.Context, name: str) -> click.Command | None:

@@ -43,7 +43,6 @@ def _node(text: str, port: int) -> Address:
 
 
 def cluster_problems(settings: Settings) -> Iterator[str]:
-    """Yield the errors in the cluster settings."""
     cluster = settings.cluster
     wanted = {
         "peer_address": bool(cluster.peer_address),

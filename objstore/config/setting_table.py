@@ -92,7 +92,6 @@ def setting(  # noqa: PLR0913 - one parameter per column of the table
     flag: str | None = None,
     renamed: str = "",
 ) -> Any:
-    """Declare a dataclass field as a setting."""
     described = _Setting(
         kind, meaning, danger, choices, flag if flag is not None else "auto", renamed
     )

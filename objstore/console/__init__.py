@@ -15,5 +15,4 @@ API_PATH: Final = b"/_/api/"
 
 
 def has_page() -> bool:
-    """Tell whether there is something to serve."""
     return (WEB / PAGE_NAME).exists()

@@ -31,8 +31,6 @@ __all__ = ["console_app"]
 def console_app(
     sessions: Sessions, api: AdminApi, s3: AsCaller, zips: ZipRoute, *, s3_port: int, is_dev: bool
 ) -> ASGIApp:
-    """Return the application."""
-
     async def authenticate(request: Request) -> AdminPrincipal:
         require_own_origin(request)
         require_page(request)

@@ -46,7 +46,6 @@ class Cookies:
         self._name = f"objstore-{hmac.digest(self._key, b'name', 'sha256').hex()[:8]}"
 
     def set(self, request: Request, session: Session) -> None:
-        """Add the session cookie to the response."""
         value = base64.urlsafe_b64encode(self._signed(session)).decode().rstrip("=")
         self._set(request, value, None)
 

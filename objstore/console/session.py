@@ -67,7 +67,6 @@ class LoginThrottle:
         return float(min(_DELAY_S_MAX, _DELAY_S_MIN * 2 ** min(count - 1, 10)))
 
     def succeeded(self, access_key: str, peer: str) -> None:
-        """Forget the failures."""
         self._failures.pop((access_key[:128], peer), None)
 
 

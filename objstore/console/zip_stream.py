@@ -46,7 +46,6 @@ class Entry(NamedTuple):
 
     @property
     def is_directory(self) -> bool:
-        """Whether the entry is a directory."""
         return self.name.endswith(b"/")
 
 

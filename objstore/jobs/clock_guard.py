@@ -83,8 +83,6 @@ class ClockGuard(Job):
         await self._compare_with_peers(has_vote=self._key is not None)
 
     def register(self, router: Router) -> None:
-        """Respond to peers."""
-
         async def estimate(_request: None) -> Instant:
             return self.state().estimate
 

@@ -144,7 +144,6 @@ class LifecycleJob(Job):
         return min((item.entry.at for item in await self._due(until, 1)), default=until)
 
     async def process(self, item: DueItem) -> CommandResult:
-        """Submit the command for one entry."""
         return await self._evaluate(item)
 
     async def _evaluate(self, item: DueItem, *, has_failed_rewrite: bool = False) -> CommandResult:

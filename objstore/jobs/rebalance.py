@@ -104,9 +104,7 @@ class MovableCatalog(Protocol):
         """Return a slice of references and the next position, which is None at the end."""
         ...
 
-    async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:
-        """Propose a command to one partition."""
-        ...
+    async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult: ...
 
 
 class Rebalancer(Job):

@@ -79,7 +79,6 @@ async def mark_for_rebuild(control: ControlStore, slot: DriveId) -> None:
 
 
 async def marked_for_rebuild(control: ControlStore) -> list[DriveId]:
-    """Return the slots whose rebuild has not finished."""
     return [DriveId(item.key.removeprefix(_PREFIX)) for item in await control.list(_PREFIX)]
 
 

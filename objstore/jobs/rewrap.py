@@ -151,7 +151,6 @@ class RewrapJob(Job):
         )
 
     async def _advance(self, run: RewrapRun) -> RewrapRun:
-        """Process one page."""
         position = run.position
         if position.is_bucket_done:
             following = await self._registry.list(prefix="", after=position.bucket, limit=1)

@@ -131,7 +131,6 @@ class Sweeper(Job):
         """Moved to the trash by sweeps that ended, since the start."""
 
     async def work(self) -> JobState:
-        """Sweep when it is time."""
         if self._clock.monotonic_s() >= self._due_s:
             self.is_running = True
             try:
@@ -142,7 +141,6 @@ class Sweeper(Job):
         return JobState.IDLE
 
     async def wait_for_work(self) -> None:
-        """Return when the next sweep is due."""
         await self.pause(max(0.0, self._due_s - self._clock.monotonic_s()))
 
     async def status(self) -> JobStatus:

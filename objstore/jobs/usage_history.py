@@ -138,7 +138,6 @@ class UsageSampler(Job):
         return JobState.IDLE
 
     async def wait_for_work(self) -> None:
-        """Return when a step begins."""
         await self.pause(max(0.0, self._due_s - self._clock.monotonic_s()))
 
     async def _look(self) -> dict[BucketId, BucketUsage]:

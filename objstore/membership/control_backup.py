@@ -54,7 +54,6 @@ class SavedControl(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def content(self) -> dict[str, bytes]:
-        """The values, by key."""
         return {item.key: item.value for item in self.items}
 
 
@@ -62,7 +61,6 @@ _CODEC = RecordCodec(SavedControl, version=1)
 
 
 def encode_saved(cluster: str, revision: int, at: Instant, items: Iterable[Item]) -> bytes:
-    """Return the file."""
     saved = tuple(SavedItem(item.key, item.value) for item in items)
     return _CODEC.encode(SavedControl(cluster, revision, at, saved))
 

@@ -62,7 +62,6 @@ class Resident:
             self._task = _start(self._work())
 
     async def end(self) -> None:
-        """End it, and return when it has ended."""
         task, self._task = self._task, None
         if task is not None:
             task.cancel()
@@ -81,7 +80,6 @@ class ControlDirectory:
         following: Resident,
         member: Resident | None,
     ) -> None:
-        """Make it; the file is in `folder`."""
         self.control = control
         self.revision, self.get, self.list = control.revision, control.get, control.list
         self.put, self.delete, self.watch = control.put, control.delete, control.watch
@@ -113,7 +111,6 @@ class ControlDirectory:
         return False
 
     def lose(self, name: str) -> None:
-        """See `ControlOnDrives`."""
         if self.site is not None and name == self.site.drive_id:
             self.leave()
 
@@ -128,7 +125,6 @@ class ControlDirectory:
         return is_here and self._temporary is not None and monotonic() >= self._left_at + REST_S
 
     async def adopt(self, name: str, path: Path, *, instead_of: str) -> None:
-        """See `ControlOnDrives`."""
         del path, instead_of
         if self.site is None or name != self.site.drive_id:
             return

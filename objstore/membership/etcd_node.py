@@ -225,7 +225,6 @@ class EtcdNode:
     # --- what its etcd has to know
 
     async def seats(self) -> int:
-        """See `Knowledge`."""
         roster = self._peers.roster
         if not roster.knows_cluster:
             initial = first_members(self._nodes)
@@ -248,7 +247,6 @@ class EtcdNode:
         return seats_for(self._local, members, candidates)
 
     def has_cluster(self) -> bool:
-        """See `Knowledge`."""
         is_mirrored = self.control is not None and bool(self.control.cluster)
         return self._had_part or is_mirrored or self._peers.roster.knows_cluster
 

@@ -39,7 +39,6 @@ class LocalReplicas(ReplicaStores):
     """The coordinator places replicas. It learns of new drives from their records."""
 
     def __init__(self, node: CatalogNode, control: ControlStore, sites: DataDirectories) -> None:
-        """Make it; nothing is open."""
         super().__init__(node.host, node.transport)
         self.stamp = sites.clock
         self.node = node

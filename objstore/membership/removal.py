@@ -34,7 +34,6 @@ _log = structlog.get_logger("objstore.cluster")
 
 
 def node_address(text: str) -> NodeAddress:
-    """Parse a peer address."""
     address = parse_address(text)
     return NodeAddress(address.host, address.port)
 

@@ -46,12 +46,10 @@ class Histogram:
         self.total = 0.0
 
     def observe(self, value: float) -> None:
-        """Count one value."""
         self.counts[bisect_left(self.bounds, value)] += 1
         self.total += value
 
     def frozen(self) -> HistogramCounts:
-        """Return the counts as a value."""
         return HistogramCounts([*self.counts], self.total)
 
     def add(self, other: HistogramCounts) -> None:

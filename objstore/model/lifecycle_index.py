@@ -81,7 +81,6 @@ class PrefixGroup:
 
     @cached_property
     def tags(self) -> frozenset[tuple[str, str]]:
-        """All tags that the filters name."""
         return frozenset(tag for rule in self.rules() for tag in rule.filter.tags)
 
     @cached_property

@@ -88,7 +88,6 @@ class Identity(msgspec.Struct, frozen=True):
 
     @property
     def is_anonymous(self) -> bool:
-        """Tell whether nobody signed the request."""
         return not self.access_key
 
 
@@ -100,7 +99,6 @@ class Scheme(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def width(self) -> int:
-        """Number of shards of a block."""
         return self.k + self.m
 
     @property
@@ -167,7 +165,6 @@ class PartsBody(msgspec.Struct, frozen=True, array_like=True, tag="p"):
 
     @property
     def parts_count(self) -> int:
-        """Number of parts."""
         return sum(run.count for run in self.runs)
 
 
@@ -323,7 +320,6 @@ def new_upload(  # noqa: PLR0913 - the fields of the record
     checksum_algorithm: ChecksumAlgorithm | None,
     checksum_type: ChecksumType | None,
 ) -> Upload:
-    """Return the record of a new multipart upload."""
     return Upload(
         upload_id=upload_id,
         key=key,

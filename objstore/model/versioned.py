@@ -79,7 +79,6 @@ class RecordCodec(Generic[T]):
         self._versions = {version, *(field.feature.level for field in self._gated)}
 
     def encode(self, record: T) -> bytes:
-        """Return the record in its envelope."""
         prefix, value = self._trimmed(record) if self._gated else (self._prefix, record)
         payload = self._encoder.encode(value)
         return b"".join((prefix, xxhash.xxh3_64_digest(prefix + payload), payload))

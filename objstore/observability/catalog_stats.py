@@ -32,7 +32,6 @@ class CatalogStats(Struct):
     """Seconds of one COMMIT, which is one fsync."""
 
     def count_batch(self, commands_count: int, *, apply_s: float, commit_s: float) -> None:
-        """Count one committed batch."""
         self.batches += 1
         self.commands += commands_count
         self.apply_s += apply_s

@@ -34,7 +34,6 @@ class NodeEndpoints:
     gather: Callable[[], Awaitable[None]]
 
     def router(self) -> Router:
-        """Return the application."""
         unknown = Response(_NO_SUCH_PATH, status_code=404, media_type="application/xml")
         router = Router(redirect_slashes=False, default=unknown)
         router.add_route("/_/health/live", self._live, methods=["GET"])

@@ -131,7 +131,6 @@ class Metrics:
     def request_done(
         self, operation: str, status: int, *, seconds: float, bytes_in: int, bytes_out: int
     ) -> None:
-        """Count one answered request."""
         counts = self._operations.get(operation) or self._operation(operation)
         statuses = counts.statuses
         statuses[status] = statuses.get(status, 0) + 1

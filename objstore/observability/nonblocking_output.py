@@ -45,7 +45,6 @@ class NonBlockingOutput:
         return len(text)
 
     def flush(self) -> None:
-        """Flush what can be flushed."""
         try:
             self._stream.flush()
         except OSError as error:

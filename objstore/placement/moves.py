@@ -146,7 +146,6 @@ class _Table:
         return _mask(row), in_full_nodes, in_full_zones
 
     def move(self, partition: int, giver: int, taker: int) -> None:
-        """Give the slot away."""
         row = self.rows[partition]
         row[row.index(giver)] = taker
         self._blocked.pop(partition, None)

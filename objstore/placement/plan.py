@@ -60,11 +60,9 @@ class RebalancePlan(Struct, frozen=True):
 
     @property
     def rounds_count(self) -> int:
-        """Number of rounds."""
         return max((step.round + 1 for step in self.steps), default=0)
 
     def rounds(self) -> list[tuple[Step, ...]]:
-        """Return the steps by round."""
         grouped: list[list[Step]] = [[] for _ in range(self.rounds_count)]
         for step in self.steps:
             grouped[step.round].append(step)

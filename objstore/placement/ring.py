@@ -109,7 +109,6 @@ class Ring:
         return tuple(counts)
 
     def encode(self) -> bytes:
-        """Return the ring as a versioned, checksummed record."""
         return _CODEC.encode(
             _RingRecord(self.version, self.partitions_count, self.width, self.members, self.table)
         )

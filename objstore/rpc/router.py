@@ -90,7 +90,6 @@ class Router:
     async def handle_bulk(
         self, name: str, body: bytes, payload: memoryview
     ) -> tuple[bytes, Sequence[Buffer]]:
-        """Serve a request of a bulk connection."""
         if name in self._sized:
             return b"", [await self.handle(name, payload)]
         request, handler, response = self._bulk.get(name) or _unknown(name)

@@ -42,7 +42,6 @@ class SharedPage:
         self._words = memoryview(self._map).cast("Q")
 
     def __getitem__(self, index: int) -> int:
-        """Return a word."""
         return self._words[index]
 
     def __setitem__(self, index: int, value: int) -> None:
@@ -74,6 +73,5 @@ class PageReader:
         return value
 
     def close(self) -> None:
-        """Give the page up."""
         self._words.release()
         self._map.close()

@@ -190,7 +190,6 @@ def _of_query(name: str) -> Callable[[AuthorizationContext], str | None]:
 
 
 def _age_ms(asked: AuthorizationContext) -> str | None:
-    """Return how old the signature is."""
     if _is_from_console(asked):
         return "0"
     if asked.signed.mechanism is Mechanism.ANONYMOUS:

@@ -75,7 +75,6 @@ def addressed(request: S3Request) -> S3Request:
 
 
 def is_control(request: S3Request) -> bool:
-    """Tell whether a request came by S3 Control."""
     return _FLAG in request.query
 
 

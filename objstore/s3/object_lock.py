@@ -102,7 +102,6 @@ def bypass_of(headers: Headers) -> bool | None:
 
 
 def lock_headers(lock: ObjectLock) -> HeaderPairs:
-    """Return the headers of GET and HEAD."""
     headers = []
     if lock.retention is not None:
         headers.append((MODE_HEADER, lock.retention.mode.value))

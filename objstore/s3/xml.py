@@ -84,7 +84,6 @@ class Element(msgspec.Struct, frozen=True, gc=False):
         return found
 
     def children_named(self, name: str) -> list[Element]:
-        """Return all children of that name in order."""
         return [child for child in self.children if child.name == name]
 
     def text_of(self, name: str) -> str | None:
@@ -180,7 +179,6 @@ class _Builder:
         self.take_text: Callable[[str], None] = self._texts.append
 
     def start(self, name: str, _attributes: object) -> None:
-        """Open an element."""
         texts = self._texts
         if texts:
             self._drop_blank()

@@ -72,9 +72,7 @@ class ServedNode(Protocol):
     """The interface that the server lifecycle needs from an open node. The composition root provides it."""
 
     @property
-    def app(self) -> AsgiApp:
-        """The S3 application."""
-        ...
+    def app(self) -> AsgiApp: ...
 
     @property
     def readiness(self) -> Readiness:
@@ -82,9 +80,7 @@ class ServedNode(Protocol):
         ...
 
     @property
-    def root_keys(self) -> RootKeys:
-        """The root pair, for the banner."""
-        ...
+    def root_keys(self) -> RootKeys: ...
 
     @property
     def notices(self) -> tuple[str, ...]:
@@ -92,14 +88,10 @@ class ServedNode(Protocol):
         ...
 
     @property
-    def metrics(self) -> Metrics:
-        """What its page of metrics shows."""
-        ...
+    def metrics(self) -> Metrics: ...
 
     @property
-    def console(self) -> LazyConsole:
-        """The web console."""
-        ...
+    def console(self) -> LazyConsole: ...
 
     @property
     def workers(self) -> WorkerGroup | None:

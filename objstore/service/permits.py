@@ -120,30 +120,26 @@ class Permits:
         await self._ask(partial(require, action=action), self._asked)
 
     async def to_touch(self, key: ObjectKey, version_id: str | None, etag: str | None) -> Permits:
-        """See `Permission`."""
         asked = replace(self._asked, key=key, version_id=version_id, entry_etag=etag)
         return await self._for(asked).granted_by(authorise)
 
     async def to_run(
         self, operation: str, key: ObjectKey, version_id: str | None, headers: Mapping[str, str]
     ) -> Permits:
-        """See `Permission`. A condition header of the batch says nothing about an entry, so no policy sees it."""
+        """A condition header of the batch says nothing about an entry, so no policy sees it."""
         own = {name: value for name, value in headers.items() if name not in _CONNECTION_HEADERS}
         return await self._for(self._as(operation, key, version_id, own)).granted_by(judge)
 
     def to_commit(self, actions: tuple[str, ...], bucket_id: BucketId, key: ObjectKey) -> None:
-        """See `Permission`."""
         asked, bucket = self._asked, self._asked.bucket
         is_target = asked.key == key and bucket is not None and bucket.bucket_id == bucket_id
         if not (self._is_granted and is_target and asked.operation.action in actions):
             raise InvariantError("a command is not covered by the authorization of its request")
 
     async def to_imply(self, request: ImpliedRequest) -> None:
-        """See `Permission`."""
         await self._require_implied(request)
 
     async def may_imply(self, request: ImpliedRequest) -> bool:
-        """See `Permission`."""
         try:
             await self._require_implied(request)
         except AccessDenied:
@@ -163,7 +159,6 @@ class Permits:
     async def to_copy(
         self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None
     ) -> None:
-        """See `Permission`."""
         of_source = self._asked.operation.of_source
         if of_source is None:
             raise InvariantError("an operation copies that names no permission for it")
@@ -174,16 +169,13 @@ class Permits:
         await self._ask(partial(require, action=action), self._read)
 
     def to_use(self, version: ObjectVersion | None) -> None:
-        """See `Permission`."""
         if self._on_object is not None:
             self._ask_about(version, *self._on_object)
 
     def may_read_tags(self, version: ObjectVersion) -> bool:
-        """See `Permission`."""
         return may_read_tags(self._read, cast("BucketRecord", self._read.bucket), version)
 
     def may_on_listed(self, action: str, version: ObjectVersion, *, is_named: bool) -> bool:
-        """See `Permission`."""
         read = replace(
             self._asked,
             operation=OPERATIONS_BY_NAME["GetObject"],
@@ -197,13 +189,11 @@ class Permits:
         return True
 
     async def to_copy_tags(self, source: ObjectVersion) -> None:
-        """See `Permission`."""
         if not self.may_read_tags(source):
             raise AccessDenied
         await self.to_perform("s3:putobjecttagging")
 
     async def as_writer(self, bucket: BucketRecord, key: bytes) -> Author | None:
-        """See `Permission`."""
         write = about(replace(self._as("PutObject", key, None, {}), bucket=bucket), bucket, None)
         try:
             await self._for(write).to_perform("s3:putobject")
@@ -212,7 +202,6 @@ class Permits:
         return author_of(write.caller)
 
     def to_change_policy(self, bucket: BucketRecord) -> None:
-        """See `Permission`."""
         require(replace(self._asked, bucket=bucket), "s3:putbucketpolicy")
 
     def may_know_what_is_missing(self) -> bool:

@@ -80,19 +80,16 @@ class WritesInFlight:
         self._kept: dict[CanonicalId, QuotaReservation] = {}
 
     async def begin(self, account: CanonicalId, write: str, size: int) -> tuple[int, int]:
-        """See `InFlight`."""
         turn = self._next()
         self._begun.setdefault(account, {})[write] = _Begun(turn, size)
         return await self._count_all(account, turn, is_short=False)
 
     async def before(self, account: CanonicalId, write: str) -> tuple[int, int]:
-        """See `InFlight`."""
         begun = self._begun.get(account, {}).get(write)
         turn = self._next() if begun is None else begun.turn
         return await self._count_all(account, turn, is_short=True)
 
     async def end(self, account: CanonicalId, write: str) -> None:
-        """See `InFlight`."""
         self.remove(account, write)
 
     def remove(self, account: CanonicalId, write: str) -> None:

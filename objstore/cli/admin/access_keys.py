@@ -90,7 +90,6 @@ async def create_key(client: AdminClient, user_name: str, chosen: dict[str, str]
 
 
 def print_key(created: Element) -> None:
-    """Print generated credentials."""
     echo(f"Access key    {created.findtext('.//AccessKeyId')}")
     echo(f"Secret key    {created.findtext('.//SecretAccessKey')}")
     echo("Save the secret key now. It is not shown again.", err=True)

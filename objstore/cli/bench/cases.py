@@ -47,7 +47,6 @@ class Case(NamedTuple):
 
 
 def put(load: Workload, number: int | None = None) -> Script:
-    """Write a new object."""
     chosen = next(load.numbers) if number is None else number
     answer = yield load.upload(chosen)
     answer.need(200)
@@ -98,7 +97,6 @@ def head_missing(load: Workload) -> Script:
 
 
 def delete(load: Workload, number: int | None = None) -> Script:
-    """Delete an object."""
     answer = yield load.request(b"DELETE", next(load.numbers) if number is None else number)
     answer.need(204)
     return 0
@@ -168,7 +166,6 @@ def multipart(load: Workload) -> Script:
 
 
 def complete_request(path: bytes, upload: bytes, etags: list[bytes]) -> Request:
-    """Return the request that completes an upload."""
     parts = b"".join(
         b"<Part><PartNumber>%d</PartNumber><ETag>%b</ETag></Part>" % part
         for part in enumerate(etags, start=1)

@@ -56,12 +56,10 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def is_usable(self) -> bool:
-        """Whether the connection can carry another request."""
         return self._transport is not None and not self._transport.is_closing()
 
     @property
     def is_waiting(self) -> bool:
-        """Whether a response is pending."""
         return self._is_waiting
 
     def send(self, request: Request) -> None:

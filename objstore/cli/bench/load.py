@@ -216,7 +216,6 @@ class _Client:
             connection.close(f"no progress for {_STALL_S:.0f} s")
 
     def close(self) -> None:
-        """Close the connection and finish."""
         if self._connection is not None:
             self._connection.close()
 

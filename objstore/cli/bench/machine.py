@@ -16,7 +16,6 @@ _GIT_DEADLINE_S = 5.0
 
 
 def machine() -> dict[str, Any]:
-    """Return the machine details that a report includes."""
     return {
         "cpu": cpu_model(),
         "cores": _cores(),

@@ -72,7 +72,6 @@ class ResponseParser:
 
     @property
     def is_done(self) -> bool:
-        """Whether no response is in progress."""
         return self._state is _State.DONE
 
     def header(self, name: bytes) -> bytes:

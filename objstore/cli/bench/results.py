@@ -54,7 +54,6 @@ def percentile(ordered: Sequence[float], percent: float) -> float:
 def figures_of(
     result: LoadResult, *, case: str, size_bytes: int, concurrency: int, processes: int
 ) -> Figures:
-    """Return the figures of a result."""
     ordered = sorted(result.latencies_s)
     seconds = result.elapsed_s
     at_50, at_90, at_99 = (round(percentile(ordered, percent) * 1e3, 3) for percent in _PERCENTS)

@@ -35,7 +35,6 @@ class Recorder:
         }
 
     def add(self, figures: Figures) -> None:
-        """Keep and write one measurement."""
         self.rows.append(figures)
         if self._file is not None:
             line = figures.as_line() | self._where | {"at_ms": SystemClock().now()}
@@ -66,11 +65,9 @@ class Terminal(Screen):
         return draw
 
     def finished(self, figures: Figures) -> None:
-        """Record a result."""
         self._recorder.add(figures)
 
     def clear(self) -> None:
-        """Erase the progress line."""
         if self._is_terminal:
             self._stream.write(_CLEAR_LINE)
             self._stream.flush()

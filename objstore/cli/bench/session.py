@@ -78,7 +78,6 @@ class Measurement(NamedTuple):
 
     @property
     def title(self) -> str:
-        """The label shown in the progress line."""
         size = f" {render_size(self.size_bytes)}" if self.case.is_sized else ""
         clients = "client" if self.clients_count == 1 else "clients"
         return f"{self.case.name}{size}, {self.clients_count} {clients}"
@@ -88,7 +87,6 @@ class Screen:
     """A receiver of progress reports. This base class shows nothing."""
 
     def progress(self, title: str, duration_s: float) -> Progress | None:  # noqa: ARG002
-        """Return the progress callback for a measurement."""
         return None
 
     def finished(self, figures: Figures) -> None:

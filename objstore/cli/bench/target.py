@@ -29,7 +29,6 @@ class Target(msgspec.Struct, frozen=True):
 
     @property
     def url(self) -> str:
-        """The endpoint URL."""
         return f"{'https' if self.is_tls else 'http'}://{self.host_header.decode()}"
 
     @property

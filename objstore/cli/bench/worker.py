@@ -115,7 +115,6 @@ def open_workers(processes: int) -> Pool:
 
 
 def close_workers(workers: Pool) -> None:
-    """Stop the workers."""
     workers.terminate()
     workers.join()
 

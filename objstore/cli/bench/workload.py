@@ -49,11 +49,9 @@ class Workload:
         self.written: list[int] = []
 
     def path(self, number: int) -> bytes:
-        """Return the path of an object."""
         return b"%b%09d" % (self.prefix, number)
 
     def size(self, number: int) -> int:  # noqa: ARG002 - subclasses vary the size
-        """Return the size of an object in bytes."""
         return self.bodies.size_bytes
 
     def prepared(self) -> int:
@@ -61,7 +59,6 @@ class Workload:
         return next(self.numbers) * STRIDE % self.objects_count
 
     def upload(self, number: int) -> Request:
-        """Return the request that writes an object."""
         bodies = self.bodies
         return Request(
             b"PUT", self.path(number), b"", bodies.window(number), bodies.hash_of(number)
@@ -97,7 +94,6 @@ class SdkWorkload(Workload):
         self._invocations = count(share, shares)
 
     def path(self, number: int) -> bytes:
-        """Return the path of an object."""
         start, end, _ = _FILE_TYPES[number % len(_FILE_TYPES)]
         return b"%b%b%016x%b" % (self.prefix, start, _scrambled(number), end)
 
@@ -107,7 +103,6 @@ class SdkWorkload(Workload):
         return max(1, largest - largest * (number % variants) // variants)
 
     def upload(self, number: int) -> Request:
-        """Return the request that writes an object."""
         body, payload_hash, payload_headers = self._payloads[number % len(self._payloads)]
         scrambled = _scrambled(number)
         names = _METADATA[: 1 + scrambled % len(_METADATA)]

@@ -52,7 +52,6 @@ async def _check(node: Client) -> StoreCheck:
 
 
 def _add(result: StoreCheck, drives: dict[str, CheckedDirectory], seen: SeenSlice) -> None:
-    """Add what was found in a slice."""
     for place, found in seen.drives.items():
         drives.setdefault(place, CheckedDirectory(directory=Path(place))).add(found)
     result.unreadable += seen.unreadable
@@ -60,7 +59,6 @@ def _add(result: StoreCheck, drives: dict[str, CheckedDirectory], seen: SeenSlic
 
 
 def json_of(result: StoreCheck) -> str:
-    """Return one document."""
     told = {
         "is_whole": result.is_whole,
         "drives": [

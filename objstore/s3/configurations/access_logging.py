@@ -36,7 +36,6 @@ class AccessLogging(Struct, frozen=True, array_like=True):
     """The caller that saved the configuration, if it had permission to write to the target."""
 
     def object_key(self, source: BucketRecord, at: Instant, unique: str) -> str:
-        """Return the key of a log object."""
         date, time = iso_date(at)[:19].split("T")
         folder = ""
         if self.key_format == "PartitionedPrefix":

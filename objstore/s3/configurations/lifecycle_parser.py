@@ -74,7 +74,6 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def parse_lifecycle(root: Element) -> Lifecycle:
-    """Read and validate the root element."""
     for child in root.children:
         if child.name != "Rule":
             raise MalformedXml(f"{root.name} can contain only Rule elements, not {child.name}.")

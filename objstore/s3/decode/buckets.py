@@ -41,7 +41,6 @@ _NAMESPACE: Final = "x-amz-bucket-namespace"
 
 
 def bucket_input(request: S3Request, _document: Element | None) -> BucketInput:
-    """Read the bucket."""
     return BucketInput(bucket_of(request))
 
 

@@ -87,7 +87,6 @@ _ATTRIBUTES: Final = frozenset({"ETag", "Checksum", "ObjectParts", "StorageClass
 
 
 def object_input(request: S3Request, _document: Element | None) -> ObjectInput:
-    """Read bucket, key and version."""
     return ObjectInput(bucket_of(request), key_of(request), version_of(request))
 
 

@@ -143,24 +143,20 @@ def _limit(text: str | None) -> int | None:
 
 
 def put_bucket_tagging(request: S3Request, document: Element | None) -> PutBucketTaggingInput:
-    """Read PutBucketTagging."""
     return PutBucketTaggingInput(bucket_of(request), bucket_tags(document_of(document, "Tagging")))
 
 
 def tag_resource(request: S3Request, document: Element | None) -> PutBucketTaggingInput:
-    """Read TagResource."""
     tags = required(document_of(document, "TagResourceRequest").child("Tags"))
     return PutBucketTaggingInput(bucket_of(request), tag_set_of(tags))
 
 
 def untag_resource(request: S3Request, _: Element | None) -> UntagResourceInput:
-    """Read UntagResource."""
     keys = frozenset(value for name, value in request.query.pairs if name == "tagKeys")
     return UntagResourceInput(bucket_of(request), keys)
 
 
 def put_object_tagging(request: S3Request, document: Element | None) -> PutObjectTaggingInput:
-    """Read PutObjectTagging."""
     return PutObjectTaggingInput(
         bucket_of(request),
         key_of(request),

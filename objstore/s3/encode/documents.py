@@ -51,7 +51,6 @@ def account_elements(account: str, names: DisplayNames) -> str:
 
 
 def owner_element(owner: str, names: DisplayNames) -> str:
-    """Return `<Owner>`."""
     return f"<Owner>{account_elements(owner, names)}</Owner>"
 
 

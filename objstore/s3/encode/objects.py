@@ -299,7 +299,6 @@ def _tag_elements(tags: Tags) -> str:
 
 
 def done(output: EmptyOutput, _request: S3Request) -> Reply:
-    """Answer 200 without a body."""
     return Reply(200, version_header(output.version_id))
 
 

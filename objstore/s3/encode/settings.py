@@ -62,7 +62,6 @@ def policy(output: PolicyOutput, _request: S3Request) -> Reply:
 
 
 def policy_status(output: PolicyStatusOutput, _request: S3Request) -> Reply:
-    """Write GetBucketPolicyStatus."""
     return xml_reply("PolicyStatus", tag("IsPublic", output.is_public))
 
 

@@ -34,7 +34,6 @@ def chunk_string_to_sign(
 def trailer_string_to_sign(
     timestamp: bytes, scope: bytes, previous: bytes, trailers: Iterable[tuple[bytes, bytes]]
 ) -> bytes:
-    """Return the text that the trailer's signature covers."""
     lines = b"".join([name + b":" + value + b"\n" for name, value in trailers])
     return b"\n".join((_TRAILER, timestamp, scope, previous, hash_of_text(lines)))
 

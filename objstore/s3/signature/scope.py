@@ -31,7 +31,6 @@ class Blame(msgspec.Struct, frozen=True):
     prefix: str
 
     def error(self, text: str, **detail: Detail) -> InvalidRequest:
-        """Return the error to raise."""
         return self.kind(self.prefix + text, **detail)
 
 

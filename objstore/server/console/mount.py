@@ -82,7 +82,6 @@ _BUILT: Final = [
 def mount_console(
     parts: GatewayParts, gateway: Gateway, app: NodeApp, store_operations: Sequence[Operation]
 ) -> ConsoleApps:
-    """Return the applications."""
     settings = parts.settings
 
     async def as_caller(caller: Caller, scope: Scope, receive: Receive, send: Send) -> None:
@@ -140,7 +139,6 @@ def _while_current(app: ASGIApp, gateway: Gateway) -> ASGIApp:
 
 
 def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
-    """Yield all operations of the admin API."""
     services, registry = gateway.services, gateway.registry
     buckets = BucketViews(
         services.buckets,
@@ -229,7 +227,6 @@ def _s3_address(settings: Settings, scope: Scope) -> str:
 
 
 def _about(settings: Settings, scope: Scope, *, is_cluster: bool) -> dict[str, Any]:
-    """Return the server description for the page."""
     return {
         "version": __version__,
         "region": settings.s3.region,

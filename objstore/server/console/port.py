@@ -55,12 +55,10 @@ class ConsolePort:
             await self._listener.start(self._sockets)
 
     async def sweep(self) -> None:
-        """See `Listener`."""
         if self._listener is not None:
             await self._listener.sweep()
 
     async def drain(self, deadline_s: float) -> int:
-        """See `Listener`."""
         if self._listener is not None:
             return await self._listener.drain(deadline_s)
         for opened in self._sockets:

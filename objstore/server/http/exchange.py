@@ -64,13 +64,9 @@ class Connection(Protocol):
     write_bytes_max: int
     """The longest piece of a body that the transport gets at once."""
 
-    def resume_reading(self) -> None:
-        """Read from the client again."""
-        ...
+    def resume_reading(self) -> None: ...
 
-    def answer_complete(self, exchange: Exchange) -> None:
-        """Take note that the answer is complete."""
-        ...
+    def answer_complete(self, exchange: Exchange) -> None: ...
 
 
 class Exchange:

@@ -101,7 +101,6 @@ class Listener:
 
     @property
     def requests(self) -> int:
-        """How many requests are in flight now."""
         return len(self._state.tasks)
 
     def hand_over(self, app: AsgiApp) -> None:

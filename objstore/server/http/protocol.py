@@ -394,14 +394,12 @@ class HttpProtocol(HttpToolsProtocol):
         self._end_after_this()
 
     def on_message_begin(self) -> None:
-        """Begin a request."""
         self.url = b""
         self.headers = []
         self._is_in_message = True
         self._line_is_open = not self._is_reframing
 
     def on_url(self, url: bytes) -> None:
-        """Collect the request target."""
         self.url += url
 
     def on_header(self, name: bytes, value: bytes) -> None:
@@ -507,7 +505,6 @@ class HttpProtocol(HttpToolsProtocol):
             self.cycle.feed(body)
 
     def on_message_complete(self) -> None:
-        """Note the end of the request."""
         if self._framing_of_body:
             return
         self._is_in_message = False
@@ -540,7 +537,6 @@ class HttpProtocol(HttpToolsProtocol):
         self.resume_reading()
 
     def _rest(self) -> None:
-        """Wait for the next request."""
         self._deadline_s = self.limits.now_s + self.limits.idle_s
 
     def _finish(self, *, is_body_read: bool) -> None:

@@ -14,7 +14,6 @@ _THREADS: Final = 16
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
-    """Return a new loop."""
     try:
         import uvloop  # noqa: PLC0415 - not every interpreter has it
     except ImportError:

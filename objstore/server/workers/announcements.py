@@ -37,15 +37,15 @@ class AnnouncedWrites:
         self._name = name
 
     async def begin(self, account: CanonicalId, write: str, size: int) -> tuple[int, int]:
-        """See `InFlight`. Raises `Unavailable`."""
+        """Raises `Unavailable`."""
         return await WRITE_BEGINS.call(self._main, self._write(account, write, size))
 
     async def before(self, account: CanonicalId, write: str) -> tuple[int, int]:
-        """See `InFlight`. Raises `Unavailable`."""
+        """Raises `Unavailable`."""
         return await WRITES_BEFORE.call(self._main, self._write(account, write))
 
     async def end(self, account: CanonicalId, write: str) -> None:
-        """See `InFlight`. Raises `Unavailable`."""
+        """Raises `Unavailable`."""
         await WRITE_ENDS.call(self._main, self._write(account, write))
 
     def _write(self, account: CanonicalId, write: str, size: int = 0) -> AnnouncedWrite:

@@ -84,7 +84,6 @@ class FollowedDirectories:
             return all(site.slot in self._known for site in sites)
 
     def in_service(self) -> list[PosixDrive]:
-        """Return the drives that can be used."""
         return [drive for drive in self.drives.values() if isinstance(drive, PosixDrive)]
 
     async def watch(self, main: Client) -> None:
@@ -103,7 +102,6 @@ class FollowedDirectories:
             await asyncio.sleep(REPORT_EVERY_S)
 
     def close(self) -> None:
-        """Give all drives up."""
         for drive in self.drives.values():
             if isinstance(drive, PosixDrive):
                 drive.close()

@@ -64,7 +64,6 @@ class NodeEndpoints:
         self._main = main
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
-        """Answer one request."""
         request, timeout_s = EndpointRequest(scope["method"], scope["path"]), PAGE.timeout_s
         if scope["raw_path"].startswith(API_PATH):
             request, timeout_s = await _with_all(scope, receive), API_CALL_S

@@ -128,7 +128,6 @@ class WorkerSupervisor:
                 self._process.kill()
 
     async def exited(self) -> None:
-        """Wait until the current process has exited."""
         if self._process is not None:
             await self._process.wait()
 
