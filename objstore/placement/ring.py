@@ -84,7 +84,7 @@ class Ring:
         check(max(indices) < len(self.members), "the table names a member that is not there")
         drives = [member.drive for member in self.members]
         flat = list(map(drives.__getitem__, indices))
-        homes = tuple(tuple(flat[at : at + width]) for at in range(0, len(flat), width))
+        homes = tuple(zip(*(flat[slot::width] for slot in range(width)), strict=True))
         object.__setattr__(self, "_shift", HASH_BITS - (count.bit_length() - 1))
         object.__setattr__(self, "_homes", homes)
 
