@@ -23,7 +23,7 @@ __all__ = ["GarbageCollector", "TrashPurger"]
 
 _BATCH: Final = 256
 _IDLE_S: Final = 5.0
-_AWAY_S: Final = 60.0
+_BLOCKED_S: Final = 60.0
 _PURGE_EVERY_S: Final = 300.0
 
 
@@ -43,10 +43,10 @@ class GarbageCollector(Job):
         self._rounds: QueueScan[int] = QueueScan(lambda sequence: sequence - 1)
 
     async def work(self) -> JobState:
-        """Delete one batch, from where the last one ended; at the end of the queue begin again.
+        """Delete the next batch of the queue, and start again at its end.
 
-        What a drive that cannot be reached still holds stays in the queue and must not keep the rest from going. What was deleted
-        while the clock was ahead need not wait until it is that late again.
+        An extent with shards on an offline drive stays queued without blocking the others. Entry times are ignored, so data that
+        was deleted while the clock was ahead does not wait for that time.
         """
         rounds = self._rounds
         rounds.begin(self._data.lives())
@@ -74,8 +74,8 @@ class GarbageCollector(Job):
         return JobState.IDLE
 
     async def wait_for_work(self) -> None:
-        """Look again after a while; later where drives are away, because what waits for them is tried again."""
-        pause_s = _AWAY_S if self._rounds.kept_count else _IDLE_S
+        """Wait longer while entries are blocked by offline drives, because each run retries them."""
+        pause_s = _BLOCKED_S if self._rounds.kept_count else _IDLE_S
         await self.pause(pause_s)
         self._rounds.rest(pause_s, self._data.lives())
 

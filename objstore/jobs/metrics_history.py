@@ -32,17 +32,17 @@ _log = structlog.get_logger("objstore.history")
 
 
 class Point(msgspec.Struct, frozen=True, array_like=True):
-    """What happened in a stretch of time, and the room at its end."""
+    """The traffic of one period, and the used and free space at its end."""
 
     at: Instant
-    """Its end."""
+    """The end of the period."""
     done: Totals
     used_bytes: int
     free_bytes: int
 
 
 class Past(msgspec.Struct, frozen=True, array_like=True):
-    """What is kept."""
+    """The stored history."""
 
     minutes: list[Point]
     hours: list[Point]
@@ -67,7 +67,7 @@ class History(Job):
         *,
         gather: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
-        """Take who brings the counts of other processes into the metrics, where there are some."""
+        """`gather` collects the counts of the worker processes, if there are any."""
         super().__init__()
         self._metrics = metrics
         self._clock = clock
@@ -84,7 +84,7 @@ class History(Job):
 
     @property
     def since(self) -> Instant:
-        """Before that nothing is known."""
+        """The start of the recorded history."""
         first = [points[0].at for points in (self.hours, self.minutes) if points]
         return min([self._began, *first])
 
@@ -95,7 +95,7 @@ class History(Job):
         return JobState.IDLE
 
     async def load(self) -> None:
-        """Read what was kept by an earlier run, once; a store that is away is asked again."""
+        """Load the saved history once. If the control store is unavailable, the next call tries again."""
         if self._is_loaded:
             return
         try:
@@ -110,7 +110,7 @@ class History(Job):
             self.hours.extendleft(reversed(past.hours[: _HOURS - len(self.hours)]))
 
     async def note(self) -> None:
-        """Take note of what happened since the last time; keep everything when an hour is full."""
+        """Record the traffic since the last run, and save the history at the end of each hour."""
         with suppress(
             ObjstoreError
         ):  # Use the previous counts while the control store is unavailable.
@@ -147,6 +147,6 @@ class History(Job):
 
 
 def _joined(points: Sequence[Point]) -> Point:
-    """Return several points in a row as one."""
+    """Merge consecutive points into one."""
     columns = zip(*(point.done for point in points), strict=True)
     return msgspec.structs.replace(points[-1], done=Totals(*map(sum, columns)))

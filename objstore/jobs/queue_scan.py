@@ -19,20 +19,20 @@ _Position = TypeVar("_Position")
 
 
 class QueueScan(Generic[_Position]):
-    """Where a job is in a queue of which entries may have to wait for drives.
+    """The position of a job in a queue, and the schedule for retrying blocked entries.
 
-    Trying them costs the more the longer a drive is away, since what is written and deleted meanwhile waits for it. So all are
-    tried again when other drives can be reached, when the last one that had to wait need not any more (a drive that hung, or was
-    full), and else after a rest; until then only that one, and what is new.
+    The blocked entries grow for as long as a drive is offline, so retrying all of them is costly. A full scan runs only when the
+    set of reachable drives changes, when the last blocked entry succeeds (a drive had hung or was full), or after a rest period.
+    Other scans try only the last blocked entry and new entries.
     """
 
     def __init__(self, before: Callable[[_Position], _Position]) -> None:
-        """Make an empty one; `before` returns the position that only this one and later ones are behind."""
+        """`before` returns the position just before the given one."""
         self._before = before
         self.after: dict[PartitionId, _Position] = {}
-        """Behind what the next unit of work begins; empty for a round through everything."""
+        """The positions after which the next batch starts; empty for a full scan."""
         self.kept_count = 0
-        """How often something had to wait, since the last round through everything began."""
+        """Blocked attempts since the last full scan began."""
         self._kept_before = 0
         self._last_kept: tuple[PartitionId, _Position] | None = None
         self._tried: dict[PartitionId, _Position] = {}
@@ -41,29 +41,29 @@ class QueueScan(Generic[_Position]):
         self._rest_s = 0.0
 
     def begin(self, lives: Mapping[DriveId, DriveId]) -> None:
-        """Begin a unit of work, with the drives that can be reached."""
+        """Start a batch. `lives` holds the reachable drives."""
         if not self.after:
             self.kept_count = 0
             self._lives = dict(lives)
             self._began_s = monotonic()
 
     def note(self, partition: PartitionId, position: _Position, *, waits: bool) -> None:
-        """Note whether an entry has to wait."""
+        """Record whether an entry is blocked."""
         if waits:
             self.kept_count += 1
             self._last_kept = partition, position
 
     def end(self) -> None:
-        """End a round: the next one goes through everything, unless `rest` says otherwise."""
+        """End a scan. The next one is a full scan, unless `rest` decides otherwise."""
         if self._began_s is not None:
             self._rest_s = min(_REST_S_MAX, _REST_PER_ROUND * (monotonic() - self._began_s))
             self._began_s = None
         elif self.kept_count == self._kept_before:
-            self._rest_s = 0.0  # the last one that had to wait is done, or gone
+            self._rest_s = 0.0  # The last blocked entry succeeded or was deleted.
         self._tried, self.after = self.after, {}
 
     def rest(self, seconds: float, lives: Mapping[DriveId, DriveId]) -> None:
-        """Note a pause; while there is no reason to try again what waits, go on behind it."""
+        """Record a pause. Unless a full scan is due, make the next scan start at the last blocked entry."""
         self._rest_s -= seconds
         if self._last_kept and self.kept_count and self._rest_s > 0 and lives == self._lives:
             partition, position = self._last_kept

@@ -37,8 +37,8 @@ _log = structlog.get_logger("objstore.worker")
 class MoveGuard:
     """Keeps the sweep away from copies of shards whose record is about to change.
 
-    A repair puts a shard somewhere and then records the place. In between, and as long as nobody knows whether the record
-    was changed, the record says which copy is *not* wanted any more.
+    A repair first writes a shard and then records its drive. Until the result of that commit is known, the record can make the
+    new copy look surplus.
     """
 
     def __init__(self) -> None:
@@ -47,14 +47,14 @@ class MoveGuard:
         self._is_overfull = False
 
     async def mark(self) -> None:
-        """Begin to note moves, when none is under way."""
+        """Wait until no move is in flight, then start recording moves."""
         async with self._lock:
             self._moved.clear()
             self._is_overfull = False
 
     @asynccontextmanager
     async def moving(self, extent: Extent) -> AsyncIterator[None]:
-        """Hold the sweep off while shards of an extent are placed and their places recorded."""
+        """Block the sweep while an extent's shards are written and their drives are recorded."""
         async with self._lock:
             self._is_overfull = self._is_overfull or len(self._moved) >= _MOVED_MAX
             if not self._is_overfull:
@@ -63,13 +63,13 @@ class MoveGuard:
 
     @asynccontextmanager
     async def unmoved(self, extent: Extent) -> AsyncIterator[bool]:
-        """Hold moves off; says whether none of this extent has begun since the mark."""
+        """Block moves, and yield whether this extent has not been moved since `mark`."""
         async with self._lock:
             yield not self._is_overfull and (extent.data_id, extent.part) not in self._moved
 
 
 def survives(extent: Extent) -> int:
-    """Return how many more losses the worst block of an extent survives, as its record knows it."""
+    """Return how many more losses the worst block of an extent survives, according to its record."""
     lost = Counter(entry.block for entry in extent.misplaced if entry.drive is None)
     return extent.scheme.m - max(lost.values(), default=0)
 
@@ -93,11 +93,11 @@ class Repairer(Job):
         self._wake = asyncio.Event()
 
     def serve(self, data: DataStore) -> None:
-        """Take the store to repair; it is built after its reporter."""
+        """Set the data store. It is built later than this job, because it needs `report_damage`."""
         self._data = data
 
     def report_damage(self, extent: Extent, block: int, shard: int, error: ObjstoreError) -> None:
-        """Note a damaged shard; bounded, because every further read of it reports it again."""
+        """Queue a damaged shard. A report beyond the limit is dropped, because the next read repeats it."""
         if isinstance(error, DriveUnavailable) or len(self._damaged) >= _DAMAGED_MAX:
             return
         _log.warning(
@@ -111,10 +111,10 @@ class Repairer(Job):
         self._wake.set()
 
     async def work(self) -> JobState:
-        """Repair what readers reported, then one batch of the queue, from where the last one ended.
+        """Repair the blocks that readers reported, then the next batch of the queue.
 
-        An extent that has to wait for a drive must not keep the others waiting. What the next loss would take comes first, and
-        at once; from the rest half of the time is left to clients.
+        An extent that waits for an offline drive does not block the others. Extents with no redundancy left go first and are not
+        throttled. The rest take at most 50% of the time.
         """
         data = self._data
         if data is None:
@@ -146,7 +146,7 @@ class Repairer(Job):
         return JobState.IDLE
 
     async def wait_for_work(self) -> None:
-        """Return when damage is reported, or after a while."""
+        """Wait for a damage report, for at most 5 seconds."""
         waited_s = 0.0
         try:
             async with asyncio.timeout(_IDLE_S):
@@ -177,7 +177,7 @@ class Repairer(Job):
         return msgspec.structs.replace(extent, misplaced=tuple(misplaced))
 
     async def _repair(self, data: DataStore, partition: PartitionId, item: RepairItem) -> bool:
-        """Repair one extent, as far as that can be done yet, and record where its shards are now; False if nothing changed."""
+        """Repair as many blocks of an extent as possible, and record their drives. Return False if nothing changed."""
         extent, lives = item.extent, data.lives()
         misplaced: list[Misplaced] = []
         for block in sorted({entry.block for entry in extent.misplaced}):
@@ -217,6 +217,6 @@ class Repairer(Job):
         try:
             await self._catalog.submit_to(partition, command)
         except OperationAborted:
-            return True  # moved meanwhile: the queue has it as it is now
+            return True  # The extent was moved meanwhile, and its queue entry is current.
         data.report_replaced(msgspec.structs.replace(extent, misplaced=tuple(misplaced)), lives)
         return True

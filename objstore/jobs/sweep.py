@@ -45,13 +45,13 @@ T = TypeVar("T")
 _UNKNOWN: Final = Instant(0)
 
 DOUBLED_MAX: Final = 10_000
-"""Shards on several drives that one sweep decides about; the others wait for the next."""
+"""The most duplicated shards that one sweep examines. The others wait for the next sweep."""
 _SLICE_ROWS: Final = 250
 """Rows of one read: two or three milliseconds of the event loop."""
 _TRASH_BATCH: Final = 64
 _FIRST_S_MAX: Final = 300.0
 _BACK_MS_MAX: Final = 10_000
-"""A clock that was set back by more makes writes of this run look as if they were of before."""
+"""If the clock was set back by more, writes of this process could look older than its start."""
 _DUTY_PERCENT: Final = 33
 _STEP_S_MAX: Final = 2.5
 """A slower step waited for a drive, and the pause after it does not grow further."""
@@ -66,34 +66,34 @@ class SweepSettings(Struct, frozen=True, kw_only=True):
     """Data whose write began longer ago is swept unless something refers to it, and can no longer be committed."""
     every_s: float
     begun_at: Instant = _UNKNOWN
-    """When the server began: no write of before is under way any more, so what it left need not become old."""
+    """The start of a standalone server. No earlier write is still in flight, so its orphans need not reach `age_s`."""
     judges_copies: bool = True
-    """Whether repairs happen in this process, which can tell a copy that one has just made from one that was left over."""
+    """Whether all repairs run in this process. Only then can the sweep distinguish a new copy from a surplus one."""
     references_max: int = REFERENCES_MAX
     slice_rows: int = _SLICE_ROWS
 
 
 class Places(Struct, frozen=True):
-    """The drives, and where on them shards belong."""
+    """The drives, and the ring that assigns shards to them."""
 
     drives: Drives
     homes: ShardLocations
 
 
 class SweepReport(Struct):
-    """What a sweep saw and did; the counts go up while it runs."""
+    """The results of a sweep. The counts grow while it runs."""
 
     before: Instant
-    """T: older stamps are swept."""
+    """T: data with an older timestamp is swept."""
     passes: int = 0
     scanned: int = 0
-    """Names of shard files looked at."""
+    """Shard files examined."""
     trashed_shards: int = 0
     trashed_bytes: int = 0
     left_over_copies: int = 0
-    """Of the trashed shards, those whose extent is referred to and that are on another drive, too."""
+    """Trashed shards that were surplus copies of referenced data."""
     skipped_drives: set[DriveId] = field(default_factory=set)
-    """Drives that did not answer."""
+    """Drives that did not respond."""
 
 
 class Sweeper(Job):
@@ -124,11 +124,11 @@ class Sweeper(Job):
         self._due_s = self._opened_s + min(_FIRST_S_MAX, settings.every_s)
         self.is_running = False
         self.report = SweepReport(Instant(0))
-        """Of the sweep that runs, or of the last one."""
+        """The report of the current or last sweep."""
         self.ended_at = Instant(0)
-        """When the last sweep ended that came to its end; 0 before the first."""
+        """The end of the last complete sweep; 0 before the first."""
         self.trashed_bytes = 0
-        """Moved to the trash by sweeps that ended, since the start."""
+        """Bytes that complete sweeps moved to the trash since the start."""
 
     async def work(self) -> JobState:
         if self._clock.monotonic_s() >= self._due_s:
@@ -164,10 +164,10 @@ class Sweeper(Job):
         )
 
     async def sweep(self) -> SweepReport:
-        """Sweep once; raises what kept it from being done. It may be cancelled at any point."""
+        """Run one sweep. It can be cancelled at any point."""
         self.report = report = SweepReport(self._limit())
         _log.info("sweep_started", before_ms=report.before)
-        # Before the fence: whatever is proposed to a partition before its fence is decided when that is acknowledged.
+        # Mark first: once a partition acknowledges its fence, every earlier command has a known outcome.
         await self._guard.mark()
         await self._raise_fences()
         doubled: dict[ShardId, tuple[DriveId, ...]] = {}
@@ -176,7 +176,7 @@ class Sweeper(Job):
             references = await self._read_references(directory)
             report.passes += 1
             for directory in range(references.first, references.stop):
-                await self._paced(self._sweep_directory(directory, references, doubled))
+                await self._throttled(self._sweep_directory(directory, references, doubled))
             directory = references.stop
             _log.info("sweep_progress", directories=directory, scanned=report.scanned)
         if self._settings.judges_copies:
@@ -194,7 +194,7 @@ class Sweeper(Job):
         return report
 
     def _limit(self) -> Instant:
-        """Return T. A clock that was set forward while the process runs must not fence uploads of today."""
+        """Return T. A clock that was set forward while the process runs must not fence current uploads."""
         run_s = self._clock.monotonic_s() - self._opened_s
         expected = self._opened_at + int(run_s * MS_PER_SECOND)
         now = self._clock.now()
@@ -206,7 +206,7 @@ class Sweeper(Job):
     # --- the fence
 
     async def _raise_fences(self) -> None:
-        """Raise the fence of every partition there can be: one without buckets keeps it for the first that it gets."""
+        """Raise the fence of every partition. An empty one stores it for its future buckets."""
         outcomes = await asyncio.gather(
             *(self._raise_fence(PartitionId(number)) for number in range(PARTITIONS_COUNT)),
             return_exceptions=True,
@@ -227,7 +227,7 @@ class Sweeper(Job):
     # --- references
 
     async def _read_references(self, first: int) -> References:
-        """Read the references for the directories from the first on, for as many as fit."""
+        """Read the references of as many fan-out directories as fit into memory, starting at `first`."""
         references = References(first, count_max=self._settings.references_max)
         async for extents in self._extents():
             references.add(extents, before=self.report.before)
@@ -237,7 +237,7 @@ class Sweeper(Job):
         for number in range(PARTITIONS_COUNT):
             position: ReferencePosition | None = None
             while True:
-                extents, position = await self._paced(
+                extents, position = await self._throttled(
                     self._catalog.references(
                         PartitionId(number), position, limit=self._settings.slice_rows
                     )
@@ -297,12 +297,12 @@ class Sweeper(Job):
         for shard, holders in doubled.items():
             known = found.get((shard.data_id, shard.part))
             if known is not None:
-                await self._paced(self._trash_copies(shard, holders, known))
+                await self._throttled(self._trash_copies(shard, holders, known))
 
     async def _trash_copies(
         self, shard: ShardId, holders: Sequence[DriveId], extent: Extent
     ) -> None:
-        """Remove a shard from where it does not belong, if where it belongs it is intact."""
+        """Trash the surplus copies of a shard, if the copy on its recorded drive is intact."""
         async with self._guard.unmoved(extent) as is_unmoved:
             if not is_unmoved or shard.shard >= extent.scheme.width:
                 return
@@ -320,8 +320,8 @@ class Sweeper(Job):
                     await self._trash(holder, (shard,))
                     self.report.left_over_copies += self.report.trashed_shards - trashed_before
 
-    async def _paced(self, step: Awaitable[T]) -> T:
-        """Do a step, then leave the drives and the event loop to others for a while."""
+    async def _throttled(self, step: Awaitable[T]) -> T:
+        """Run a step, then pause to keep the duty cycle."""
         started_s = self._clock.monotonic_s()
         result = await step
         used_s = self._clock.monotonic_s() - started_s
@@ -330,7 +330,7 @@ class Sweeper(Job):
 
 
 async def _size_of(drive: Drive, shard: ShardId) -> int:
-    """Return the bytes of a shard file; 0 where it does not tell."""
+    """Return the size of a shard file, or 0 if its header is damaged."""
     try:
         return PREFIX_BYTES + (await drive.stat(shard)).payload_bytes
     except Corrupt:

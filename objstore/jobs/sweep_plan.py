@@ -25,19 +25,19 @@ REFERENCES_MAX: Final = 4_000_000
 
 
 class References:
-    """The extents that something refers to, for a range of fan-out directories that fits into memory."""
+    """The referenced extents, for a range of fan-out directories that fits into memory."""
 
     def __init__(self, first: int, *, count_max: int = REFERENCES_MAX) -> None:
         self.first = first
         """First directory of the range."""
         self.stop = DIRECTORIES_COUNT
-        """Behind the last one; moves down while the references are too many."""
+        """The end of the range, exclusive. It is lowered until the references fit."""
         self.count = 0
         self._count_max = count_max
         self._hashes = [array("Q") for _ in range(DIRECTORIES_COUNT)]
 
     def add(self, extents: Iterable[Extent], *, before: Instant) -> None:
-        """Note the extents with a stamp before a time."""
+        """Add the extents whose timestamp is earlier than `before`."""
         for extent in extents:
             if stamp_of(extent.data_id) >= before:
                 continue
@@ -61,18 +61,18 @@ class References:
 
 
 class Findings(Struct, frozen=True):
-    """What lies in one fan-out directory of all drives and should perhaps not."""
+    """The candidates for the trash in one fan-out directory of all drives."""
 
     unreferenced: Mapping[DriveId, list[ShardId]]
     """Nothing refers to the extent."""
     doubled: Mapping[ShardId, tuple[DriveId, ...]]
-    """Referred to, and on several drives; the catalogue knows one of them at most."""
+    """Referenced shards that are on several drives. The catalog records at most one of the copies."""
 
 
 def judge_directory(
     names: Mapping[DriveId, Collection[str]], referenced: Collection[int], *, before: Instant
 ) -> Findings:
-    """Judge what drives hold in one directory; leaves alone what is not old and what is no shard's name."""
+    """Find the orphans and duplicates in one directory. Recent shards and other files are ignored."""
     unreferenced: dict[DriveId, list[ShardId]] = {}
     holders: dict[str, DriveId] = {}
     doubled: dict[ShardId, tuple[DriveId, ...]] = {}

@@ -26,10 +26,10 @@ from objstore.service.registry import BucketRegistry
 __all__ = ["SPANS", "BucketUsage", "Sample", "Span", "UsageSampler", "read_samples"]
 
 BUCKETS_MAX: Final = 20_000
-"""In a sample, those that hold most: 760 KB."""
+"""A sample stores only the largest buckets, and so takes at most 760 KB."""
 _HOUR_MS: Final = 3_600_000
 _FIRST_S: Final = 60
-"""After a start there is more to do."""
+"""The first sample waits until the startup work is done."""
 
 
 class BucketUsage(msgspec.Struct, frozen=True, array_like=True):
@@ -43,19 +43,19 @@ _NOTHING: Final = BucketUsage(0, 0)
 
 
 class Sample(msgspec.Struct, frozen=True, array_like=True):
-    """What was in all buckets at a moment; empty ones are left out."""
+    """The usage of all non-empty buckets at one time."""
 
     at: Instant
     buckets: dict[BucketId, BucketUsage]
 
     def held(self, bucket: BucketId) -> BucketUsage | None:
-        """Return what was in a bucket, nothing before it was made; None where that is not known."""
+        """Return a bucket's usage: zero before it was created, and None if it is unknown."""
         is_whole = len(self.buckets) < BUCKETS_MAX
         return self.buckets.get(bucket, _NOTHING if is_whole else None)
 
 
 class Span(msgspec.Struct, frozen=True):
-    """How far back people look, and how often that takes a sample."""
+    """A period over which growth is shown, and its sampling interval."""
 
     name: str
     length_ms: int
@@ -66,7 +66,7 @@ class Span(msgspec.Struct, frozen=True):
         return at // self.step_ms
 
     def key(self, number: int) -> str:
-        """Return where the sample of a step lies: where the oldest lay, which nobody needs any more."""
+        """Return the key of a step's sample. The keys rotate, so it replaces the oldest sample."""
         return f"console/growth/{self.name}/{number % (self.length_ms // self.step_ms + 1)}"
 
     def numbers(self, now: Instant) -> range:
@@ -82,7 +82,7 @@ _CODEC: Final = RecordCodec(Sample, version=1)
 
 
 async def read_samples(control: ControlStore, now: Instant) -> Sequence[Sample]:
-    """Return the sample that growth is counted from, for each span; one where both would begin with the same."""
+    """Return the baseline sample of each span. A sample that both spans share is returned once."""
     samples: dict[Instant, Sample] = {}
     for span in SPANS:
         for number in span.numbers(now):
@@ -94,9 +94,9 @@ async def read_samples(control: ControlStore, now: Instant) -> Sequence[Sample]:
 
 
 async def _read(control: ControlStore, span: Span, number: int) -> Sample | None:
-    """Return the sample of a step; None where there is none, or an older one in its place, or one that cannot be read."""
+    """Return the sample of a step, or None if it is missing, outdated or unreadable."""
     key = span.key(number)
-    # Not `get`: of what a node does not know that asks etcd, which may be away, and most steps have no sample at first.
+    # `get` queries etcd for a missing key. etcd may be down, and most steps have no sample at first.
     found = await control.list(key, limit=1)
     if not found or found[0].key != key:
         return None
@@ -124,7 +124,7 @@ class UsageSampler(Job):
         self._due_s = clock.monotonic_s() + _FIRST_S
 
     async def work(self) -> JobState:
-        """Take the sample of the present steps, unless it is there."""
+        """Take the samples of the current steps, unless they exist."""
         if self._clock.monotonic_s() < self._due_s:
             return JobState.IDLE
         now = self._clock.now()

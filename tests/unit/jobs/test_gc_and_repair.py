@@ -258,7 +258,7 @@ def test_what_waits_for_a_drive_is_left_alone_until_it_is_back(
     run, monkeypatch, job_type, five, one
 ):
     """Else a store with a drive away for a day reads all that was written since, again and again."""
-    monkeypatch.setattr(gc, "_AWAY_S", 0.0)
+    monkeypatch.setattr(gc, "_BLOCKED_S", 0.0)
     monkeypatch.setattr(gc, "_IDLE_S", 0.0)
     monkeypatch.setattr(repair, "_IDLE_S", 0.0)
 
