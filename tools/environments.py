@@ -77,6 +77,8 @@ def make_environment(profile: str, *, is_python_given: bool = False) -> None:
 def build(uv: Uv, folder: Path, profile: str, interpreter: str) -> None:
     """Make an environment from nothing."""
     failed = f"{folder.name} cannot be created"
+    if Path(interpreter).is_relative_to(folder):  # the environment is activated
+        interpreter = os.path.realpath(interpreter)
     empty(folder)
     uv.run(failed, "venv", "--relocatable", "--python", interpreter, folder)
     python = folder / "bin" / "python"

@@ -60,6 +60,18 @@ def test_an_environment_is_made_once_and_again_when_its_lock_changes(checkout) -
     assert len(RecordedUv.commands) == 4
 
 
+def test_activated_environment_is_rebuilt_with_its_base_interpreter(checkout, monkeypatch) -> None:
+    """`python3` is then inside the environment, which the rebuild deletes first."""
+    import environments
+
+    environments.make_environment("clients")
+    python, base = checkout / ".venv-clients/bin/python", Path(sys.executable).resolve()
+    monkeypatch.setattr(sys, "executable", str(python))
+    (checkout / "requirements" / "clients.lock").write_text("a==2", encoding="ascii")
+    environments.make_environment("clients")
+    assert python.readlink() == base
+
+
 def test_an_interrupted_set_up_starts_again(checkout, monkeypatch) -> None:
     """Half an environment has a Python that starts, and lacks packages."""
     import environments
