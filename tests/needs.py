@@ -156,12 +156,12 @@ def _why_no_mounts() -> str:
 
 
 def _why_no_ruby() -> str:
-    return programs("ruby")() or ("" if RUBY_SDK.exists() else "not installed")
+    return programs("ruby")() or ("" if RUBY_SDK.is_file() else "not installed")
 
 
 def _why_no_mc() -> str:
     # On Debian, `mc` on PATH is the file manager Midnight Commander.
-    return "" if (CLIENTS_CACHE / "conda/bin/mc").exists() else "mc not found"
+    return "" if (CLIENTS_CACHE / "conda/bin/mc").is_file() else "mc not found"
 
 
 def _why_no_containers() -> str:

@@ -130,7 +130,7 @@ def _missing(packages: dict[str, str]) -> list[str]:
     return [
         package
         for package, sign in packages.items()
-        if not shutil.which(sign) and not (Path(sign).is_absolute() and Path(sign).exists())
+        if not shutil.which(sign) and not (Path(sign).is_absolute() and Path(sign).is_file())
     ]
 
 
