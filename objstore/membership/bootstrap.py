@@ -111,7 +111,7 @@ async def _in_etcd(cluster: ClusterSettings) -> str:
 
 
 class Bootstrapper(NamedTuple):
-    """What a node needs if it is the one that creates the cluster."""
+    """The inputs of a cluster bootstrap: the standalone store to adopt, if any, and the cluster secret."""
 
     before: StandaloneStore | None
     secret: ClusterSecret
@@ -134,7 +134,7 @@ async def begin_cluster(
     peers.router.register(KNOWN, known_cluster)
     while not control.cluster:
         if founder is not None and control.loaded.is_set() and await _is_first(peers):
-            with suppress(Unavailable):  # etcd is about to get a cluster back that it had lost
+            with suppress(Unavailable):  # a recovery is refilling etcd
                 await bootstrap_cluster(RetryingControlStore(control), founder)
         await asyncio.sleep(_LOOK_S)
     try:

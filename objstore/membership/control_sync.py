@@ -150,7 +150,7 @@ class PeerSync:
         mirror.is_behind = is_behind
 
     def _is_due(self, lag: _Lag, now_s: float) -> bool:
-        """A following mirror gets time to hear from etcd. A peer that has diverged gets time to repair etcd itself."""
+        """Delay a fetch while etcd may still deliver the change, or while a diverged peer may still repair etcd itself."""
         if not self._mirror.position.revision and now_s < (self._load_at_s or 0.0):
             return False  # A blank mirror takes its cluster from etcd, if that responds.
         waits = self._mirror.is_following or lag.position.link == Link.DIVERGED
@@ -161,7 +161,7 @@ class PeerSync:
         has_source = self._mirror.is_following or self.find_relay() is not None
         for peer in self._peers:
             position = Position.of(peer.control_position)
-            # What only an offline peer knows cannot be had from anywhere, so waiting for it would never end.
+            # Changes that only an offline peer has are unavailable, so waiting for them would never end.
             if self._has_news(peer, position) and (self._is_online(peer) or not has_source):
                 lag = self._lags.get(peer.address)
                 is_open = lag is not None and self._has_news(peer, lag.position)

@@ -106,7 +106,7 @@ def asked_by_worker(
 
 
 def _buffers() -> TakeBuffer:
-    """Return where shards from other nodes land: a drive writes from there without a copy."""
+    """Return the allocator of receive buffers for shards. They are aligned, so a drive writes them without a copy."""
     return AlignedBuffers(arena_bytes=_BUFFERS_KEPT_BYTES_MAX).take
 
 

@@ -72,7 +72,7 @@ class DriveOwner(NamedTuple):
 
 
 def owner_of(directories: Sequence[Path]) -> DriveOwner:
-    """Read the marks of the directories. Blocks."""
+    """Read the store and node IDs from the directories. Blocks."""
     found = []
     for directory in directories:
         with suppress(DriveUnavailable):

@@ -1,8 +1,8 @@
 """The root keys of a cluster. The first node creates them, and the others adopt them.
 
-They are in the control store, sealed with the cluster secret: whoever has that is a node, and finds them on any drive anyway.
-That item is authenticated, so it decides which store key is right, and the copies in a node's directories are repaired from it.
-If the item is lost, it is made again from those copies.
+They are in the control store, encrypted with the cluster secret. Only nodes have that secret, and their drives hold the keys
+anyway. The item is authenticated, so it determines the correct store key, and the copies in a node's directories are repaired
+from it. A lost item is recreated from those copies.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ async def shared_root_keys(
     access: AccessSettings,
     directories: Sequence[Path],
 ) -> RootKeys:
-    """Return the keys that this node works with; the settings win, where they name some. Raises `StartupError`."""
+    """Return the root keys for this node. Keys in the settings take precedence. Raises `StartupError`."""
     item = await control.get(KEY)
     if item is None or (
         is_reset_requested(directories) and not _opening(await _sealed(control, secrets), secrets)
@@ -120,7 +120,7 @@ def _seal_keys(root: RootKeys, store_key: Secret, secret: ClusterSecret) -> byte
 
 
 async def _opened(control: ControlStore, secrets: Sequence[ClusterSecret]) -> _Keys:
-    """Return the keys, and see to it that each of the secrets opens them from now on, and none that is out of use."""
+    """Decrypt the keys, and store a copy for each of `secrets`. With a single secret, delete the copies for all others."""
     items = await _sealed(control, secrets)
     opening = _opening(items, secrets)
     if not opening:
@@ -146,7 +146,7 @@ async def _opened(control: ControlStore, secrets: Sequence[ClusterSecret]) -> _K
 def _opening(
     items: Collection[Item], secrets: Sequence[ClusterSecret]
 ) -> dict[ClusterSecret, tuple[str, str]]:
-    """Return name and content of an item for each secret that opens one."""
+    """Return the item key and the plaintext for each secret that decrypts one of the items."""
     return {
         secret: (item.key, text)
         for item in items
@@ -156,7 +156,7 @@ def _opening(
 
 
 async def _sealed(control: ControlStore, secrets: Sequence[ClusterSecret]) -> Collection[Item]:
-    """Return what has the keys in it. Another node may have made that just now: by name etcd is asked, too."""
+    """Return the encrypted key items. Missing ones are looked up in etcd, because another node may have just written them."""
     found = {item.key: item for item in await control.list(KEY)}
     for name in (KEY, *(_name_for(secret) for secret in secrets)):
         if name not in found and (item := await control.get(name)) is not None:
@@ -173,7 +173,7 @@ def _seal(text: str, secret: ClusterSecret) -> bytes:
 
 
 def _open(sealed: bytes, secret: ClusterSecret) -> str:
-    """Return what is in a sealed item; nothing where another secret has sealed it."""
+    """Decrypt an item. Return an empty string if it was encrypted with another secret."""
     try:
         return Sealer(secret.value, os.urandom).open(sealed, KEY)
     except CorruptRecord:

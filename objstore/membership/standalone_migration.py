@@ -1,11 +1,11 @@
 """Migration of a standalone store into a new cluster.
 
-Its control store is opened by the rules of every start, and says all that the nodes have to agree on from now on: buckets, users,
-drives, rings, keys. Its catalogue stays in its files: the first ring of the cluster has all partitions where they are, and
-the coordinator moves them to other nodes from there.
+The store's control store is opened as at any start, and provides the cluster's initial buckets, users, drives, rings and
+keys. The catalog stays in its files: the cluster's first ring leaves all partitions where they are, and the coordinator then
+moves them to other nodes.
 
-Until `end` nothing of the store is changed, and it goes on alone whenever somebody starts it so. From then on its control store
-says what it has become, and a start without the cluster is refused.
+Until `end`, the store is unchanged and can still be started standalone. After that, its control store records the cluster ID,
+and a standalone start is rejected.
 """
 
 from __future__ import annotations
@@ -47,35 +47,34 @@ from objstore.storage.system import System
 __all__ = ["StandaloneStore", "content_of", "forget_control", "standalone_store"]
 
 _OF_CONTROL: Final = tuple(f"{CONTROL_FILE_NAME}{end}" for end in ("", "-wal", "-shm", "-room"))
-"""The database first: without it nobody takes the others for anything."""
+"""The files of the standalone control store. The database is deleted first, because the others are ignored without it."""
 
 
 @dataclass(frozen=True, slots=True)
 class StandaloneStore:
-    """The store, open."""
+    """A standalone store that is open for migration."""
 
     sites: DataDirectories
     control: ControlStore
     home: DriveId
-    """The drive that has the whole catalogue; empty where it is replicated."""
+    """The drive that holds the whole catalog; empty if the catalog is replicated."""
 
     @property
     def store_id(self) -> str:
-        """Its id, and that of the cluster."""
+        """The store ID, which becomes the cluster ID."""
         return self.sites.cluster_id
 
     @property
     def node(self) -> NodeId:
-        """The name of this machine's part."""
         return self.sites.node_id
 
     @property
     def directories(self) -> Sequence[Path]:
-        """Those that are there, first the one with the catalogue."""
+        """The available directories, starting with the one that holds the catalog."""
         return [site.directory for site in self.sites.listed if site.drive is not None]
 
     async def content(self) -> dict[str, bytes]:
-        """Return what the control store of the cluster begins with."""
+        """Return the initial items of the cluster's control store."""
         await asyncio.to_thread(self._keep_name)
         content = content_of(await self.control.list(""), self.node, self.home)
         if RUNS in content:
@@ -84,18 +83,18 @@ class StandaloneStore:
         return content
 
     async def end(self) -> None:
-        """Note durably what the store has become: nobody opens it alone any more."""
+        """Durably mark the store as migrated, which prevents standalone starts."""
         await self.control.put(CLUSTER_KEY, self.store_id.encode("ascii"))
 
     def _keep_name(self) -> None:
-        """What is recorded under a name has to be found under it after a crash."""
+        """Persist the node ID in every directory, so that records that refer to it remain valid after a crash."""
         for directory in self.directories:
             if read_node(directory, self.store_id) != self.node:
                 write_node(directory, self.store_id, self.node)
 
 
 def content_of(items: Iterable[Item], node: NodeId, home: DriveId) -> dict[str, bytes]:
-    """Return the items of a cluster that goes on with the store of a node; `home` as in `StandaloneStore`. Pure."""
+    """Convert the control items of a standalone store to those of a cluster. `home` is `StandaloneStore.home`. Pure."""
     found = {item.key: item.value for item in items if item.key != CLUSTER_KEY}
     rings = [Ring.decode(found.pop(key)) for key in sorted(found) if key.startswith(METADATA_RINGS)]
     drives = {key: _of_node(found[key], node) for key in found if key.startswith(DRIVES)}
@@ -110,13 +109,13 @@ def content_of(items: Iterable[Item], node: NodeId, home: DriveId) -> dict[str, 
 
 
 def _of_node(value: bytes, node: NodeId) -> DriveRecord:
-    """Return the record of a drive; one of a time when there was a single node is this one's."""
+    """Decode a drive record. A record from before nodes had IDs is assigned to `node`."""
     record = msgspec.json.decode(value, type=DriveRecord)
     return record if record.node else msgspec.structs.replace(record, node=node)
 
 
 def _without(drives: Collection[DriveId], value: bytes) -> bytes:
-    """Return what is recorded of starts; these drives have just been found to be current, whatever marks they have."""
+    """Remove `drives` from an encoded `Runs` record. They were just verified as current, whatever their run markers say."""
     runs = msgspec.json.decode(value, type=Runs)
     others = {drive: run for drive, run in runs.of_drives.items() if drive not in drives}
     return msgspec.json.encode(Runs(runs.last, others))
@@ -126,10 +125,7 @@ def _without(drives: Collection[DriveId], value: bytes) -> bytes:
 async def standalone_store(
     settings: Settings, clock: Clock, system: System
 ) -> AsyncIterator[StandaloneStore | None]:
-    """Open the store that the directories have had alone, for the length of the block; None where there is none.
-
-    Raises `StartupError`.
-    """
+    """Open the standalone store in the directories, or yield None if there is none. Raises `StartupError`."""
     directories = settings.storage.dirs
     if not await asyncio.to_thread(_is_there, directories):
         yield None
@@ -148,15 +144,15 @@ async def standalone_store(
 
 
 def _is_there(directories: Sequence[Path]) -> bool:
-    """Tell whether some directories have a control store of their own; what a cluster has left of one is none."""
+    """Return whether the directories hold a standalone control store. A leftover of a finished migration does not count."""
     has_own = any((directory / CONTROL_FILE_NAME).exists() for directory in directories)
     return has_own and not any(map(cluster_known_in, directories))
 
 
 def _look(directories: Sequence[Path], wanted: str) -> tuple[StartupPlan, bool]:
-    """Return how the store is opened, and whether its catalogue is replicated."""
+    """Return the store's startup plan, and whether its catalog is replicated."""
     seen, known = discover_directories(directories)
-    known = known and replace(known, cluster="")  # a start that was cut off goes on
+    known = known and replace(known, cluster="")  # resume an interrupted migration
     opening = decide(seen, known, wanted=wanted)
     if known is None or opening.is_bootstrap:
         raise _unfinished("its first start was interrupted")
@@ -190,7 +186,7 @@ async def _open_in_home(stack: AsyncExitStack, sites: DataDirectories) -> Contro
 
 
 def forget_control(directories: Iterable[Path]) -> None:
-    """Remove what a store had alone, once the cluster has it: older versions would open it still. Blocks."""
+    """Delete the standalone control store after a migration, because older releases would still open it. Blocks."""
     for directory in directories:
         if (directory / CONTROL_FILE_NAME).exists():
             with suppress(DriveUnavailable):  # the next start tries again
