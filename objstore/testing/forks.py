@@ -41,7 +41,7 @@ _LIMITS: Final = sorted(
 )
 _ATTEMPTS: Final = 20
 _PAUSE_S: Final = 0.05
-"""Until a worker that was quicker listens."""
+"""The wait for another worker that is starting the fork server."""
 _START_S: Final = 300.0
 
 
@@ -93,7 +93,7 @@ class ForkedProcess:
                 told = self._connection.recv(NUMBER.size)
             except (BlockingIOError, TimeoutError):
                 return None
-            # Where nobody is left to tell it, the server ends as soon as its owner lets go of it.
+            # If the fork server died, the server exits as soon as its control socket is closed.
             self.returncode = NUMBER.unpack(told)[0] if told else -signal.SIGKILL
             _keep(self._name, self._connection)
         return self.returncode
@@ -124,7 +124,7 @@ def forked(
     environment: Mapping[str, str],
     files: tuple[int, int],
 ) -> ForkedProcess | None:
-    """Return a server as `launch` and `command` would start it, with a link and a log; None where it has to be started."""
+    """Fork a server with a control socket and a log. Return None if the caller has to start a new process instead."""
     name = _name(launch)
     _starts[name] += 1
     if _starts[name] == 1 and _RUN not in os.environ:
@@ -156,7 +156,7 @@ def fork_from(
 
 
 def warm_up() -> None:
-    """Let a process do the imports for servers that will be asked for soon; waits for nothing."""
+    """Start the fork server in the background, so that it has done its imports when the first server is needed."""
     launch = command_line()
     name = _name(launch)
     _starts[name] += 1
@@ -165,7 +165,7 @@ def warm_up() -> None:
 
 
 def _name(launch: list[str]) -> str:
-    """Return the name of the process that forks for this run: one for each set of limits that a started server would have."""
+    """Return the socket name of this run's fork server. Each set of resource limits has its own."""
     run = os.environ.get(_RUN) or f"{_OWN_RUN}-{os.getpid()}"
     facts = (run, *launch, *map(str, map(resource.getrlimit, _LIMITS)))
     return "\0objstore-" + hashlib.sha256("\0".join(facts).encode()).hexdigest()[:32]
@@ -175,7 +175,7 @@ _starts: Counter[str] = Counter()
 
 
 def _connected(name: str, launch: list[str], environment: Mapping[str, str]) -> socket.socket:
-    """Connect to the process that forks for this run, and start it where there is none. Raises `OSError`."""
+    """Connect to this run's fork server, and start it if there is none. Raises `OSError`."""
     if sys.platform != "linux":
         raise OSError(errno.ENOTSUP, "the fork server needs abstract sockets")
     for _ in range(_ATTEMPTS):
@@ -208,7 +208,7 @@ def _connect(
 
 
 def _start(launch: list[str], environment: Mapping[str, str], listener: int) -> None:
-    """Start the process that forks. It belongs to all workers, so this one has no object for it that would miss its end."""
+    """Start the fork server. All workers share it, so no `Popen` object may expect it to exit with this process."""
     nothing = (os.O_RDWR, 0)
     os.posix_spawn(
         launch[0],

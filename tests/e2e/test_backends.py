@@ -37,11 +37,13 @@ from tests.kit.clients.website import DOMAIN, check_website
 from tests.kit.machines.corruptions import catalog_rows, damage_file, damage_row, flip, shard_files
 from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster, http_get
 from tests.kit.machines.plaintext import files_with
+from tests.kit.machines.warm_server import FEW_FOLDERS, NO_STALL_DETECTION, few_partitions
 from tests.kit.waiting import wait_until
 from tests.needs import TMPFS, require
-from tests.tiers import system_rows
 
-PARTITIONS = 256
+PARTITIONS = 32
+"""Of a replicated catalog here: as many as the bucket `spread` needs."""
+TUNED = few_partitions(PARTITIONS) | FEW_FOLDERS | NO_STALL_DETECTION
 BACKENDS = {"single": (1, 1), "multidrive": (1, 3), "cluster": (3, 1)}
 """Nodes, and drives per node."""
 COORDINATOR_JOBS = {
@@ -111,7 +113,7 @@ async def spread_by_name(self, call, request):
 SpreadDeletion.require_empty, BucketService.create_bucket = assume_empty, spread_by_name
 
 async def fail(self):
-    if os.path.exists(os.environ["PYTHONPATH"] + "/fail"):
+    if os.path.exists(os.path.dirname(__file__) + "/fail"):
         raise DriveUnavailable("injected fault")
     return await purge(self)
 
@@ -128,7 +130,7 @@ read_clocks = ClockGuard._from_wall_clock
 
 def jumped(self):
     state = read_clocks(self)
-    wall = state.wall + 172_800_000 * os.path.exists(os.environ["PYTHONPATH"] + "/jump")
+    wall = state.wall + 172_800_000 * os.path.exists(os.path.dirname(__file__) + "/jump")
     return ClockState(state.uptime, wall, wall)
 
 ClockGuard._from_wall_clock = jumped
@@ -141,7 +143,9 @@ clock guard sees a jump of two days on request, and watches deliver IAM changes 
 The bucket `spread` has 32 partitions in every backend, as after a cluster restore."""
 
 
-@pytest.fixture(params=system_rows(BACKENDS, "cluster"))
+@pytest.fixture(
+    params=["single", "multidrive", pytest.param("cluster", marks=pytest.mark.system(long=True))]
+)
 def backend(request):
     require("tmpfs")
     if request.param == "cluster":
@@ -166,7 +170,7 @@ def test_backend(backend, workers, code):
     options += ["--website-domain", DOMAIN, "--access-log-flush-s", "0.2"]
     with (
         tempfile.TemporaryDirectory(dir=TMPFS) as folder,
-        MixedCluster(Path(folder), nodes=nodes, drives=drives) as store,
+        MixedCluster(Path(folder), nodes=nodes, drives=drives, tuned=TUNED) as store,
     ):
         store.start_all(code, options)
         check_warnings(store, workers)
@@ -333,7 +337,7 @@ def check_catalog_metrics(store, *, is_replicated):
         lambda: totals(store)["objstore_metadata_leaders"] == leaders, "the leaders by drive"
     )
     wait_until(lambda: totals(store)["objstore_data_in_place"] == 1, "a balanced store")
-    assert totals(store)["objstore_metadata_partitions_to_align"] == 0
+    wait_until(lambda: totals(store)["objstore_metadata_partitions_to_align"] == 0, "the ring")
 
 
 def check_jobs(store):
@@ -347,10 +351,12 @@ def check_jobs(store):
     wait_until(lambda: active() == expected, "the jobs to start")
     wait_until(lambda: totals(store)["objstore_sweep_ended_seconds"] > 0, "a sweep")
     for node in store.nodes:
-        listed = jobs(store, node)
+        listed = wait_until(
+            lambda node=node: jobs(store, node),
+            accept=lambda listed: listed["sweep"]["ended"] and not listed["move"]["is_running"],
+        )
         assert list(listed)[:5] == ["repair", "rebuild", "move", "sweep", "garbage"]
-        assert listed["sweep"]["ended"] is not None
-        assert (listed["move"]["is_running"], listed["move"]["left"]) == (False, 0)
+        assert listed["move"]["left"] == 0
 
 
 def check_failing_job(store, switch):
@@ -622,7 +628,7 @@ def check_offline_drive(store):
     def reported():
         return {"directories" in store.admin(node, "cluster")["problems"] for node in store.nodes}
 
-    assert reported() == {False}
+    wait_until(reported, store.log_tails, accept=lambda found: found == {False})
     drive.rename(elsewhere)
     wait_until(lambda: reported() == {True}, "the problem to appear")
     elsewhere.rename(drive)

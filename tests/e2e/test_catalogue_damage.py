@@ -15,7 +15,7 @@ from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server, ServerFailed
 from tests.kit.catalogues.replica_directories import roles_of
 from tests.kit.machines.corruptions import catalog_rows
-from tests.kit.machines.warm_server import QUICK, WarmServer
+from tests.kit.machines.warm_server import NO_RETRY_TIMEOUT, QUICK, WarmServer
 from tests.kit.waiting import TIMEOUT_S, wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.usefixtures("quick_layout")]
@@ -23,8 +23,6 @@ pytestmark = [pytest.mark.system, pytest.mark.usefixtures("quick_layout")]
 BUCKET = "damage"
 KEYS = [f"key-{number:03d}" for number in range(60)]
 BODY = b"body of " * 40
-NO_RETRY_TIMEOUT = {"objstore.metadata.replicas.host.RETRY_TIMEOUT_S": 86_400.0}
-"""With this, a request that would be answered only at its timeout never gets a response."""
 
 
 def client_of(server):

@@ -25,7 +25,7 @@ from objstore.integrity.store_check import check_store
 from objstore.storage.layout import read_identity
 from tests.kit.catalogues.replica_directories import roles_of
 from tests.kit.machines.loop_drives import LoopDrives
-from tests.kit.machines.warm_server import QUICK, WarmServer
+from tests.kit.machines.warm_server import NO_RETRY_TIMEOUT, QUICK, WarmServer
 from tests.kit.waiting import TIMEOUT_S, wait_until
 
 pytestmark = pytest.mark.system
@@ -36,8 +36,6 @@ RESERVE_BYTES = 16 << 20
 CLIENTS = 3
 TURN_S = 0.04
 """A client rests so long after each request: the test is about faults, not about load."""
-NO_RETRY_TIMEOUT = {"objstore.metadata.replicas.host.RETRY_TIMEOUT_S": 86_400.0}
-"""With this, a request that waits for a quorum instead of failing immediately never gets a response."""
 
 
 class Load:

@@ -20,7 +20,7 @@ from tests.model.rules.restarts import Restarts
 from tests.model.rules.restore import Restore
 from tests.model.store import SHAPES
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(0)]
+pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(0)]
 
 REQUESTS = [Restore, Merge, Lifecycle, Limits, Policies, Encryption, Locks, Objects]
 """Subjects whose rules take milliseconds."""

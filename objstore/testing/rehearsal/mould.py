@@ -20,12 +20,12 @@ from typing import Any, Final
 __all__ = ["NUMBER", "Mould", "is_of_this_user"]
 
 NUMBER: Final = struct.Struct("!i")
-"""How an owner is told a process id, and an exit code."""
+"""The wire format of a process ID and of an exit code."""
 _READ_BYTES: Final = 65_536
 _FILES_COUNT: Final = 2
 _MANY_FORKS: Final = 10
 _RETRY_TIMEOUT_S: Final = 10.0
-"""What an owner may take to send his order once he has begun; the others wait."""
+"""Time limit for the rest of a launch request after its first byte. Other owners wait meanwhile."""
 _PEER: Final = struct.Struct("3i")
 """Process, user and group at the other end of a socket."""
 
@@ -33,7 +33,7 @@ Order = dict[str, Any]
 
 
 class Mould:
-    """Forks a server for everybody who asks."""
+    """The fork server: forks one server for each launch request."""
 
     def __init__(
         self, listener: socket.socket, import_rest: Callable[[], None] = lambda: None
@@ -46,7 +46,7 @@ class Mould:
         self._watch(listener, partial(self._accept, listener))
 
     def await_order(self) -> list[str]:
-        """Return in each fork, with the command line that it has. The process itself ends in here, with its last owner."""
+        """Return the command line in each fork. The fork server never returns: it exits with its last owner."""
         while True:
             for key, _ in self._open.select():
                 order: Order | None = key.data()
@@ -64,7 +64,7 @@ class Mould:
         self._watch(owner, partial(self._obey, owner))
 
     def _obey(self, owner: socket.socket) -> Order | None:
-        """Fork for an owner; return his order in the fork."""
+        """Fork for an owner. Return the request in the fork, and None in the fork server."""
         order = _received(owner) if is_of_this_user(owner) else None
         if order is None:
             self._leave(owner)
@@ -76,7 +76,7 @@ class Mould:
         life, held = socket.socketpair()
         pid = os.fork()
         if pid == 0:
-            os.setsid()  # before anybody knows of it, so that it can be killed with all it starts
+            os.setsid()  # before the owner has the ID, so that it can kill the whole process group
             _tell(owner, os.getpid())
             held.detach()  # open until the process ends
             for key in (*self._open.get_map().values(),):
@@ -102,14 +102,14 @@ class Mould:
 
 
 def is_of_this_user(connection: socket.socket) -> bool:
-    """Tell whether the process at the other end may do what this one may: everybody on a machine can find the socket."""
+    """Return whether the peer runs as this user. Any local user can connect to an abstract socket."""
     peer = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size)
     _, user, _ = _PEER.unpack(peer)
     return bool(user == os.getuid())
 
 
 def _received(owner: socket.socket) -> Order | None:
-    """Return what an owner wants; None if he went while he said it."""
+    """Return an owner's launch request, or None if it is incomplete."""
     owner.settimeout(_RETRY_TIMEOUT_S)
     files: list[int] = []
     text = b""
@@ -125,12 +125,12 @@ def _received(owner: socket.socket) -> Order | None:
 
 
 def _tell(owner: socket.socket, number: int) -> None:
-    with suppress(OSError):  # he has gone
+    with suppress(OSError):  # the owner has exited
         owner.sendall(NUMBER.pack(number))
 
 
 def _become(order: Order) -> list[str]:
-    """Take over the place, the environment and the files that a started process would have had; return its command line."""
+    """Adopt the working directory, environment and files of a launch request, and return its command line."""
     os.chdir(order["folder"])
     os.environ.clear()
     os.environ.update(order["environment"])

@@ -23,7 +23,7 @@ from tests.kit.clients.processes import ONE_PROCESS
 from tests.kit.machines.etcd_process import find_etcd
 from tests.kit.machines.fork_server import run_program
 from tests.kit.machines.hosts import Hosts, Loopback
-from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
+from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster
 
 __all__ = ["DocumentedCluster", "procedures"]
 
@@ -84,12 +84,14 @@ class DocumentedCluster(MixedCluster):
     def _settings(self, number: int) -> dict[str, Any]:
         return tomllib.loads((self._etc(number) / "objstore.toml").read_text())
 
-    def start(self, node: int) -> None:
-        """Start a node with its settings file, as its service does."""
-        code = {"PYTHONPATH": str(self.release[node])} if node in self.release else {}
-        program = _RELEASE_PROGRAM if code else ("objstore-node",)
-        environment = self._environment(node) | self.environment[node] | code
-        self.processes[node] = self._spawn(node, [*program, "serve"], environment)
+    def start(self, node: int, code: Path = CURRENT, options: Sequence[str] = ()) -> None:
+        """Start a node with its settings file, as its service does. An entry in `release` overrides `code`."""
+        code = self.release.get(node, code)
+        program = ("objstore-node",) if code == CURRENT else _RELEASE_PROGRAM
+        environment = self._environment(node) | self.environment[node]
+        if code != CURRENT:
+            environment["PYTHONPATH"] = str(code)
+        self.processes[node] = self._spawn(node, [*program, "serve", *options], environment)
 
     def _prefix(self, node: int) -> Sequence[str]:
         return self.places.prefix(node)

@@ -25,17 +25,34 @@ from tests.kit.clients.processes import ONE_PROCESS
 from tests.kit.machines.fork_server import fork_program
 from tests.kit.waiting import wait_until
 
-__all__ = ["QUICK", "SMALL", "WarmServer"]
+__all__ = [
+    "FEW_FOLDERS",
+    "NO_RETRY_TIMEOUT",
+    "NO_STALL_DETECTION",
+    "QUICK",
+    "SMALL",
+    "WarmServer",
+    "few_partitions",
+]
 
 MESSAGE_BYTES = 65_536
 
+
+def few_partitions(count: int) -> dict[str, Any]:
+    """Return the overrides for a catalog of `count` partitions, and a small data ring."""
+    return {
+        "objstore.metadata.partitioning.PARTITIONS_COUNT": count,
+        "objstore.server.gateway.services.CLUSTER_SPREAD": count,
+        "objstore.drives.local_catalog.METADATA_PARTITIONS": count,
+        "objstore.cluster.ring_builder.METADATA_PARTITIONS": count,
+        "objstore.integrity.backup.cluster._ALL": [*range(count)],
+        "objstore.integrity.scrub.replacement._PARTITIONS": [*range(count)],
+        "objstore.replication.data_rings.DATA_PARTITIONS": 64,
+    }
+
+
 PARTITIONS = 8
-QUICK = {
-    "objstore.metadata.partitioning.PARTITIONS_COUNT": PARTITIONS,
-    "objstore.server.gateway.services.CLUSTER_SPREAD": PARTITIONS,
-    "objstore.drives.local_catalog.METADATA_PARTITIONS": PARTITIONS,
-    "objstore.cluster.ring_builder.METADATA_PARTITIONS": PARTITIONS,
-    "objstore.replication.data_rings.DATA_PARTITIONS": 64,
+QUICK = few_partitions(PARTITIONS) | {
     "objstore.drives.monitor.POLL_INTERVAL_S": 0.05,
     "objstore.jobs.rebuild._IDLE_S": 0.1,
 }
@@ -43,11 +60,23 @@ QUICK = {
 
 
 FOLDERS = 4
-SMALL = QUICK | {
+FEW_FOLDERS = {
     "objstore.storage.format.DIRECTORIES_COUNT": FOLDERS,
     "objstore.storage.layout._FAN_OUT": [f"{number:02x}" for number in range(FOLDERS)],
 }
+SMALL = QUICK | FEW_FOLDERS
 """The same with few folders, for tests that make many stores. Whoever looks into the files has to know it, too."""
+
+
+NO_STALL_DETECTION = {
+    "objstore.drives.monitor.STALLED_S": 600.0,
+    "objstore.metadata.replicas.host.STALLED_S": 600.0,
+    "objstore.metadata.replicas.read_lane.STALLED_S": 600.0,
+}
+"""For tests in which no drive hangs: on a loaded machine, a healthy drive can take longer than the product allows."""
+
+NO_RETRY_TIMEOUT = {"objstore.metadata.replicas.host.RETRY_TIMEOUT_S": 86_400.0}
+"""With this, a request that waits for a quorum instead of failing immediately never gets a response."""
 
 
 class WarmServer(S3Server):
