@@ -29,7 +29,7 @@ _Result = TypeVar("_Result")
 
 
 class AccountQuotas:
-    """Judges writes to buckets whose owner has a quota."""
+    """Enforces account quotas on writes to the buckets of accounts that have one."""
 
     def __init__(
         self,
@@ -43,12 +43,11 @@ class AccountQuotas:
         self._catalog = catalog
         self._numbers = count(1)
         self.own_writes = WritesInFlight(clock.now())
-        """Those of all processes, where this one owns the data."""
+        """In the main process, the in-flight writes of all processes."""
         self.under_way: InFlight = self.own_writes
-        """Set where another process does."""
+        """Where writes are registered. A worker replaces it with a proxy for the main process."""
 
     def applies_to(self, bucket: BucketRecord) -> bool:
-        """Return whether the owner of a bucket has a quota."""
         return self._quota_of(bucket.owner) is not None
 
     async def reserve(
@@ -57,7 +56,9 @@ class AccountQuotas:
         size: int | None,
         write: Callable[[BucketRecord], Awaitable[_Result]],
     ) -> _Result:
-        """Count one object of a size while `write` runs. The bucket that it gets has the quota that the commit must enforce."""
+        """Count one object of `size` bytes while `write` runs. `write` gets the bucket with the quota that the commit must
+        enforce.
+        """
         owner, number = bucket.owner, str(next(self._numbers))
         quota = self._quota_of(owner)
         if quota is None:
@@ -79,14 +80,14 @@ class AccountQuotas:
     async def _look(
         self, bucket: BucketRecord, write: str, quota: Quota, size: int | None
     ) -> BucketRecord:
-        """Announce a write and look for room, for later ones, too; return the bucket with which it is judged."""
+        """Register a write, check the usage, and reserve quota for later writes. Return the bucket with the quota to enforce."""
         owner, writes = bucket.owner, self.own_writes
         kept = writes.keep(owner, quota) if self.under_way is writes else None
         try:
-            # Before anything is looked up: what ends from now on is counted twice, and never missed.
+            # Register before reading the usage: a write that ends in between is then counted twice, but never missed.
             begun = await self.under_way.begin(owner, write, size or 0)
             while (judged := await self._with_room(bucket, quota, begun, size)) is not bucket:
-                # Perhaps only because room was kept, or because one that ended meanwhile was counted twice.
+                # The write may seem too large only because of a reservation, or of a finished write that was counted twice.
                 left = await self.under_way.before(owner, write)
                 if left[0] >= begun[0] and left[1] >= begun[1]:
                     return judged
@@ -101,7 +102,7 @@ class AccountQuotas:
     async def _with_room(
         self, bucket: BucketRecord, quota: Quota, begun: tuple[int, int], size: int | None
     ) -> BucketRecord:
-        """Return the bucket as it is where a write surely fits, else with what is left of the account's quota as its own."""
+        """Return the bucket unchanged if the write certainly fits. Otherwise, cap its quota at what the account has left."""
         elsewhere = await self.used(bucket.owner, but=bucket.bucket_id)
         here = await self._catalog.usage(bucket)
         taken = elsewhere[0] + begun[0], elsewhere[1] + begun[1]
@@ -118,7 +119,7 @@ class AccountQuotas:
         return msgspec.structs.replace(bucket, quota=left)
 
     async def used(self, owner: CanonicalId, *, but: BucketId | None = None) -> tuple[int, int]:
-        """Return bytes and objects in all buckets of an account, but for one."""
+        """Return the bytes and the object count of an account's buckets, except the bucket `but`."""
         size = objects = 0
         for bucket in await self._registry.owned_by(owner):
             if bucket.bucket_id != but:

@@ -30,14 +30,14 @@ class AclService:
         self._updater = updater
 
     async def get_bucket_acl(self, call: Call, _: BucketInput) -> AclOutput:
-        """Show who may do what; where lists are not in force, that is the owner alone."""
+        """If ACLs are disabled, only the owner is listed."""
         acl = call.bucket.acl if takes_acls(call.bucket) else ""
         return AclOutput(call.bucket.owner, acl=acl)
 
     async def get_object_acl(self, call: Call, request: ObjectInput) -> AclOutput:
-        """Show the same for an object, which belongs to the owner of its bucket or to its writer.
+        """The owner is the bucket owner or the object's writer.
 
-        A current delete marker is NoSuchKey here, and refused by `put_object_acl` (s3 rule 4.15.8).
+        A current delete marker gives `NoSuchKey` here, but 405 in `put_object_acl` (s3 rule 4.15.8).
         """
         state = await self._catalog.find(call.bucket, request.key, request.version_id)
         call.permission.to_use(state.version)
@@ -47,7 +47,7 @@ class AclService:
         return AclOutput(owner, shown_id(state.versioning, version.version_id), acl)
 
     async def put_bucket_acl(self, call: Call, request: AclInput) -> EmptyOutput:
-        """Replace the list. Raises `AccessControlListNotSupported` for one that the bucket does not take."""
+        """Raises `AccessControlListNotSupported` if the bucket does not accept the ACL."""
         acl = _wanted(call.bucket, call.bucket.owner, request)
         if acl != call.bucket.acl:
             await self._registry.change(
@@ -56,7 +56,6 @@ class AclService:
         return EmptyOutput()
 
     async def put_object_acl(self, call: Call, request: AclInput) -> EmptyOutput:
-        """Replace the list of an object that is there."""
         key = request.key or ObjectKey(b"")
         state = await self._catalog.find(call.bucket, key, request.version_id)
         call.permission.to_use(state.version)
@@ -69,7 +68,7 @@ class AclService:
     async def find_version(
         self, bucket: BucketRecord, key: ObjectKey, version_id: str | None
     ) -> ObjectVersion | None:
-        """Return what a request addresses, for rules that look at it; None where there is nothing."""
+        """Return the version that a request addresses, or None if there is none. Authorization needs its tags and ACL."""
         if version_id is not None and not is_version_id(version_id):
             return None
         named = None if version_id is None else VersionId(version_id)
@@ -77,7 +76,7 @@ class AclService:
 
 
 def _wanted(bucket: BucketRecord, owner: CanonicalId, request: AclInput) -> str:
-    """Return the list as it is kept. Raises `AccessControlListNotSupported` for one that the bucket does not take."""
+    """Return the requested ACL in its stored form. Raises `AccessControlListNotSupported` if the bucket does not accept it."""
     if request.grants is None:
         if request.for_owner and owner != bucket.owner:
             return f"{request.for_owner}={bucket.owner}"

@@ -25,7 +25,7 @@ class BucketAccessService:
         self._principals = principals
 
     async def get_bucket_policy(self, call: Call, _: BucketInput) -> PolicyOutput:
-        """Return the policy as it was sent, with the ids of users and roles that are gone. Raises `NoSuchBucketPolicy`."""
+        """Return the policy as submitted, except that deleted users and roles appear as IDs. Raises `NoSuchBucketPolicy`."""
         bucket = call.bucket
         if not bucket.policy:
             raise NoSuchBucketPolicy(bucket_name=bucket.name)
@@ -36,15 +36,15 @@ class BucketAccessService:
         return PolicyOutput(shown.encode())
 
     async def get_bucket_policy_status(self, call: Call, _: BucketInput) -> PolicyStatusOutput:
-        """Tell whether the policy lets in everybody (s3 rule 6.2.4); no policy lets in nobody."""
+        """Report whether the policy is public (s3 rule 6.2.4). A bucket without a policy is not."""
         policy = policy_of(call.bucket)
         return PolicyStatusOutput(policy is not None and policy.is_public)
 
     async def put_bucket_policy(self, call: Call, request: PutBucketPolicyInput) -> EmptyOutput:
         """Replace the policy.
 
-        Raises `AccessDenied` for a public one where those are blocked (s3 rule 6.2.3), and for one that its author could not
-        change again, unless he confirms it (s3 rule 6.3.12).
+        Raises `AccessDenied` for a public policy if public policies are blocked (s3 rule 6.2.3), and for one that would lock
+        its author out, unless the request confirms that (s3 rule 6.3.12).
         """
         proposed = msgspec.structs.replace(call.bucket, policy=request.text, policy_ids=())
         block = call.bucket.public_access_block
@@ -59,12 +59,11 @@ class BucketAccessService:
         return EmptyOutput()
 
     async def delete_bucket_policy(self, call: Call, _: BucketInput) -> EmptyOutput:
-        """Remove the policy, whether there is one or not."""
+        """Succeeds even if there is no policy."""
         await self._set(call, policy=b"", policy_ids=())
         return EmptyOutput()
 
     async def _set(self, call: Call, **fields: Any) -> None:
-        """Change fields of the bucket's record."""
         await self._registry.change(
             call.bucket, lambda present: msgspec.structs.replace(present, **fields)
         )

@@ -32,7 +32,7 @@ _CACHED_MAX: Final = 1024
 
 
 class BucketReplicationService:
-    """Completes the generic configuration handlers and the responses of GetObject and HeadObject."""
+    """Adds replication checks to the generic configuration handlers, and the status header to GetObject and HeadObject."""
 
     def __init__(
         self,
@@ -78,7 +78,7 @@ class BucketReplicationService:
                 )
 
     def with_status(self, others: _Headers) -> _Headers:
-        """Wrap the source of extra response headers. Buckets without configurations get no further coroutine."""
+        """Wrap the provider of extra response headers. For speed, buckets without configurations skip the extra coroutine."""
 
         def headers(
             operation: str, call: Call, request: Any, output: Any

@@ -32,7 +32,7 @@ _TRIES_MAX: Final = 16
 
 
 class SettingsPropagation:
-    """Brings the partitions of a bucket up to its record."""
+    """Copies the settings in a bucket record to the bucket's partitions."""
 
     def __init__(self, registry: BucketRegistry, control: ControlStore) -> None:
         self._registry = registry

@@ -59,7 +59,7 @@ _REGION_OF_AWS = re.compile(r"(?:af|ap|ca|cn|eu|il|me|mx|sa|us)(?:-[a-z]+)+-[1-9
 
 
 class BucketService:
-    """The operations whose subject is a bucket."""
+    """The handlers of bucket operations."""
 
     def __init__(  # noqa: PLR0913 - its collaborators and the settings of new buckets
         self,
@@ -82,11 +82,11 @@ class BucketService:
         self._ownership = ownership
 
     async def list_buckets(self, call: Call, request: ListBucketsInput) -> ListBucketsOutput:
-        """List what the caller owns; root sees all (s3 rule 5.6)."""
+        """List the caller's buckets. Root sees all buckets (s3 rule 5.6)."""
         limit = request.max_buckets or BUCKETS_PER_PAGE_MAX
         if call.identity.is_root:
             found = await self._find_any(request, limit + 1)
-        else:  # what belongs to others costs nothing, or a store of many tenants is slow for each of them
+        else:  # read only the caller's buckets, so that the cost does not grow with the number of tenants
             region = self._region_asked(request.bucket_region)
             found = [
                 record
@@ -105,7 +105,7 @@ class BucketService:
         )
 
     async def _find_any(self, request: ListBucketsInput, count: int) -> list[BucketRecord]:
-        """Return the next buckets, whoever owns them."""
+        """Return at least `count` matching buckets of any owner, or all that remain."""
         region = self._region_asked(request.bucket_region)
         found: list[BucketRecord] = []
         after, wanted = request.after or "", min(count, BUCKETS_AT_ONCE)
@@ -114,13 +114,13 @@ class BucketService:
             found += [record for record in page if region in (None, record.region)]
             if len(page) < wanted:
                 break
-            # Longer pages, the more are elsewhere, or as many looks would be needed as there are buckets.
+            # Grow the page when the region filter drops buckets, to avoid one lookup per bucket.
             after, wanted = page[-1].name, min(wanted * _PAGE_GROWTH, BUCKETS_AT_ONCE)
             await asyncio.sleep(0)
         return found
 
     def _region_asked(self, region: str | None) -> str | None:
-        """Return the region whose buckets are wanted. Raises `InvalidArgument` for what is none (s3 rule 5.6.2)."""
+        """Validate the `bucket-region` filter. Raises `InvalidArgument` for an invalid region (s3 rule 5.6.2)."""
         if region in (None, self._region) or _REGION_OF_AWS.fullmatch(region or ""):
             return region
         raise InvalidArgument(
@@ -130,7 +130,7 @@ class BucketService:
         )
 
     def _region_of_new(self, constraint: str | None) -> str:
-        """Return where a bucket says that it is: where its owner wanted it, if clients may sign for that (s3 rule 1.3.7)."""
+        """Return a new bucket's region: the requested one if clients may sign for it, else the server's (s3 rule 1.3.7)."""
         wanted = _REGIONS_OF_OLD.get(constraint or "", constraint or "")
         is_told = not self._is_region_strict and _REGION_OF_AWS.fullmatch(wanted) is not None
         return wanted if is_told else self._region
@@ -172,17 +172,15 @@ class BucketService:
         )
 
     async def head_bucket(self, _: Call, request: BucketInput) -> HeadBucketOutput:
-        """Tell that the bucket is there (s3 rule 1.3.10)."""
         return HeadBucketOutput(request.bucket)
 
     async def get_bucket_location(self, call: Call, _: BucketInput) -> GetBucketLocationOutput:
-        """Name the region (s3 rule 1.7.13)."""
         return GetBucketLocationOutput(call.bucket.region)
 
     async def delete_bucket(self, call: Call, _: BucketInput) -> EmptyOutput:
-        """Delete an empty bucket; open uploads are aborted (s3 rule 1.3.9).
+        """Delete an empty bucket and abort its open uploads (s3 rule 1.3.9).
 
-        Where versions are kept the refusal says so: what is in the way may be in no plain listing.
+        For a versioned bucket the error mentions versions, because an ordinary listing may not show them.
         """
         if any(name in LOGGED for name, _ in call.bucket.configurations):
             await prepare_deletion(self._catalog, call.bucket, self._ids, call.now)
@@ -209,7 +207,7 @@ class BucketService:
     async def put_bucket_versioning(
         self, call: Call, request: PutBucketVersioningInput
     ) -> EmptyOutput:
-        """Enable or suspend versioning; in force for every write that begins after the answer."""
+        """Enable or suspend versioning. The change applies to every write that begins after the response."""
         if request.versioning is not Versioning.ENABLED and has_object_lock(call.bucket):
             raise InvalidBucketState
         if request.versioning is not Versioning.ENABLED and "replication" in dict(
@@ -222,25 +220,22 @@ class BucketService:
         return EmptyOutput()
 
     async def get_bucket_tagging(self, call: Call, request: BucketInput) -> TaggingOutput:
-        """Return the tags; a bucket without any answers `NoSuchTagSet` (s3 rule 4.8.6)."""
+        """Raises `NoSuchTagSet` if the bucket has no tags (s3 rule 4.8.6)."""
         if not call.bucket.tags:
             raise NoSuchTagSet(bucket_name=request.bucket)
         return TaggingOutput(call.bucket.tags)
 
     async def put_bucket_tagging(self, call: Call, request: PutBucketTaggingInput) -> EmptyOutput:
-        """Replace all tags."""
         return await self._set_tags(call, request.tags)
 
     async def delete_bucket_tagging(self, call: Call, _: BucketInput) -> EmptyOutput:
-        """Remove all tags."""
         return await self._set_tags(call, ())
 
     async def list_tags_for_resource(self, call: Call, _: BucketInput) -> TaggingOutput:
-        """Return the tags, or none."""
         return TaggingOutput(call.bucket.tags)
 
     async def tag_resource(self, call: Call, request: PutBucketTaggingInput) -> EmptyOutput:
-        """Add tags, or change them; others stay. Raises `TooManyTags`."""
+        """Add or overwrite the given tags and keep the others. Raises `TooManyTags`."""
 
         def tagged(present: BucketRecord) -> BucketRecord:
             tags = tuple((dict(present.tags) | dict(request.tags)).items())
@@ -252,7 +247,6 @@ class BucketService:
         return EmptyOutput()
 
     async def untag_resource(self, call: Call, request: UntagResourceInput) -> EmptyOutput:
-        """Remove some tags."""
 
         def untagged(present: BucketRecord) -> BucketRecord:
             kept = tuple(tag for tag in present.tags if tag[0] not in request.keys)
@@ -270,7 +264,7 @@ class BucketService:
     def _judge_repeat(
         self, call: Call, request: CreateBucketInput, existing: BucketRecord | None
     ) -> None:
-        """Judge a create of a name that is taken; who asks for another region is told as there (s3 rule 1.3.5)."""
+        """Raise the error for creating a bucket that exists. In us-east-1, its owner may repeat the request (s3 rule 1.3.5)."""
         if existing is None or existing.is_deleting:
             raise OperationAborted(bucket_name=request.bucket)
         if existing.owner != call.identity.canonical_id:

@@ -132,7 +132,6 @@ class ChangeFeed:
         return await self._configurations.read(await self._latest(bucket), CHANGE_FEED)
 
     async def configure(self, bucket: BucketRecord, settings: FeedSettings | None) -> None:
-        """Enable, change or disable a feed."""
         await self._configurations.write(bucket, CHANGE_FEED, settings, self._clock.now())
 
     async def end_if_over(self, bucket: BucketRecord) -> None:

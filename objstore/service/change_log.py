@@ -43,7 +43,6 @@ async def log_ends(catalog: Catalog, bucket: BucketRecord) -> Sequence[LogPage]:
 
 
 async def consumer_statuses(catalog: Catalog, bucket: BucketRecord) -> dict[str, ConsumerStatus]:
-    """Return the status of each consumer by name."""
     pages = await log_ends(catalog, bucket)
     found = {}
     for name in sorted({name for page in pages for name in page.state.cursors}):

@@ -68,7 +68,6 @@ class ConfigurationService:
             await self._settings.propagate(bucket, now)
 
     async def set_bucket_configuration(self, call: Call, request: Configuration) -> None:
-        """Serve Put and Delete."""
         await self.write(call.bucket, request.kind, request.value, call.now)
 
     async def read(self, bucket: BucketRecord, kind: ConfigurationKind[T]) -> T | None:

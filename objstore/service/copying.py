@@ -64,20 +64,17 @@ class StoredSource:
 
     @property
     def size(self) -> int | None:
-        """Number of bytes that will come."""
         return self._size
 
     @property
     def claimed(self) -> ChecksumAlgorithm | None:
-        """Nobody claims a checksum for stored bytes."""
+        """Always None: no client sends a checksum for stored data."""
         return None
 
     def require(self, algorithm: ChecksumAlgorithm) -> None:
-        """Ask for one more digest; only before the first read."""
         self._algorithms.append(algorithm)
 
     async def read(self, size: int) -> Buffer:
-        """Return exactly `size` bytes, fewer at the end."""
         running = self._digests()
         gathered: list[Buffer] = []
         missing = size
@@ -94,7 +91,6 @@ class StoredSource:
         return gathered[0] if len(gathered) == 1 else b"".join(gathered)
 
     async def read_into(self, buffer: memoryview) -> int:
-        """Fill a buffer, less of it only at the end."""
         running = self._digests()
         filled = 0
         while filled < len(buffer):
@@ -111,7 +107,7 @@ class StoredSource:
         return filled
 
     async def finish(self) -> BodyDigests:
-        """Return the digests. Raises `UnreadableData` unless all bytes came."""
+        """Return the digests. Raises `UnreadableData` if the source ended early."""
         if self._result is None:
             if self._read_bytes != self._size:
                 raise UnreadableData(
@@ -130,17 +126,17 @@ class StoredSource:
 
 
 class OpenedSource(Struct, frozen=True):
-    """A source that exists, may be read and meets its conditions."""
+    """A copy source that exists, is authorized and meets its preconditions."""
 
     bucket: BucketRecord
     version: ObjectVersion
     version_id: VersionId | None
-    """As the response shows it."""
+    """The version ID for the response header."""
     key: DataKey | None
 
 
 class CopySources:
-    """Finds and judges what `x-amz-copy-source` names."""
+    """Looks up and authorizes the object in `x-amz-copy-source`."""
 
     def __init__(
         self,
@@ -183,7 +179,7 @@ class CopySources:
         conditional.evaluate_copy_source(
             source.conditions, etag=version.etag, last_modified=version.last_modified, now=call.now
         )
-        # A null version is named by no copy (s3 rule 4.9.6).
+        # The response never shows a null source version (s3 rule 4.9.6).
         is_null = version.version_id == NULL_VERSION
         return OpenedSource(bucket, version, None if is_null else version.version_id, key)
 
@@ -215,7 +211,7 @@ class CopyService:
         self._sources = sources
 
     async def copy_object(self, call: Call, request: CopyObjectInput) -> CopyObjectOutput:
-        """Write a new object with the bytes of another (s3 rule 4.9)."""
+        """Copy an object (s3 rule 4.9)."""
         opened = await self._sources.find(call, request.source)
         copy = partial(self._copy, request, opened)
         return await self._writes.holding_quota(call, opened.version.size, copy)
@@ -253,7 +249,7 @@ class CopyService:
 def _judge_source(
     request: CopyObjectInput, source: ObjectVersion, *, encrypts: bool = False
 ) -> None:
-    """Refuse sources that are too large, and copies that change nothing (s3 rules 1.6.3, 4.9.5)."""
+    """Reject a source that is too large, and a self-copy that changes nothing (s3 rules 1.6.3, 4.9.5)."""
     if source.size > COPY_SOURCE_BYTES_MAX:
         raise BadRequestError(
             "The specified copy source is larger than the maximum allowable size for a copy "

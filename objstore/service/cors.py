@@ -25,7 +25,7 @@ class CorsService:
         self._default = default
 
     async def preflight_request(self, _: Call, request: PreflightInput) -> Grant:
-        """Tell what a page may do. Raises `CorsForbidden` where no rule allows what it wants (s3 rule 6.5.2)."""
+        """Return the CORS grant for a preflight request. Raises `CorsForbidden` if no rule matches (s3 rule 6.5.2)."""
         bucket = await self._registry.find(request.bucket)
         rules = (b"" if bucket is None else bucket.cors) or self._default
         if bucket is None and not rules:

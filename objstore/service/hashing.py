@@ -18,14 +18,14 @@ from objstore.storage.threads import ThreadCall
 __all__ = ["HASH_BATCH_BYTES", "RunningDigests"]
 
 _THREAD_BYTES_MIN: Final = 64 * 1024
-"""Below this a hop to a thread and back costs more than the hash."""
+"""Below this size, a thread switch costs more than the hash."""
 HASH_BATCH_BYTES: Final = 1024 * 1024
-"""Large enough to make the hop cheap, small enough that the last batch does not delay the answer."""
+"""Large enough to amortize the thread switch, small enough that the last batch does not delay the response."""
 _WAITING_BYTES_MAX: Final = 4 * HASH_BATCH_BYTES
 
 
 class RunningDigests:
-    """Feeds a `DigestSet` with everything that passes by. The bytes must not change until `end` returns."""
+    """Feeds the pieces of a body to a `DigestSet`. Their buffers must not change until `end` returns."""
 
     __slots__ = ("_digests", "_pool", "_running", "_waiting", "_waiting_bytes")
 
@@ -37,7 +37,7 @@ class RunningDigests:
         self._running: list[asyncio.Future[None]] = []
 
     async def add(self, piece: Buffer) -> None:
-        """Take the next piece; waits only when hashing falls behind."""
+        """Queue the next piece. Waits only if hashing falls behind."""
         self._waiting.append(piece)
         self._waiting_bytes += len(piece)
         if self._waiting_bytes < HASH_BATCH_BYTES:
@@ -48,13 +48,13 @@ class RunningDigests:
         self._start()
 
     async def start(self) -> None:
-        """Begin with what is waiting, because there will be no more: the caller has other work to do meanwhile."""
+        """Start hashing the queued pieces after the last one, so that the caller can do other work meanwhile."""
         if self._waiting_bytes >= _THREAD_BYTES_MIN and not self._is_busy():
             await self._settle()
             self._start()
 
     async def end(self) -> DigestSet:
-        """Hash what is waiting and return the finished digests."""
+        """Hash the queued pieces and return the digests."""
         await self._settle()
         if self._waiting_bytes >= _THREAD_BYTES_MIN:
             self._start()
@@ -70,7 +70,7 @@ class RunningDigests:
         return not all(job.done() for job in self._running)
 
     async def _settle(self) -> None:
-        """Wait for the batch in the threads; raises its error."""
+        """Wait for the batch that is being hashed, and raise its error."""
         while self._running:
             await self._running[-1]
             self._running.pop()

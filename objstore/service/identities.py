@@ -19,13 +19,13 @@ from objstore.policy.caller import Caller, account_caller
 __all__ = ["ANONYMOUS", "NOBODY", "ROOT", "Identities", "KeyHolders", "SessionHolders", "UserEntry"]
 
 ROOT = "root"
-"""Name of the account that may do everything in all of them."""
+"""The name of the root account, which has full access to all accounts."""
 ANONYMOUS = Identity(
     name="anonymous", access_key="", canonical_id=CanonicalId(""), account_id=AccountId("")
 )
-"""The caller that signed nothing."""
+"""The identity of unsigned requests."""
 NOBODY = account_caller(ANONYMOUS)
-"""The same, with what policies may call him."""
+"""The caller of unsigned requests, with its policy principal."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,11 +42,11 @@ class KeyHolders(Protocol):
     """A lookup of secrets and callers for IAM access keys, which can change at run time (`objstore.iam.directory`)."""
 
     def secret_of(self, access_key: str) -> str | None:
-        """Return the secret of a key that may be used now, or None."""
+        """Return the secret of an active key, or None."""
         ...
 
     def caller_of(self, access_key: str) -> Caller | None:
-        """Return the holder of a key with his rights, or None for an unknown key."""
+        """Return the key's owner with its permissions, or None for an unknown key."""
         ...
 
     def account_name(self, account: str) -> str:
@@ -62,17 +62,17 @@ class SessionHolders(Protocol):
         ...
 
     def caller_of(self, access_key: str, token: str, now: Instant) -> Caller:
-        """Return who uses a session; raises `InvalidToken`, `ExpiredToken`, `InvalidAccessKeyId`."""
+        """Return the caller of a session. Raises `InvalidToken`, `ExpiredToken` or `InvalidAccessKeyId`."""
         ...
 
 
 class Identities:
-    """Look-up by access key; answers from memory. Keys that are fixed at start come first."""
+    """In-memory lookup by access key. Keys that are fixed at startup take precedence."""
 
     def __init__(self, users: Iterable[UserEntry], others: KeyHolders | None = None) -> None:
         self._others = others
         self.sessions: SessionHolders | None = None
-        """Set where temporary credentials are given out."""
+        """Set if the server issues temporary credentials."""
         self._secrets: dict[str, str] = {}
         self._callers: dict[str, Caller] = {}
         self._names: dict[str, str] = {}
@@ -100,16 +100,16 @@ class Identities:
         return secret
 
     def caller_of(self, access_key: str) -> Caller:
-        """Return the holder of a key whose signature was verified, with his rights."""
+        """Return the owner of a key, with its permissions. The request's signature must have been verified."""
         caller = self._callers.get(access_key)
         if caller is None and self._others is not None:
             caller = self._others.caller_of(access_key)
-        if caller is None:  # taken away since
+        if caller is None:  # the key was revoked after the signature check
             raise InvalidAccessKeyId(aws_access_key_id=access_key)
         return caller
 
     def session_of(self, access_key: str, token: str, now: Instant) -> Caller:
-        """Return who signed with temporary credentials (s3 rule 2.2.16)."""
+        """Return the caller for temporary credentials (s3 rule 2.2.16)."""
         if access_key in self._callers or self.sessions is None:
             raise InvalidToken
         return self.sessions.caller_of(access_key, token, now)
@@ -120,7 +120,6 @@ class Identities:
         return next((caller for caller in callers if caller.identity.name == name), None)
 
     def identity_of(self, access_key: str) -> Identity:
-        """Return the holder alone."""
         return self.caller_of(access_key).identity
 
 

@@ -26,9 +26,9 @@ from objstore.tasks import shielded
 __all__ = ["Ingest", "Ingested"]
 
 _NEVER_TAKEN: Final = (SlowDown, StorageFull)
-"""Unavailable, but with a known outcome: the command was turned away before anything of it was kept."""
+"""The `Unavailable` errors with a known outcome: the command was rejected before anything was stored."""
 _DISCARD_S: Final = 5.0
-"""How long a refused request waits for its bytes to be removed before it leaves them to the sweep."""
+"""How long a rejected request waits for the deletion of its data before it leaves that to the sweep."""
 
 
 class Ingested(msgspec.Struct, frozen=True, gc=False):
@@ -128,7 +128,7 @@ class _Ingestion(msgspec.Struct):
 
 
 class _Continued:
-    """A source without a known size, whose first bytes were read already."""
+    """A body of unknown size whose first bytes have already been read."""
 
     size: Final = None
 

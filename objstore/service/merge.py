@@ -47,7 +47,7 @@ _Handler: TypeAlias = Callable[[Call, Any], Awaitable[Any]]
 
 _MERGED: Final = MergeOutcome()
 _LARGE_AT_ONCE: Final = 16
-"""The number of bodies of one batch that are written to the drives at the same time."""
+"""The number of bodies of one batch that are written to the drives concurrently."""
 _SMALL_BYTES_MAX: Final = 16 * 1024
 
 

@@ -77,7 +77,7 @@ class MultipartService:
     async def create_multipart_upload(
         self, call: Call, request: CreateMultipartUploadInput
     ) -> CreateMultipartUploadOutput:
-        """Open an upload; everything but the bytes is fixed now (s3 rule 4.11.1)."""
+        """Start an upload. All attributes of the future object are fixed here (s3 rule 4.11.1)."""
         if request.conditions != Conditions():
             await judge_early(self._catalog, call.bucket, request.key, request.conditions)
         writer = call.identity.canonical_id
@@ -108,7 +108,7 @@ class MultipartService:
         )
 
     async def upload_part(self, call: Call, request: UploadPartInput) -> UploadPartOutput:
-        """Store a part; the same number again replaces it (s3 rules 4.11.3, 3.5.2, 3.5.3)."""
+        """Store a part, replacing any with the same number (s3 rules 4.11.3, 3.5.2, 3.5.3)."""
         upload = await self._catalog.find_upload(call.bucket, request.key, request.upload_id)
         key = await self._keys.of_upload(upload, request.sse)
         _judge_part_checksum(upload, call.body.claimed)
@@ -121,7 +121,7 @@ class MultipartService:
         return UploadPartOutput(part.etag, shown, encryption=upload.encryption, size=part.size)
 
     async def upload_part_copy(self, call: Call, request: UploadPartCopyInput) -> CopyPartOutput:
-        """Store a part with bytes of a stored object (s3 rule 4.10)."""
+        """Copy a range of an object into a part (s3 rule 4.10)."""
         upload = await self._catalog.find_upload(call.bucket, request.key, request.upload_id)
         key = await self._keys.of_upload(upload, request.sse)
         opened = await self._sources.find(call, request.source)
@@ -140,7 +140,7 @@ class MultipartService:
     async def complete_multipart_upload(
         self, call: Call, request: CompleteMultipartUploadInput
     ) -> CompleteMultipartUploadOutput:
-        """Make the object; metadata only, and repeatable (s3 rules 4.11.4 to 4.11.9)."""
+        """Create the object from its parts. This changes only metadata, and is idempotent (s3 rules 4.11.4 to 4.11.9)."""
         upload = None
         with suppress(NoSuchUpload):
             upload = await self._catalog.find_upload(call.bucket, request.key, request.upload_id)
@@ -241,7 +241,7 @@ class MultipartService:
             source.require(algorithm)
         if algorithm is not ChecksumAlgorithm.CRC64NVME:
             source.require(ChecksumAlgorithm.CRC64NVME)
-        # A fresh name for every attempt: a replaced part can never be mixed up with its successor.
+        # Each attempt gets a new data ID, so that a replaced part cannot be confused with its successor.
         data_id = self._ids.data(call.now)
         async with self._ingest.taken(
             source, data_id, number, storage_class=upload.storage_class, key=key
@@ -275,7 +275,7 @@ def _part_checksum(digests: BodyDigests, algorithm: ChecksumAlgorithm | None) ->
 
 
 def _judge_part_checksum(upload: Upload, claimed: ChecksumAlgorithm | None) -> None:
-    """Refuse a part whose checksum does not fit the upload's algorithm (s3 rule 3.5.2)."""
+    """Reject a part whose checksum algorithm differs from the upload's (s3 rule 3.5.2)."""
     expected = upload.checksum_algorithm
     if expected is None or claimed is expected:
         return
@@ -289,7 +289,7 @@ def _judge_part_checksum(upload: Upload, claimed: ChecksumAlgorithm | None) -> N
 
 
 def _copy_span(request: UploadPartCopyInput, size: int) -> tuple[int, int]:
-    """Return (start, length); nothing is clipped here, unlike a GET (s3 rule 4.10.1)."""
+    """Return (start, length) of the source range. Unlike in a GET, it is not clipped to the object (s3 rule 4.10.1)."""
     if request.source_range is None:
         if size > COPY_SOURCE_BYTES_MAX:
             raise BadRequestError(

@@ -56,7 +56,7 @@ class EventStream:
 
 
 class NotificationService:
-    """Completes the generic handlers of the notification configuration, and serves listeners."""
+    """Adds validation to the generic handlers of the notification configuration, and serves listeners."""
 
     def __init__(
         self, configurations: ConfigurationService, targets: TargetRegistry, feed: ChangeFeed

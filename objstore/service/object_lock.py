@@ -136,7 +136,7 @@ class ObjectLockService:
         put, delete = handlers["put_object"], handlers["delete_object"]
         checked_put = _checked(self._check_put, put)
 
-        # The frequent operations get no further coroutine unless the request or the bucket may involve a lock.
+        # For speed, frequent operations skip the extra coroutine unless the request or the bucket may involve a lock.
         def put_object(call: Call, request: PutObjectInput) -> Awaitable[Any]:
             bucket = call.bucket
             if request.new.lock is None and not (bucket.configurations and has_object_lock(bucket)):

@@ -82,7 +82,7 @@ _WITH_CHECKSUMS = frozenset({"Checksum", "ObjectParts"})
 
 
 class ObjectStream(msgspec.Struct, frozen=True):
-    """An answer with bytes: in one piece in `inline`, or to be pulled from `chunks`."""
+    """A GetObject response. The data is either complete in `inline` or streamed from `chunks`."""
 
     head: ObjectHead
     inline: Buffer | None
@@ -90,7 +90,7 @@ class ObjectStream(msgspec.Struct, frozen=True):
 
 
 class ObjectService:
-    """The operations whose subject is one object."""
+    """The handlers of object operations."""
 
     def __init__(
         self,
@@ -127,7 +127,7 @@ class ObjectService:
         )
 
     async def post_object(self, call: Call, request: PostObjectInput) -> PostObjectOutput:
-        """Store what a browser's form brings (s3 rule 2.6)."""
+        """Store the file of a browser form upload (s3 rule 2.6)."""
         put = await self.put_object(call, request.put)
         location = f"{call.bucket_url}/{quote(request.put.key, safe='')}"
         return PostObjectOutput(put, request, location)
@@ -144,7 +144,7 @@ class ObjectService:
         return ObjectStream(head, None, chunks)
 
     async def head_object(self, call: Call, request: GetObjectInput) -> ObjectHead:
-        """Return what GetObject would say, without bytes (s3 rule 4.2.4)."""
+        """Return the headers of GetObject without the data (s3 rule 4.2.4)."""
         head, _ = await self._head(call, request, method="HEAD")
         return head
 
@@ -270,7 +270,8 @@ class ObjectService:
         start, size, number = part_span(body, position)
         rows = await self._catalog.find_parts(bucket, version.key, body.upload_id, [number])
         checksum = rows[0].checksum if rows else None
-        if checksum is not None and version.checksum is not None:  # with the type of the object
+        if checksum is not None and version.checksum is not None:
+            # A part reports the object's checksum type.
             checksum = Checksum(checksum.algorithm, version.checksum.type, checksum.digest)
         return _Span(start, size, is_partial=True, checksum=checksum, parts_count=count)
 
@@ -338,7 +339,7 @@ class ObjectService:
         self, call: Call, entry: DeleteEntry, text: str, *, bypasses: bool
     ) -> DeleteResult:
         if not is_version_id(text):
-            # Here alone S3 does not tell an id that cannot be one from an unknown one.
+            # Only in DeleteObjects does S3 treat a malformed version ID like an unknown one.
             raise NoSuchVersion
         version_id = VersionId(text)
         deleted = await self._delete_version(
@@ -356,10 +357,7 @@ class ObjectService:
 
 
 def _shows_parts(version: ObjectVersion) -> bool:
-    """Tell whether attributes list the parts: where the checksum of the object is made of theirs (s3 rule 4.13.3).
-
-    Of others S3 tells the number only.
-    """
+    """Return whether GetObjectAttributes lists the parts. Without a composite checksum, S3 only counts them (s3 rule 4.13.3)."""
     return version.checksum is not None and version.checksum.type is ChecksumType.COMPOSITE
 
 
@@ -393,7 +391,7 @@ def _range_span(wanted: RangeSpec, if_range: str | None, version: ObjectVersion)
 
 
 def _in_order(entries: Sequence[DeleteEntry]) -> Iterable[Sequence[int]]:
-    """Return positions of entries that have to be carried out one after the other; different versions of a key need not."""
+    """Group entry indexes that must run in order. Entries for distinct versions of one key can run concurrently."""
     of_key: dict[ObjectKey, list[int]] = {}
     for index, entry in enumerate(entries):
         of_key.setdefault(entry.key, []).append(index)

@@ -48,7 +48,7 @@ _NO_FLOOR: Final = Instant(0)
 
 
 class BodyDigests(msgspec.Struct, frozen=True, gc=False):
-    """What is known of a body after its last byte: size in bytes and raw digests."""
+    """The size in bytes and the raw digests of a complete body."""
 
     size: int
     md5: bytes
@@ -73,7 +73,7 @@ class BodySource(Protocol):
         ...
 
     def require(self, algorithm: ChecksumAlgorithm) -> None:
-        """Ask for one more digest; only before the first read."""
+        """Also compute this checksum. Call before the first read."""
         ...
 
     async def read(self, size: int) -> Buffer:
@@ -84,16 +84,17 @@ class BodySource(Protocol):
         ...
 
     async def read_into(self, buffer: memoryview) -> int:
-        """Fill a buffer and return how many bytes came, fewer than fit only at the end of the body.
+        """Fill a buffer and return the number of bytes read, which is smaller than the buffer only at the end of the body.
 
-        Errors as `read`. What was filled is still read by digests, and must not change, until `finish` returns.
+        Raises the same errors as `read`. The buffer must not change until `finish` returns, because it may still be being
+        hashed.
         """
         ...
 
     async def finish(self) -> BodyDigests:
-        """Read what is left (nothing may be), compare every digest and signature the client sent, return the digests.
+        """Check that the body has ended, verify the client's digests and signatures, and return the digests.
 
-        Raises `BadDigest`, `PayloadHashMismatch`, `IncompleteBody`, `MalformedTrailer`.
+        Raises `BadDigest`, `PayloadHashMismatch`, `IncompleteBody` or `MalformedTrailer`.
         """
         ...
 
@@ -106,9 +107,7 @@ class DataSource(Protocol):
         """Number of payload bytes if it is known."""
         ...
 
-    async def read_into(self, buffer: memoryview) -> int:
-        """See `BodySource.read_into`."""
-        ...
+    async def read_into(self, buffer: memoryview) -> int: ...
 
 
 class DataStore(Protocol):
@@ -117,44 +116,45 @@ class DataStore(Protocol):
     async def write(
         self, data_id: DataId, part: int, source: DataSource, *, is_reduced: bool = False
     ) -> Extent:
-        """Store what is left of the source durably; nothing stays behind when it raises.
+        """Store the rest of the source durably. A failure leaves no data behind.
 
-        What is reduced takes fewer bytes and survives one loss only. The extent may have another name.
+        Reduced redundancy takes less space and survives only one loss. The extent's data ID may differ from `data_id`.
         """
         ...
 
     def read(self, extent: Extent, start: int, length: int) -> AsyncGenerator[Buffer, None]:
-        """Yield verified bytes; raises `UnreadableData` before the first byte, or in the middle."""
+        """Yield verified data. Raises `UnreadableData`, possibly in the middle of the stream."""
         ...
 
     async def read_at_once(self, extent: Extent, start: int, length: int) -> Buffer | None:
-        """Return a short range, verified, or None where it takes several pieces; errors as `read`."""
+        """Return a short verified range, or None if it must be streamed. Raises `UnreadableData`."""
         ...
 
     def lives(self) -> Mapping[DriveId, DriveId]:
-        """Return which drive is in each place now, as far as it can be reached."""
+        """Return the ID of the current drive in each reachable slot."""
         ...
 
     def report_replaced(self, extent: Extent, before: Mapping[DriveId, DriveId]) -> None:
-        """Have an extent repaired that the catalogue has now, where drives with parts of it were replaced since `before`."""
+        """Request the repair of a committed extent if one of its drives was replaced since `before`, a result of `lives`."""
         ...
 
     async def discard(self, extent: Extent) -> None:
-        """Give the shards up: they were never referenced."""
+        """Delete the shards of an extent that was never referenced."""
         ...
 
     async def remove(self, extent: Extent) -> Sequence[object]:
-        """Move the shards to the trash, where running downloads still find them; return the drives not reached."""
+        """Move the shards to the trash, where running downloads can still read them. Return the unreachable drives."""
         ...
 
 
 class Ids:
-    """Source of fresh ids; `entropy(n)` returns n random bytes.
+    """Generates random IDs. `entropy(n)` returns n random bytes.
 
-    Randomness is fetched for many ids at once, because each call of the system gives the interpreter lock away; no byte of
-    it is used twice. Used from one thread; a process that forks must not go on with it in both.
+    Random bytes are fetched in bulk, because each system call releases the GIL. No byte is used twice. An instance is not
+    thread-safe, and after a fork only one of the two processes may use it.
 
-    The times in names of data never go back, not below `floor` either: what a sweep fenced is refused (see its module).
+    Timestamps in data IDs never decrease and are never below `floor`, because data IDs older than the sweep's fence are
+    rejected.
     """
 
     __slots__ = ("_entropy", "_newest", "_pool", "_position")
@@ -174,11 +174,10 @@ class Ids:
         return self._pool[end - size : end]
 
     def op(self) -> OpId:
-        """Return an id for a mutation."""
         return OpId(self._take(16))
 
     def bucket(self) -> BucketId:
-        """Return an id for a bucket; a name that is used again gets another one."""
+        """A bucket that is recreated under the same name gets a new ID."""
         return BucketId(self._take(16))
 
     def version(self) -> VersionId:
@@ -186,7 +185,7 @@ class Ids:
         return VersionId(self._take(16).hex())
 
     def data(self, now: Instant) -> DataId:
-        """Return a name for the bytes of one write."""
+        """Return a timestamped ID for the data of one write."""
         self._newest = max(self._newest, now)
         return DataId(make_stamped_id(self._newest, self._take(10)))
 
@@ -240,7 +239,7 @@ class Permission(Protocol):
     async def to_copy(
         self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None
     ) -> None:
-        """Judge reading the source of a copy."""
+        """Authorize reading the source of a copy."""
         ...
 
     def to_use(self, version: ObjectVersion | None) -> None:
@@ -248,11 +247,11 @@ class Permission(Protocol):
         ...
 
     def may_read_tags(self, version: ObjectVersion) -> bool:
-        """Tell whether the caller may see the tags of the object that it reads or copies."""
+        """Return whether the caller may see the tags of the object that it reads or copies."""
         ...
 
     def may_on_listed(self, action: str, version: ObjectVersion, *, is_named: bool) -> bool:
-        """Tell whether a lower-case action is allowed on an object in a listing; `is_named` in a listing of versions."""
+        """Return whether a lower-case action is allowed on a listed object. `is_named` is set for a version listing."""
         ...
 
     async def to_copy_tags(self, source: ObjectVersion) -> None:
@@ -264,12 +263,12 @@ class Permission(Protocol):
         ...
 
     def to_change_policy(self, bucket: BucketRecord) -> None:
-        """Judge changing the policy of the bucket, were it this one."""
+        """Authorize a policy change under the proposed `bucket` record, which detects a lockout."""
         ...
 
 
 class Call(msgspec.Struct, frozen=True):
-    """The circumstances of one request: who, when, on which bucket, with which body."""
+    """The context of one request: caller, time, bucket and body."""
 
     identity: Identity
     now: Instant

@@ -29,13 +29,12 @@ class QuotaService:
         self._catalog = catalog
 
     async def get_bucket_quota(self, call: Call, _: BucketInput) -> QuotaOutput:
-        """Return the limits and what is used of them."""
         usage = await self._catalog.usage(call.bucket)
         used_bytes = usage.size_bytes + usage.part_bytes
         return QuotaOutput(call.bucket.quota or Quota(), used_bytes, usage.versions)
 
     async def put_bucket_quota(self, call: Call, request: PutBucketQuotaInput) -> EmptyOutput:
-        """Set the limits; a bucket that is above them keeps what it has. Raises `AccessDenied` for all but root."""
+        """Set the limits. A bucket that exceeds them keeps its objects. Raises `AccessDenied` unless the caller is root."""
         if not call.identity.is_root:
             raise AccessDenied
         quota = None if request.quota == Quota() else request.quota
@@ -48,7 +47,7 @@ class QuotaService:
 async def judge_room(
     catalog: Catalog, bucket: BucketRecord, key: ObjectKey, size: int | None
 ) -> None:
-    """Refuse an object of a known size that cannot fit."""
+    """Raise `QuotaExceeded` if an object of known size cannot fit the bucket's quota."""
     excess = await _excess(catalog, bucket, size)
     if excess <= 0:
         return
@@ -63,7 +62,7 @@ async def judge_room(
 async def judge_room_for_part(
     catalog: Catalog, bucket: BucketRecord, upload: Upload, number: int, size: int | None
 ) -> None:
-    """Refuse a part of a known size that cannot fit."""
+    """Raise `QuotaExceeded` if a part of known size cannot fit the bucket's quota."""
     excess = await _excess(catalog, bucket, size)
     if excess <= 0:
         return
@@ -75,7 +74,7 @@ async def judge_room_for_part(
 
 
 async def _excess(catalog: Catalog, bucket: BucketRecord, size: int | None) -> int:
-    """Return by how many bytes more the bucket would hold than it may; nothing where nobody can say yet."""
+    """Return by how many bytes a write would exceed the quota, or 0 if there is no limit or its size is unknown."""
     limit = None if bucket.quota is None else bucket.quota.bytes_max
     if limit is None or size is None:
         return 0

@@ -21,11 +21,11 @@ class _WritesRequest(msgspec.Struct, frozen=True, array_like=True):
     account: CanonicalId
     turn: Turn
     is_short: bool
-    """Whether nobody may keep room for later."""
+    """Whether the quota is nearly used up, so that nodes must not reserve any for later writes."""
 
 
 WRITES: Final = Method[_WritesRequest, tuple[int, int]]("quota.writes", 1.0)
-"""Returns the bytes and the number of a node's writes to an account that began before a turn."""
+"""Returns the bytes and the number of a node's in-flight writes to an account that began before `turn`."""
 
 
 def register_quota_writes(

@@ -41,7 +41,7 @@ class PartSlice(Struct, frozen=True):
 
 
 def slices(body: PartsBody, start: int, length: int) -> Iterator[PartSlice]:
-    """Yield what a range of the object touches, in order; empty parts are passed over."""
+    """Yield the part slices that a byte range covers, in order. Empty parts are skipped."""
     if not length:
         return
     offset = 0
@@ -171,9 +171,9 @@ class ObjectReader:
         upload_id: UploadId,
         wanted: Sequence[PartSlice],
     ) -> dict[int, Part]:
-        """Return where all parts are, before the first byte leaves.
+        """Load the records of all needed parts before the first byte is sent.
 
-        Their records go when somebody overwrites the object; their bytes can be read for a while longer.
+        An overwrite deletes these records immediately, but the data stays readable for a while.
         """
         found: dict[int, Part] = {}
         for first in range(0, len(wanted), _PARTS_PER_LOOKUP):
@@ -183,12 +183,11 @@ class ObjectReader:
             for number in numbers:
                 if number not in found:
                     raise UnreadableData("a part has no record", part_number=number)
-            await asyncio.sleep(0)  # looking up 10,000 takes a tenth of a second
+            await asyncio.sleep(0)  # yield to other requests: 10,000 parts take 100 ms
         return found
 
 
 async def one_piece(data: Buffer) -> AsyncGenerator[Buffer, None]:
-    """Yield bytes that are already in memory."""
     yield data
 
 

@@ -25,19 +25,18 @@ __all__ = ["Fetched", "ShareCounters"]
 
 _PREFIX: Final = "shares/fetched/"
 _SAVED_MAX: Final = 200
-"""Shares whose numbers are added at a time."""
+"""The maximum number of links whose counts one `save` writes."""
 
 _Handler = Callable[[Call, Any], Awaitable[Any]]
 
 
 class Fetched(msgspec.Struct, frozen=True, array_like=True):
-    """What is known of one share."""
+    """The download count and the last download time of one share link."""
 
     times: int = 0
     last: Instant = Instant(0)
 
     def __add__(self, other: Fetched) -> Fetched:
-        """Return both together."""
         return Fetched(self.times + other.times, max(self.last, other.last))
 
 
@@ -51,10 +50,10 @@ class ShareCounters:
         self._control = control
         self._directory = directory
         self._new: dict[str, Fetched] = {}
-        """What is not in the control store yet, by item."""
+        """The unsaved counts, by control-store key."""
 
     def counting(self, handler: _Handler) -> _Handler:
-        """Return the use case GetObject that counts. Players ask for many ranges: those from the first byte on are fetches."""
+        """Wrap GetObject to count downloads. Media players request many ranges, so only those from byte 0 count."""
 
         async def counted(call: Call, asked: GetObjectInput) -> Any:
             found = await handler(call, asked)
@@ -80,7 +79,7 @@ class ShareCounters:
                 raise
 
     async def _add(self, key: str, fetched: Fetched) -> None:
-        """Add to what is saved, whoever else does the same."""
+        """Add to a stored count with compare-and-set, because other processes update it too."""
         while True:
             item = await self._control.get(key)
             before, revision = Fetched(), 0
@@ -91,7 +90,7 @@ class ShareCounters:
                 return
 
     async def of(self, account: CanonicalId) -> dict[str, Fetched]:
-        """Return what is known of the shares of an account, by their names."""
+        """Return the counts of an account's share links by name, including unsaved ones."""
         begin = _key(account, "")
         known = {item.key: _CODEC.decode(item.value) for item in await self._control.list(begin)}
         for key, fetched in self._new.items():
@@ -100,7 +99,7 @@ class ShareCounters:
         return {key.removeprefix(begin): fetched for key, fetched in known.items()}
 
     async def forget_all_but(self, account: CanonicalId, names: set[str]) -> None:
-        """Forget shares that are gone."""
+        """Delete the counts of the account's links that are not in `names`."""
         for name in await self.of(account):
             if name not in names:
                 self._new.pop(_key(account, name), None)

@@ -23,7 +23,6 @@ class TaggingService:
         self._updater = updater
 
     async def get_object_tagging(self, call: Call, request: ObjectInput) -> TaggingOutput:
-        """Return the tags; an untagged object has none."""
         state = await self._catalog.find(call.bucket, request.key, request.version_id)
         call.permission.to_use(state.version)
         version = visible_for_tags(
@@ -32,11 +31,9 @@ class TaggingService:
         return TaggingOutput(version.tags, shown_id(state.versioning, version.version_id))
 
     async def put_object_tagging(self, call: Call, request: PutObjectTaggingInput) -> EmptyOutput:
-        """Replace the whole set."""
         return await self._set(call, request.key, request.version_id, request.tags, "PUT")
 
     async def delete_object_tagging(self, call: Call, request: ObjectInput) -> EmptyOutput:
-        """Remove all tags."""
         return await self._set(call, request.key, request.version_id, (), "DELETE")
 
     async def _set(
@@ -56,7 +53,7 @@ def visible_for_tags(
     method: str,
     now: Instant,
 ) -> ObjectVersion:
-    """Return the object; a delete marker is refused with 405 even when it is current (s3 rule 4.8.4)."""
+    """Like `visible`, but even a current delete marker gives 405 (s3 rule 4.8.4)."""
     version = state.version
     if version is not None and version.is_delete_marker:
         return visible(state, key, version.version_id, method=method, now=now)

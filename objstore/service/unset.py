@@ -20,29 +20,27 @@ __all__ = ["UnsetService"]
 
 
 class UnsetService:
-    """The operations on what the store does not keep."""
+    """The handlers of unimplemented features."""
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
 
     async def get_unset_setting(self, _: Call, request: UnsetSettingInput) -> UnsetSettingOutput:
-        """Tell that nothing is set: the error of its own, or a document."""
+        """Raise the operation's "not configured" error if it has one. Otherwise return its default document."""
         missing = MISSING.get(request.operation)
         if missing is not None:
             raise missing(bucket_name=request.bucket)
         return UnsetSettingOutput(request.operation)
 
     async def delete_unset_setting(self, _: Call, request: UnsetSettingInput) -> EmptyOutput:
-        """Remove nothing, which is no error but for what has an id (s3 rule 6.1.1)."""
+        """Succeed without a change, except for configurations that have an ID (s3 rule 6.1.1)."""
         missing = MISSING.get(request.operation)
         if missing is not None:
             raise missing(bucket_name=request.bucket)
         return EmptyOutput()
 
-    # --- archives ------------------------------------------------------------------------------------
-
     async def restore_object(self, call: Call, request: ObjectInput) -> EmptyOutput:
-        """Take the restore of an archived object as done: nothing is ever out of reach (s3 rule 4.7.3)."""
+        """Report a restore as complete: objects in archive storage classes are always readable here (s3 rule 4.7.3)."""
         state = await self._catalog.find(call.bucket, request.key, request.version_id)
         version = visible(state, request.key, request.version_id, method="POST", now=call.now)
         if version.storage_class not in ARCHIVES:

@@ -19,19 +19,19 @@ def key_text(key: ObjectKey) -> str:
 
 
 def shown_id(versioning: Versioning, version_id: VersionId) -> VersionId | None:
-    """Return the id that a read shows: none in a bucket that never had versioning (s3 rule 4.4.5)."""
+    """Return the version ID for a read response: None if the bucket never had versioning (s3 rule 4.4.5)."""
     return None if versioning is Versioning.UNSET else version_id
 
 
 def written_id(versioning: Versioning, version_id: VersionId) -> VersionId | None:
-    """Return the id that a write shows: only where versioning is enabled (s3 rule 4.15.3)."""
+    """Return the version ID for a write response: None unless versioning is enabled (s3 rule 4.15.3)."""
     return version_id if versioning is Versioning.ENABLED else None
 
 
 def dated(version: ObjectVersion, now: Instant) -> ObjectVersion:
-    """Return the version, modified now at the latest (RFC 9110, section 8.8.2.1).
+    """Return the version with its last-modified time capped at `now` (RFC 9110, section 8.8.2.1).
 
-    The time that is kept may be ahead: it grows with every version of a key, also when the clock is set back.
+    The stored time can be in the future, because it increases with each version of a key even if the clock is set back.
     """
     if version.last_modified <= now:
         return version
@@ -46,10 +46,10 @@ def visible(
     method: str,
     now: Instant,
 ) -> ObjectVersion:
-    """Return the object that a request addresses, as it is dated at this time.
+    """Return the object that a request addresses, with its last-modified time capped at `now`.
 
-    Raises `NoSuchKey`, `NoSuchVersion`, or `DeleteMarkerNotAllowed` for a marker named by its id (s3 rule 4.15.5).
-    The detail of an error about a delete marker carries what the answer's headers show.
+    Raises `NoSuchKey`, `NoSuchVersion`, or `DeleteMarkerNotAllowed` for a delete marker requested by ID (s3 rule 4.15.5). An
+    error about a delete marker carries the values of its response headers.
     """
     version = state.version
     if version is None:

@@ -37,7 +37,7 @@ __all__ = ["Merge", "ObjectWriter", "judge_early"]
 
 
 class Merge(NamedTuple):
-    """What a version brings from another store."""
+    """The identity and history of a version that comes from another store."""
 
     provenance: Provenance
     stamps: Stamps = NO_STAMPS
