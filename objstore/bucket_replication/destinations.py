@@ -6,7 +6,7 @@ import asyncio
 from typing import Final, NamedTuple
 
 from objstore.bucket_replication.s3_writer import MinioWriter, S3Writer
-from objstore.bucket_replication.site_writer import SiteWriter, post_batch
+from objstore.bucket_replication.site_writer import SiteWriter
 from objstore.bucket_replication.transfer import Source, Uploader
 from objstore.bucket_replication.writer import Writer, is_outage
 from objstore.model.instant import Clock
@@ -88,7 +88,7 @@ class Destinations:
             kind = MinioWriter if is_versioned else S3Writer
             return kind(uploader, slots, self._clock, is_minio=True)
         try:  # A proxy may have replaced the Server header.
-            await post_batch(client, remote, ())
+            await client.merge_versions(remote, ())
         except OutboundError as error:
             # Ordinary writes to an objstore site would come back from it as new versions.
             if server == "objstore" or not error.status or is_outage(error) or error.status == 500:

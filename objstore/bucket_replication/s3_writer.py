@@ -15,7 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from objstore.bucket_replication.transfer import Item, Uploader, content_md5, object_headers
+from objstore.bucket_replication.transfer import Item, Uploader, object_headers
 from objstore.bucket_replication.writer import Writer
 from objstore.model.instant import MS_PER_SECOND, Clock
 from objstore.model.merge import NO_ORIGIN
@@ -23,7 +23,7 @@ from objstore.model.names import NULL_VERSION
 from objstore.model.object_lock import ObjectLock
 from objstore.model.objects import ObjectVersion
 from objstore.outbound.errors import OutboundError
-from objstore.outbound.s3 import Query
+from objstore.outbound.s3 import Query, content_md5
 from objstore.s3 import xml
 from objstore.s3.dates import parse_http_date
 from objstore.s3.encryption import ALGORITHMS, SSE_HEADER
@@ -99,12 +99,9 @@ class S3Writer(Writer):
 
     async def _check_encryption(self, key: bytes, headers: Mapping[str, str]) -> None:
         """Open and abort an upload, because some stores ignore the encryption header and would store plaintext."""
-        response = await self._client.request(
-            "POST", self._remote, key, query={"uploads": ""}, headers=headers
-        )
-        upload_id = response.document("InitiateMultipartUploadResult").text_of("UploadId") or ""
+        upload_id, confirmed = await self._client.create_upload(self._remote, key, headers)
         await self._uploader.abort(key, upload_id)
-        if SSE_HEADER not in response.headers:
+        if SSE_HEADER not in confirmed:
             cause = "the destination does not confirm server-side encryption, so the object was not sent"
             raise OutboundError(cause, retryable=False)
         self._encrypts.add(headers[SSE_HEADER])

@@ -5,57 +5,30 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-import msgspec
-
 from objstore.bucket_replication.transfer import SMALL_BYTES_MAX, Item, object_headers
 from objstore.bucket_replication.writer import Writer, is_outage
 from objstore.model.checksum import Checksum
 from objstore.model.errors import ObjstoreError
 from objstore.model.merge import NO_ORIGIN, NO_STAMPS, Provenance
 from objstore.model.objects import InlineBody, ObjectVersion, PartsBody
-from objstore.outbound.errors import OutboundError
-from objstore.outbound.s3 import S3Client
 from objstore.s3.merge import merge_headers
 from objstore.s3.merge_batch import (
-    BATCH_BYTES_MAX,
-    SUBRESOURCE,
     EntryKind,
     MergeEntry,
-    MergeOutcome,
 )
 from objstore.service.encryption import shown_checksum
 
-__all__ = ["SiteWriter", "post_batch"]
+__all__ = ["SiteWriter"]
 
 _BODY_BYTES_MAX: Final = 2 * 1024 * 1024
 """The bodies in one request."""
-_OUTCOMES: Final = msgspec.msgpack.Decoder(list[MergeOutcome])
-
-
-async def post_batch(
-    client: S3Client, bucket: str, entries: Sequence[MergeEntry]
-) -> list[MergeOutcome]:
-    """Return the outcome of each entry. Entries with much metadata take several requests."""
-    body = msgspec.msgpack.encode(entries)
-    if len(body) > BATCH_BYTES_MAX and (half := len(entries) // 2):
-        first = await post_batch(client, bucket, entries[:half])
-        return first + await post_batch(client, bucket, entries[half:])
-    response = await client.request("POST", bucket, query={SUBRESOURCE: ""}, body=body)
-    try:
-        outcomes = _OUTCOMES.decode(response.body)
-    except msgspec.DecodeError:
-        outcomes = None
-    if outcomes is None or len(outcomes) != len(entries):
-        cause = f"{client.host} sent an invalid response to a batch"
-        raise OutboundError(cause, retryable=True, status=response.status)
-    return outcomes
 
 
 class SiteWriter(Writer):
     """Sends versions with their IDs, dates and stamps."""
 
     async def probe(self) -> None:
-        await post_batch(self._client, self._remote, ())
+        await self._client.merge_versions(self._remote, ())
 
     async def send(self, items: Sequence[Item]) -> None:
         """First offer the tags and lock of what the destination may have, then send the data that it lacks."""
@@ -96,35 +69,28 @@ class SiteWriter(Writer):
             version, object_headers(item, version.lock), _identity(version), {}
         )
         if (version.origin or NO_ORIGIN).stamps != NO_STAMPS:
-            (outcome,) = await post_batch(
-                self._client, self._remote, [_entry(item, EntryKind.UPDATE)]
-            )
-            if outcome.code:
-                raise self._error(outcome)
+            update = [_entry(item, EntryKind.UPDATE)]
+            (error,) = await self._client.merge_versions(self._remote, update)
+            if error is not None:
+                raise error
 
     async def _post(self, entries: Sequence[tuple[Item, MergeEntry]]) -> None:
         """Finish the items, except those whose data the destination needs."""
         if not entries:
             return
-        outcomes = await post_batch(self._client, self._remote, [entry for _, entry in entries])
+        errors = await self._client.merge_versions(self._remote, [entry for _, entry in entries])
         outage = None
-        for (item, _), outcome in zip(entries, outcomes, strict=True):
-            if not outcome.code:
+        for (item, _), error in zip(entries, errors, strict=True):
+            if error is None:
                 item.finish()
-            elif outcome.code == "NoSuchVersion":
+            elif error.code == "NoSuchVersion":
                 item.is_done = not item.may_create
-            elif is_outage(error := self._error(outcome)):
+            elif is_outage(error):
                 outage = error
             else:
                 item.finish(error)
         if outage is not None:
             raise outage
-
-    def _error(self, outcome: MergeOutcome) -> OutboundError:
-        cause = (
-            f"{self._client.host} responded with {outcome.status} {outcome.code}: {outcome.message}"
-        )
-        return OutboundError(cause, retryable=True, status=outcome.status, code=outcome.code)
 
 
 def _is_small(version: ObjectVersion) -> bool:

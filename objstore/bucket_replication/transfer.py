@@ -22,7 +22,7 @@ from objstore.model.limits import PARTS_MAX
 from objstore.model.object_lock import ObjectLock
 from objstore.model.objects import BucketRecord, ObjectVersion, Part, PartsBody
 from objstore.outbound.errors import OutboundError
-from objstore.outbound.s3 import Body, Query, S3Client, Stream
+from objstore.outbound.s3 import Body, Query, S3Client, Stream, content_md5
 from objstore.s3 import xml
 from objstore.s3.encryption import ALGORITHMS, SSE_HEADER
 from objstore.s3.metadata import DEFAULT_CONTENT_TYPE, encode_words
@@ -31,7 +31,7 @@ from objstore.s3.storage_class import STANDARD
 from objstore.service.encryption import DataKeys, shown_checksum, shown_part
 from objstore.service.reading import ObjectReader
 
-__all__ = ["SMALL_BYTES_MAX", "Item", "Source", "Uploader", "content_md5", "object_headers"]
+__all__ = ["SMALL_BYTES_MAX", "Item", "Source", "Uploader", "object_headers"]
 
 SMALL_BYTES_MAX: Final = 256 * 1024
 """Larger bodies are streamed."""
@@ -140,10 +140,6 @@ def object_headers(item: Item, lock: ObjectLock | None) -> dict[str, str]:
     return headers
 
 
-def content_md5(data: bytes) -> dict[str, str]:
-    return {"content-md5": encode_digest(hashlib.md5(data, usedforsecurity=False).digest())}
-
-
 @dataclass(frozen=True)
 class Uploader:
     """Copies versions of one bucket to another. Every body carries a digest, and multipart objects keep their parts."""
@@ -197,11 +193,7 @@ class Uploader:
         if self.takes_checksums and version.checksum and parts[0].checksum:
             headers["x-amz-checksum-algorithm"] = version.checksum.algorithm.name
             headers["x-amz-checksum-type"] = version.checksum.type.name
-        request, remote = self.client.request, self.remote
-        created = await request(
-            "POST", remote, version.key, query={"uploads": "", **query}, headers=headers
-        )
-        upload_id = created.document("InitiateMultipartUploadResult").text_of("UploadId") or ""
+        upload_id, _ = await self.client.create_upload(self.remote, version.key, headers, query)
         try:
             listed, start = [], 0
             for part in parts:
@@ -209,8 +201,8 @@ class Uploader:
                 start += part.size
             document = xml.document("CompleteMultipartUpload", "".join(listed))
             named = {"uploadId": upload_id, **query}
-            done = await request(
-                "POST", remote, version.key, query=named, headers=identity, body=document
+            done = await self.client.request(
+                "POST", self.remote, version.key, query=named, headers=identity, body=document
             )
             done.document("CompleteMultipartUploadResult")
         except BaseException:

@@ -10,6 +10,7 @@ from typing import Final
 from objstore.bucket_replication.transfer import Item, Uploader
 from objstore.model.errors import NotLeader, ObjstoreError, SlowDown
 from objstore.outbound.errors import OutboundError
+from objstore.tasks import gather
 
 __all__ = ["Writer", "is_outage"]
 
@@ -51,22 +52,22 @@ class Writer(ABC):
         by_key: dict[bytes, list[Item]] = {}
         for item in items:
             by_key.setdefault(item.version.key, []).append(item)
-        left, outages = iter(by_key.values()), list[Exception]()
+        left, has_failed = iter(by_key.values()), False
 
         async def work() -> None:
+            nonlocal has_failed
             try:
-                while not outages and (of_key := next(left, None)):
+                while not has_failed and (of_key := next(left, None)):
                     for item in of_key:
                         await self._try(item, send)
-            # A task group whose child fails leaves its parent task marked as cancelled.
-            except Exception as error:  # noqa: BLE001 - raised below
-                outages.append(error)
+            except Exception:
+                has_failed = True
+                raise
 
-        async with asyncio.TaskGroup() as group:
-            for _ in range(min(len(by_key), _KEYS_AT_ONCE)):
-                group.create_task(work())
-        if outages:
-            raise outages[0]
+        # After an outage, transfers in flight finish and no new ones start.
+        await gather(
+            (work() for _ in range(min(len(by_key), _KEYS_AT_ONCE))), cancel_on_error=False
+        )
 
     async def _try(self, item: Item, send: Callable[[Item], Awaitable[None]]) -> None:
         try:

@@ -2,24 +2,18 @@
 
 from __future__ import annotations
 
-import base64
-import hashlib
 from urllib.parse import parse_qsl
 
 from objstore.importer.records import Attributes, Claim, ItemError, Source
 from objstore.importer.remote import RemoteBucket
 from objstore.model.instant import Instant
+from objstore.outbound.s3 import content_md5
 from objstore.s3.dates import iso_date
 from objstore.s3.xml import document, tag
 
-__all__ = ["md5_header", "update_attributes"]
+__all__ = ["update_attributes"]
 
 _NAMES = ("tags", "retention", "legal hold")
-
-
-def md5_header(body: bytes) -> dict[str, str]:
-    digest = hashlib.md5(body, usedforsecurity=False).digest()
-    return {"content-md5": base64.b64encode(digest).decode()}
 
 
 async def update_attributes(
@@ -50,7 +44,7 @@ async def update_attributes(
             conflicts.append(name)
             continue
         subresource, body = _request(name, new, now)
-        headers = md5_header(body)
+        headers = content_md5(body)
         if subresource == "retention" and there:
             headers["x-amz-bypass-governance-retention"] = "true"
         query = {subresource: "", **destination.selector(copy)}

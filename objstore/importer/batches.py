@@ -6,12 +6,9 @@ import asyncio
 from dataclasses import dataclass
 from typing import Final
 
-import msgspec
-
-from objstore.importer.attributes import md5_header
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client
-from objstore.s3.merge_batch import SUBRESOURCE, MergeEntry, MergeOutcome
+from objstore.s3.merge_batch import MergeEntry
 
 __all__ = ["BATCHED_BYTES_MAX", "MergeBatcher"]
 
@@ -48,19 +45,7 @@ class MergeBatcher:
             raise own.error
 
     async def _send(self, batch: list[_Waiting]) -> list[OutboundError | None]:
-        body = msgspec.msgpack.encode([one.entry for one in batch])
         try:
-            response = await self._client.request(
-                "POST", self._bucket, query={SUBRESOURCE: ""}, headers=md5_header(body), body=body
-            )
+            return await self._client.merge_versions(self._bucket, [one.entry for one in batch])
         except OutboundError as error:
             return [error] * len(batch)
-        outcomes = msgspec.msgpack.decode(response.body, type=list[MergeOutcome])
-        return [None if outcome.status == 200 else self._error(outcome) for outcome in outcomes]
-
-    def _error(self, outcome: MergeOutcome) -> OutboundError:
-        status, code = outcome.status, outcome.code
-        cause = f"{self._client.host} responded with {status} {code}: {outcome.message}"
-        return OutboundError(
-            cause, retryable=status > 501 or status == 500, status=status, code=code
-        )

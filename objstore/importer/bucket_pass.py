@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from objstore.importer.attributes import md5_header, update_attributes
+from objstore.importer.attributes import update_attributes
 from objstore.importer.buckets import AFTER_OBJECTS, BEFORE_OBJECTS, BucketSetup, inspect_bucket
 from objstore.importer.history import KeyView, history_id, view_of
 from objstore.importer.journal import Journal
@@ -23,6 +23,7 @@ from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
 from objstore.model.limits import KEY_BYTES_MAX
 from objstore.outbound.errors import OutboundError
+from objstore.outbound.s3 import content_md5
 from objstore.s3.xml import document, tag
 from objstore.tasks import gather
 
@@ -313,7 +314,7 @@ async def _delete_version(bucket: RemoteBucket, version: Version) -> bool:
             )
             body = document("Delete", f"<Object>{entry}</Object>{tag('Quiet', True)}")
             response = await request(
-                "POST", bucket.name, query={"delete": ""}, headers=md5_header(body), body=body
+                "POST", bucket.name, query={"delete": ""}, headers=content_md5(body), body=body
             )
             for failure in response.document("DeleteResult").children_named("Error"):
                 raise ItemError(f"it cannot be deleted: {failure.text_of('Message')}")

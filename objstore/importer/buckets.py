@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from objstore.importer.attributes import md5_header
 from objstore.importer.journal import Journal
 from objstore.importer.remote import UNSUPPORTED, RemoteBucket
 from objstore.importer.report import Report
 from objstore.importer.retry import Retry, is_outage
 from objstore.outbound.errors import OutboundError
+from objstore.outbound.s3 import content_md5
 from objstore.s3.xml import document, tag
 
 __all__ = ["AFTER_OBJECTS", "BEFORE_OBJECTS", "BucketSetup", "inspect_bucket"]
@@ -162,7 +162,7 @@ class BucketSetup:
                 method,
                 self.destination.name,
                 query=query,
-                headers=md5_header(body),
+                headers=content_md5(body),
                 body=body,
             )
         )

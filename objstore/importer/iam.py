@@ -239,10 +239,13 @@ class IamImport:
             if error.status == 404:
                 return None
             raise
-        found: dict[str, Any] = (
-            {} if route == "info-service-account" else json.loads(body)
-        )  # That one is encrypted.
-        return found
+        if route == "info-service-account":  # Its response is encrypted.
+            return {}
+        try:
+            return msgspec.json.decode(body, type=dict[str, Any])
+        except (msgspec.DecodeError, UnicodeError) as error:
+            cause = f"{self._client.host} sent an invalid response to {route}"
+            raise OutboundError(cause, retryable=False, status=200) from error
 
     async def _call(self, method: str, route: str, body: bytes = b"", /, **query: str) -> bytes:
         path = f"admin/v3/{route}".encode()

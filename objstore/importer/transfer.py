@@ -150,15 +150,12 @@ class Transfer:
         pieces = [Piece(number + 1) for number in range(count)] or _ranges(version.size)
         target = self.bucket, version.key
         # The merge headers permit a retention that has ended.
-        create = partial(
-            self.client.request, "POST", *target, query={"uploads": ""}, headers=headers | merge
-        )
-        created = await self.retry(create)
-        upload = created.document("InitiateMultipartUploadResult").text_of("UploadId") or ""
+        create = partial(self.client.create_upload, *target, headers | merge)
+        upload, created = await self.retry(create)
         is_checked = count > 0 and self._is_md5(described)
         # If the destination's part ETags add up to the source's ETag, hashing here would add nothing.
         send = partial(
-            self._part, version, upload, hashes=not (is_checked and _has_md5_etag(created.headers))
+            self._part, version, upload, hashes=not (is_checked and _has_md5_etag(created))
         )
         self.journal.add_upload(*target, upload)
         waiting, parts = iter(pieces), dict[int, tuple[str, bytes, int]]()

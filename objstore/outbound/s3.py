@@ -7,6 +7,7 @@ attempt and raises only `OutboundError`, or the exception of the caller's body i
 from __future__ import annotations
 
 import asyncio
+import base64
 import hashlib
 from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -20,13 +21,23 @@ from objstore.model.instant import Clock, Instant
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.http import new_session, transport_error, transport_failures
 from objstore.s3 import xml
-from objstore.s3.signature.canonical import canonical_query, canonical_request, encode_component
+from objstore.s3.merge_batch import BATCH_BYTES_MAX, SUBRESOURCE, MergeEntry, MergeOutcome
+from objstore.s3.signature.canonical import canonical_query, encode_component
 from objstore.s3.signature.client import ClientSigner
 
 if TYPE_CHECKING:
     import aiohttp
 
-__all__ = ["Body", "Download", "Query", "Response", "S3Client", "S3Endpoint", "Stream"]
+__all__ = [
+    "Body",
+    "Download",
+    "Query",
+    "Response",
+    "S3Client",
+    "S3Endpoint",
+    "Stream",
+    "content_md5",
+]
 
 Query: TypeAlias = Mapping[str, str | bytes]
 """Parameters, not yet encoded. A subresource such as `tagging` has an empty value."""
@@ -66,6 +77,12 @@ class Stream(msgspec.Struct, frozen=True):
 
 
 Body: TypeAlias = bytes | Stream
+
+
+def content_md5(body: bytes) -> dict[str, str]:
+    """Return the Content-MD5 header of a body."""
+    digest = hashlib.md5(body, usedforsecurity=False).digest()
+    return {"content-md5": base64.b64encode(digest).decode()}
 
 
 class Response(msgspec.Struct, frozen=True):
@@ -176,10 +193,14 @@ class S3Client:
         finally:
             response.release()
 
-    async def create_upload(self, bucket: str, key: bytes, headers: Mapping[str, str]) -> str:
-        """Start a multipart upload and return its ID."""
-        response = await self.request("POST", bucket, key, query={"uploads": ""}, headers=headers)
-        return response.document("InitiateMultipartUploadResult").text_of("UploadId") or ""
+    async def create_upload(
+        self, bucket: str, key: bytes, headers: Mapping[str, str], query: Query | None = None
+    ) -> tuple[str, Mapping[str, str]]:
+        """Start a multipart upload. Return its ID and the response headers."""
+        query = {"uploads": "", **(query or {})}
+        response = await self.request("POST", bucket, key, query=query, headers=headers)
+        upload_id = response.document("InitiateMultipartUploadResult").text_of("UploadId")
+        return upload_id or "", response.headers
 
     async def upload_part(
         self,
@@ -218,6 +239,22 @@ class S3Client:
 
     async def abort_upload(self, bucket: str, key: bytes, upload_id: str) -> None:
         await self.request("DELETE", bucket, key, query={"uploadId": upload_id})
+
+    async def merge_versions(
+        self, bucket: str, entries: Sequence[MergeEntry]
+    ) -> list[OutboundError | None]:
+        """Send entries to another objstore, and return the error of each. Entries with much metadata take several requests."""
+        body = msgspec.msgpack.encode(entries)
+        if len(body) > BATCH_BYTES_MAX and (half := len(entries) // 2):
+            first = await self.merge_versions(bucket, entries[:half])
+            return first + await self.merge_versions(bucket, entries[half:])
+        response = await self.request("POST", bucket, query={SUBRESOURCE: ""}, body=body)
+        with suppress(msgspec.DecodeError, UnicodeError, RecursionError):
+            outcomes = msgspec.msgpack.decode(response.body, type=list[MergeOutcome])
+            if len(outcomes) == len(entries):
+                return [_entry_error(outcome, self.host) for outcome in outcomes]
+        cause = f"{self.host} sent an invalid response to a batch"
+        raise OutboundError(cause, retryable=True, status=response.status)
 
     async def _checked(self, response: aiohttp.ClientResponse) -> Download:
         download = Download(response, self.host)
@@ -279,18 +316,7 @@ class S3Client:
             headers["x-amz-date"] = signer.timestamp
             if self.endpoint.session_token:
                 headers["x-amz-security-token"] = self.endpoint.session_token
-            names = sorted(headers)
-            lines = b"".join(
-                [b"%b:%b\n" % (n.encode(), b" ".join(headers[n].encode().split())) for n in names]
-            )
-            listed = ";".join(names)
-            path, query = target
-            request = canonical_request(
-                method, path.encode(), query.encode(), lines, listed.encode(), payload.encode()
-            )
-            headers["authorization"] = (
-                f"AWS4-HMAC-SHA256 Credential={signer.credential}, SignedHeaders={listed}, Signature={signer.sign(request)}"
-            )
+            headers["authorization"] = signer.authorization(method, *target, headers, payload)
         # Without this header, some servers decompress objects that are stored with Content-Encoding: gzip.
         headers.setdefault("accept-encoding", "identity")
         if isinstance(body, Stream):
@@ -375,6 +401,14 @@ def _parse(body: bytes) -> xml.Element | None:
         return xml.decode(body.lstrip(), bytes_max=_DOCUMENT_BYTES_MAX)
     except ObjstoreError:
         return None
+
+
+def _entry_error(outcome: MergeOutcome, host: str) -> OutboundError | None:
+    status, code = outcome.status, outcome.code
+    if status == 200 and not code:
+        return None
+    cause = f"{host} responded with {status} {code}: {outcome.message}"
+    return OutboundError(cause, retryable=status >= 500 and status != 501, status=status, code=code)
 
 
 def _s3_error(response: Response, host: str) -> OutboundError:

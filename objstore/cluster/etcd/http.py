@@ -70,6 +70,11 @@ class _Arrival:
         self.pieces: list[bytes] = []
         self.is_complete = False
         self.has_head = False
+        self.is_framed = False
+        """Whether the headers say where the body ends. Otherwise it ends when the server closes the connection."""
+
+    def on_header(self, name: bytes, _value: bytes) -> None:
+        self.is_framed |= name.lower() in {b"content-length", b"transfer-encoding"}
 
     def on_headers_complete(self) -> None:
         self.has_head = True
@@ -132,7 +137,10 @@ class HttpConnection:
         while not self._arrival.pieces and not self._arrival.is_complete:
             data = await self._reader.read(_READ_BYTES)
             if not data:
-                raise ConnectionResetError("the server closed the connection")
+                if self._arrival.is_framed or not self._arrival.has_head:
+                    raise ConnectionResetError("the server closed the connection")
+                self._arrival.is_complete = True
+                return b""
             try:
                 self._parser.feed_data(data)
             except httptools.HttpParserError as error:

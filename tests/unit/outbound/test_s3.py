@@ -66,8 +66,9 @@ async def test_keys_and_bodies_are_not_altered(server, s3, bucket):
 
 async def test_multipart_upload(server, s3, bucket):
     async with client_of(server) as client:
-        await client.abort_upload(bucket, b"k", await client.create_upload(bucket, b"k", {}))
-        upload = await client.create_upload(bucket, b"k", {})
+        aborted, _ = await client.create_upload(bucket, b"k", {})
+        await client.abort_upload(bucket, b"k", aborted)
+        upload, _ = await client.create_upload(bucket, b"k", {})
         etag = await client.upload_part(bucket, b"k", upload, 1, b"part")
         done = await client.complete_upload(bucket, b"k", upload, [(1, etag)])
     assert done.headers["etag"] == s3.head_object(Bucket=bucket, Key="k")["ETag"]

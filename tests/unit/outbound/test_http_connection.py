@@ -1,0 +1,71 @@
+"""Response framing in the HTTP client of OIDC issuers, Vault and etcd."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+
+from objstore.config.settings import KmsSettings, Secret
+from objstore.encryption.vault_client import VaultClient
+from objstore.server.gateway.issuer_documents import fetch_document
+
+BODY = b'{"data": {"a": 1}}'
+UNFRAMED = [
+    b"HTTP/1.0 200 OK\r\n\r\n",
+    b"HTTP/1.1 200 OK\r\n\r\n",
+    b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n",
+]
+
+
+@asynccontextmanager
+async def closing_server(response):
+    """Yield the URL of a server that sends fixed bytes and closes the connection."""
+
+    async def handle(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(response)
+        writer.close()
+
+    async with await asyncio.start_server(handle, "127.0.0.1", 0) as server:
+        yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+
+
+async def fetch(response):
+    async with closing_server(response) as url:
+        return await fetch_document(url)
+
+
+@pytest.mark.parametrize("head", UNFRAMED)
+def test_issuer_response_ended_by_close_is_accepted(head):
+    assert asyncio.run(fetch(head + BODY)) == BODY
+
+
+@pytest.mark.parametrize("head", UNFRAMED)
+def test_vault_response_ended_by_close_is_accepted_on_each_call(head):
+    async def story():
+        async with closing_server(head + BODY) as url:
+            client = VaultClient(KmsSettings(vault_address=url, vault_token=Secret("token")))
+            return [(await client.call("transit/keys/a")).data for _ in range(2)]
+
+    assert asyncio.run(story()) == [{"a": 1}] * 2
+
+
+@pytest.mark.parametrize(
+    "response",
+    [
+        b"",
+        b"HTTP/1.1 200 OK\r\nServer: x\r\n",
+        b"HTTP/1.1 200 OK\r\ncontent-LENGTH: 3\r\n\r\n{}",
+        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n",
+    ],
+)
+def test_truncated_response_is_rejected(response):
+    with pytest.raises(OSError, match="closed the connection"):
+        asyncio.run(fetch(response))
+
+
+def test_response_ended_by_close_keeps_the_size_limit():
+    with pytest.raises(OSError, match="too large"):
+        asyncio.run(fetch(UNFRAMED[0] + bytes(256 * 1024 + 1)))
