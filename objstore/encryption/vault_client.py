@@ -9,7 +9,6 @@ import asyncio
 import ssl
 from collections.abc import Awaitable, Mapping
 from typing import Any, Final
-from urllib.parse import urlsplit
 
 import msgspec
 import structlog
@@ -55,10 +54,8 @@ class VaultClient:
     """Use it from one event loop. Methods raise `KmsUnavailable`, whose message never contains the address."""
 
     def __init__(self, settings: KmsSettings, *, timeout_s: float = TIMEOUT_S) -> None:
-        url = urlsplit(settings.vault_address)
-        is_tls = url.scheme == "https"
-        port = url.port or (443 if is_tls else 80)
-        self._endpoint = Endpoint(settings.vault_address, url.hostname or "", port, is_tls=is_tls)
+        self._endpoint = Endpoint.of(settings.vault_address)
+        is_tls = self._endpoint.is_tls
         self._tls = ssl.create_default_context(cafile=settings.vault_ca_file) if is_tls else None
         self._settings = settings
         self._timeout_s = timeout_s

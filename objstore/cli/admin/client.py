@@ -32,7 +32,7 @@ from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
 from objstore.observability.logs import configure_logs
-from objstore.s3.signature.canonical import canonical_query, canonical_request, encode_component
+from objstore.s3.signature.canonical import canonical_query, encode_component
 from objstore.s3.signature.client import ClientSigner
 from objstore.server.node import open_node
 from objstore.server.request_path import Mode
@@ -311,19 +311,9 @@ def signed_headers(
         "x-amz-content-sha256": digest,
         "x-amz-date": signer.timestamp,
     }
-    lines = "".join(f"{name}:{value}\n" for name, value in signed.items()).encode()
-    names = ";".join(signed)
     is_bare = message.query and "=" not in message.query
     query = f"{message.query}=" if is_bare else message.query
-    request = canonical_request(
-        message.method,
-        message.path.encode(),
-        query.encode(),
-        lines,
-        names.encode(),
-        digest.encode(),
-    )
-    authorization = f"AWS4-HMAC-SHA256 Credential={signer.credential}, SignedHeaders={names}, Signature={signer.sign(request)}"
+    authorization = signer.authorization(message.method, message.path, query, signed, digest)
     length = {"content-length": str(len(message.body))} if message.body else {}
     return {**signed, **length, "authorization": authorization}
 

@@ -1,4 +1,7 @@
-"""A minimal HTTP/1.1 client for one server: one request at a time per connection, with buffered or streamed responses.
+"""A minimal HTTP/1.1 client for etcd, Vault and OIDC issuers: one request at a time per connection, buffered or streamed.
+
+These calls are on the request path of every process, so they avoid the import time, memory and per-request cost of aiohttp.
+The client follows no redirects and uses no proxy.
 
 A failed or lost connection, and a malformed or oversized response, raise `OSError`. It means that no response will arrive; the
 request may or may not have been executed. The caller sets deadlines. A connection whose response was not read to the end must be
@@ -21,34 +24,41 @@ from objstore.rpc.tcp import connect, open_streams
 
 __all__ = ["Endpoint", "HttpAnswer", "HttpConnection", "parse_endpoint"]
 
-ANSWER_BYTES_MAX: Final = 64 * MIB
+_RESPONSE_BYTES_MAX: Final = 64 * MIB
 _READ_BYTES: Final = 64 * 1024
 _KEEP_ALIVE_PROBES: Final = (
     (getattr(socket, "TCP_KEEPIDLE", socket.TCP_KEEPINTVL), 10),
     (socket.TCP_KEEPINTVL, 5),
     (socket.TCP_KEEPCNT, 3),
 )
-"""Seconds and counts: a host that vanished is noticed within half a minute on a quiet watch."""
-DEFAULT_PORT: Final = 2379
+"""TCP keepalive settings that detect a dead host within 30 seconds on an idle connection."""
 _JSON: Final = {"Content-Type": "application/json"}
 
 
 class Endpoint(Struct, frozen=True):
-    """Where one member listens for clients."""
+    """The address of a server."""
 
     url: str
     host: str
     port: int
     is_tls: bool
 
+    @classmethod
+    def of(cls, url: str, default_port: int = 0) -> Endpoint:
+        """Return the server of an `http` or `https` URL. The default port is that of the scheme, unless one is given."""
+        parts = urlsplit(url)
+        is_tls = parts.scheme == "https"
+        port = parts.port or default_port or (443 if is_tls else 80)
+        return cls(url, parts.hostname or "", port, is_tls)
+
     @property
     def authority(self) -> str:
-        """Value of the Host header; an IPv6 address stands in brackets."""
+        """The value of the Host header, with an IPv6 address in brackets."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
 class HttpAnswer(Struct, frozen=True):
-    """Status and whole body."""
+    """A complete response."""
 
     status: int
     body: bytes
@@ -59,12 +69,11 @@ def parse_endpoint(url: str) -> Endpoint:
     parts = urlsplit(url)
     if parts.scheme not in {"http", "https"} or not parts.hostname or parts.path not in {"", "/"}:
         raise ValueError(f"not a valid etcd URL: {url}")
-    port = DEFAULT_PORT if parts.port is None else parts.port
-    return Endpoint(url, parts.hostname, port, is_tls=parts.scheme == "https")
+    return Endpoint.of(url, 2379)
 
 
-class _Arrival:
-    """Collects what the parser finds of one answer."""
+class _ResponseState:
+    """The parser's callbacks for one response."""
 
     def __init__(self) -> None:
         self.pieces: list[bytes] = []
@@ -95,13 +104,12 @@ class HttpConnection:
         self.endpoint = endpoint
         self._reader = reader
         self._writer = writer
-        self._arrival = _Arrival()
-        self._parser = httptools.HttpResponseParser(self._arrival)
+        self._response = _ResponseState()
+        self._parser = httptools.HttpResponseParser(self._response)
         self._is_idle = True
 
     @classmethod
     async def open(cls, endpoint: Endpoint, tls: ssl.SSLContext | None) -> HttpConnection:
-        """Connect; raise `OSError`."""
         connected = await connect(endpoint.host, endpoint.port)
         connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for option, value in _KEEP_ALIVE_PROBES:
@@ -111,19 +119,19 @@ class HttpConnection:
 
     @property
     def is_reusable(self) -> bool:
-        """Whether another request may be sent: the last answer was read, and the server has not hung up."""
+        """Whether another request may be sent: the last response was read, and the connection is open."""
         return self._is_idle and not self._reader.at_eof() and not self._writer.is_closing()
 
     @property
     def status(self) -> int:
-        """Status of the answer that is being read; 0 before its head came."""
-        return int(self._parser.get_status_code()) if self._arrival.has_head else 0
+        """The status of the current response, or 0 until its headers have arrived."""
+        return int(self._parser.get_status_code()) if self._response.has_head else 0
 
     def send(self, path: str, body: bytes, headers: dict[str, str], method: str = "POST") -> None:
-        """Put a request on its way."""
+        """Write a request without waiting for the response."""
         self._is_idle = False
-        self._arrival = _Arrival()
-        self._parser = httptools.HttpResponseParser(self._arrival)
+        self._response = _ResponseState()
+        self._parser = httptools.HttpResponseParser(self._response)
         lines = [
             f"{method} {path} HTTP/1.1",
             f"Host: {self.endpoint.authority}",
@@ -133,21 +141,21 @@ class HttpConnection:
         self._writer.write("\r\n".join(lines).encode("latin-1") + b"\r\n\r\n" + body)
 
     async def receive(self) -> bytes:
-        """Return the next bytes of the answer's body, nothing at its end; raise `OSError` when it is cut off."""
-        while not self._arrival.pieces and not self._arrival.is_complete:
+        """Return the next bytes of the response body, or no bytes at its end. Raises `OSError` if it is truncated."""
+        while not self._response.pieces and not self._response.is_complete:
             data = await self._reader.read(_READ_BYTES)
             if not data:
-                if self._arrival.is_framed or not self._arrival.has_head:
+                if self._response.is_framed or not self._response.has_head:
                     raise ConnectionResetError("the server closed the connection")
-                self._arrival.is_complete = True
+                self._response.is_complete = True
                 return b""
             try:
                 self._parser.feed_data(data)
             except httptools.HttpParserError as error:
                 raise ConnectionAbortedError(f"the response is not HTTP: {error}") from error
-        if self._arrival.is_complete:
+        if self._response.is_complete:
             self._is_idle = bool(self._parser.should_keep_alive())
-        pieces, self._arrival.pieces = self._arrival.pieces, []
+        pieces, self._response.pieces = self._response.pieces, []
         return b"".join(pieces)
 
     async def exchange(
@@ -157,9 +165,9 @@ class HttpConnection:
         headers: dict[str, str],
         method: str = "POST",
         *,
-        limit_bytes: int = ANSWER_BYTES_MAX,
+        limit_bytes: int = _RESPONSE_BYTES_MAX,
     ) -> HttpAnswer:
-        """Send a request and return its whole answer; raise `OSError`."""
+        """Send a request and return its whole response."""
         self.send(path, body, headers, method)
         await self._writer.drain()
         pieces: list[bytes] = []
@@ -170,10 +178,10 @@ class HttpConnection:
             size_bytes += len(piece)
             if size_bytes > limit_bytes:
                 raise ConnectionAbortedError("the response is too large")
-            if self._arrival.is_complete:
+            if self._response.is_complete:
                 break
         return HttpAnswer(self.status, b"".join(pieces))
 
     def close(self) -> None:
-        """Drop the connection with whatever is under way."""
+        """Abort the connection and any request in flight."""
         self._writer.transport.abort()

@@ -20,7 +20,6 @@ __all__ = ["fetch_document"]
 
 _DOCUMENT_BYTES_MAX: Final = 256 * KIB
 _TIMEOUT_S: Final = 5
-_OK: Final = 200
 _HEADERS: Final = {"User-Agent": f"objstore/{__version__}", "Accept": "application/json, */*"}
 """Common web firewall rules reject requests that lack them."""
 
@@ -28,34 +27,31 @@ _HEADERS: Final = {"User-Agent": f"objstore/{__version__}", "Accept": "applicati
 async def fetch_document(
     url: str, form: Mapping[str, str] | None = None, authorization: str = ""
 ) -> bytes:
-    """Return the document at an `https` or `http` URL, or the answer to a form. Raises `OSError` for none within five seconds."""
-    parts = urlsplit(url)
-    is_tls = parts.scheme == "https"
-    port = parts.port or (443 if is_tls else 80)
-    endpoint = Endpoint(url, parts.hostname or "", port, is_tls=is_tls)
+    """GET a document, or POST a form, and return the response body. Raises `OSError` after an error or 5 seconds."""
+    parts, endpoint = urlsplit(url), Endpoint.of(url)
     path = parts.path or "/"
     target = f"{path}?{parts.query}" if parts.query else path
+    method, body, headers = "GET", b"", dict(_HEADERS)
+    if form is not None:
+        method, body = "POST", urlencode(form).encode()
+        headers["Content-Type"] = "application/x-www-form-urlencoded"
+    if authorization:
+        headers["Authorization"] = authorization
     async with asyncio.timeout(_TIMEOUT_S):
-        connection = await HttpConnection.open(endpoint, _authorities() if is_tls else None)
+        connection = await HttpConnection.open(
+            endpoint, _tls_context() if endpoint.is_tls else None
+        )
         try:
-            method, body, headers = ("GET", b"", {}) if form is None else _sent(form)
-            if authorization:
-                headers["Authorization"] = authorization
-            answer = await connection.exchange(
-                target, body, _HEADERS | headers, method, limit_bytes=_DOCUMENT_BYTES_MAX
+            response = await connection.exchange(
+                target, body, headers, method, limit_bytes=_DOCUMENT_BYTES_MAX
             )
         finally:
             connection.close()
-    if answer.status != _OK:
-        raise OSError(f"{url} responded with HTTP status {answer.status}")
-    return answer.body
-
-
-def _sent(form: Mapping[str, str]) -> tuple[str, bytes, dict[str, str]]:
-    kind = {"Content-Type": "application/x-www-form-urlencoded"}
-    return "POST", urlencode(form).encode(), kind
+    if response.status != 200:
+        raise OSError(f"{url} responded with HTTP status {response.status}")
+    return response.body
 
 
 @lru_cache(maxsize=1)
-def _authorities() -> ssl.SSLContext:
+def _tls_context() -> ssl.SSLContext:
     return ssl.create_default_context()

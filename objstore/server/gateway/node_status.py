@@ -27,11 +27,7 @@ async def read_status(
         root.access_key, root.secret_key.reveal(), region=region, service="s3", now=clock.now()
     )
     signed = {"host": "localhost", "x-amz-date": signer.timestamp}
-    lines, names = [f"{name}:{value}" for name, value in signed.items()], ";".join(signed)
-    signature = signer.sign("\n".join(["GET", path, "", *lines, "", names, _EMPTY_SHA256]).encode())
-    signed["authorization"] = (
-        f"AWS4-HMAC-SHA256 Credential={signer.credential}, SignedHeaders={names}, Signature={signature}"
-    )
+    signed["authorization"] = signer.authorization("GET", path, "", signed, _EMPTY_SHA256)
     scope = {
         "type": "http",
         "method": "GET",
