@@ -1,43 +1,144 @@
-"""Lazy imports: slow modules that a server imports on first use or soon after its start.
+"""Lazy imports: slow modules that a server loads after its start.
 
-A background thread preloads them before an upgrade can replace their files. If two threads import modules with circular imports,
-one can see a partly initialized module, so every importer holds the lock of the package.
+A server preloads every module that it can need later. Otherwise an in-place upgrade would mix two releases in one process. So a
+module that is imported inside a function after the start must be listed here, which a test checks. Only the optional extras
+(broker clients and pyarrow) are not preloaded, because they are large and import nothing of ours.
+
+Use a lazily loaded library through its `_LazyModule`, or call `load` before importing a module that imports it. If two threads
+import a package with circular imports, one can see a partly initialized module, so `load` holds a lock for the package.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Iterable
 from contextlib import suppress
 from importlib import import_module
 from threading import Lock
-from typing import Final
+from types import ModuleType
+from typing import TYPE_CHECKING, Any, Final
 
-__all__ = ["LAZY_IMPORTS", "importing", "preload_lazy_imports"]
+__all__ = [
+    "MAIN_PROCESS_MODULES",
+    "REQUEST_MODULES",
+    "aead",
+    "aio_pika",
+    "aiohttp",
+    "aiokafka",
+    "aiomqtt",
+    "argon2",
+    "awscrt_checksums",
+    "crypto_errors",
+    "hashes",
+    "hkdf",
+    "jwt",
+    "load",
+    "nats",
+    "preload",
+    "prometheus",
+    "prometheus_exposition",
+    "redis",
+    "yarl",
+]
 
-LAZY_IMPORTS: Final = (
+REQUEST_MODULES: Final = (
     "awscrt.checksums",
     "cryptography.exceptions",
     "cryptography.hazmat.primitives.ciphers.aead",
+    "cryptography.hazmat.primitives.hashes",
+    "cryptography.hazmat.primitives.kdf.argon2",
     "cryptography.hazmat.primitives.kdf.hkdf",
     "jwt",
+    "objstore.api.minio.app",
+    "objstore.encryption.transit",
+)
+"""Needed by every process that serves requests."""
+
+MAIN_PROCESS_MODULES: Final = (
+    "aiohttp",
     "prometheus_client.core",
     "prometheus_client.exposition",
     "starlette.routing",
+    "yarl",
+    "objstore.admin.nodes",
+    "objstore.admin.pauses",
+    "objstore.admin.scrub",
+    "objstore.bucket_replication.delivery",
+    "objstore.integrity.scrub.local",
+    "objstore.integrity.scrub.pruning",
+    "objstore.integrity.scrub.run",
+    "objstore.observability.endpoints",
+    "objstore.outbound.senders.amqp",
+    "objstore.outbound.senders.kafka",
+    "objstore.outbound.senders.mqtt",
+    "objstore.outbound.senders.nats",
+    "objstore.outbound.senders.redis",
+    "objstore.outbound.senders.webhook",
+    "objstore.server.admin_operations",
+    "objstore.server.console.mount",
 )
-"""Each takes up to 0.2 seconds to import."""
+"""Needed by the jobs, the admin API and the metrics, which worker processes do not run. Libraries come first, for their locks."""
 
-_LOCKS: Final = {name.partition(".")[0]: Lock() for name in LAZY_IMPORTS}
-
-
-def importing(package: str) -> Lock:
-    """Return the lock to hold while importing from a package."""
-    return _LOCKS[package]
+_LOCKS: Final = dict.fromkeys(("cryptography", "jwt"), Lock())
+"""By package. PyJWT imports `cryptography`, so they share a lock."""
 
 
-def preload_lazy_imports(unused: Container[str] = ()) -> None:
-    """Import all lazily loaded modules, except those of the `unused` packages. This call blocks."""
-    for name in LAZY_IMPORTS:
-        package = name.partition(".")[0]
-        if package not in unused:
-            with suppress(ImportError), importing(package):  # The first use reports the error.
-                import_module(name)
+def load(name: str) -> ModuleType:
+    """Import a module while holding the lock of its package. This call blocks."""
+    with _LOCKS.setdefault(name.partition(".")[0], Lock()):
+        return import_module(name)
+
+
+def preload(names: Iterable[str]) -> None:
+    """Import modules. This call blocks."""
+    for name in names:
+        with suppress(ImportError):  # The first use reports the error.
+            load(name)
+
+
+class _LazyModule:
+    """A proxy that imports a module when one of its attributes is first used."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __getattr__(self, attribute: str) -> Any:
+        value = getattr(load(self._name), attribute)
+        setattr(self, attribute, value)
+        return value
+
+
+if TYPE_CHECKING:
+    import aio_pika
+    import aiohttp
+    import aiokafka
+    import aiomqtt
+    import jwt
+    import nats
+    import redis.asyncio
+    import redis.asyncio.retry
+    import redis.backoff
+    import yarl
+    from awscrt import checksums as awscrt_checksums
+    from cryptography import exceptions as crypto_errors
+    from cryptography.hazmat.primitives import hashes
+    from cryptography.hazmat.primitives.ciphers import aead
+    from cryptography.hazmat.primitives.kdf import argon2, hkdf
+    from prometheus_client import core as prometheus
+    from prometheus_client import exposition as prometheus_exposition
+else:
+    aead = _LazyModule("cryptography.hazmat.primitives.ciphers.aead")
+    aio_pika = _LazyModule("aio_pika")
+    aiohttp = _LazyModule("aiohttp")
+    aiokafka = _LazyModule("aiokafka")
+    aiomqtt = _LazyModule("aiomqtt")
+    argon2 = _LazyModule("cryptography.hazmat.primitives.kdf.argon2")
+    awscrt_checksums = _LazyModule("awscrt.checksums")
+    crypto_errors = _LazyModule("cryptography.exceptions")
+    hashes = _LazyModule("cryptography.hazmat.primitives.hashes")
+    hkdf = _LazyModule("cryptography.hazmat.primitives.kdf.hkdf")
+    jwt = _LazyModule("jwt")
+    nats = _LazyModule("nats")
+    prometheus = _LazyModule("prometheus_client.core")
+    prometheus_exposition = _LazyModule("prometheus_client.exposition")
+    redis = _LazyModule("redis")
+    yarl = _LazyModule("yarl")

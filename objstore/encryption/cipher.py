@@ -7,11 +7,9 @@ derives its subkey from a fresh salt, and the nonce is the position of the chunk
 from __future__ import annotations
 
 import os
-from functools import cache
-from types import SimpleNamespace
 from typing import Final
 
-from objstore.lazy_imports import importing
+from objstore.lazy_imports import aead, crypto_errors, hashes, hkdf
 from objstore.model.digests import Buffer
 from objstore.model.encryption import (
     CHUNK_BYTES,
@@ -59,7 +57,7 @@ class ChunkCipher:
     __slots__ = ("_aead", "_part")
 
     def __init__(self, subkey: bytes, part: int) -> None:
-        self._aead = _library().AESGCM(subkey)
+        self._aead = aead.AESGCM(subkey)
         self._part = part
 
     def encrypt(self, index: int, chunk: Buffer, target: memoryview, *, is_final: bool) -> None:
@@ -79,7 +77,7 @@ class ChunkCipher:
                 decrypt_into(nonce, chunk, None, target[filled : filled + CHUNK_BYTES])
                 index += 1
                 filled += CHUNK_BYTES
-        except _library().InvalidTag:
+        except crypto_errors.InvalidTag:
             raise UnreadableData(
                 "encrypted data failed authentication", part_number=self._part, chunk=index
             ) from None
@@ -132,30 +130,17 @@ def unwrap_with_customer_key(wrapped: WrappedKey, key: CustomerKey) -> bytes | N
 def _seal(secret: bytes, purpose: bytes, value: bytes) -> bytes:
     """Encrypt a short value under a subkey that is used once."""
     salt = new_salt()
-    aead = _library().AESGCM(_derive(secret, salt, purpose))
-    return salt + bytes(aead.encrypt(_SINGLE_USE_NONCE, value, None))
+    cipher = aead.AESGCM(_derive(secret, salt, purpose))
+    return salt + bytes(cipher.encrypt(_SINGLE_USE_NONCE, value, None))
 
 
 def _unseal(secret: bytes, purpose: bytes, sealed: bytes) -> bytes | None:
-    aead = _library().AESGCM(_derive(secret, sealed[:_SALT_BYTES], purpose))
+    cipher = aead.AESGCM(_derive(secret, sealed[:_SALT_BYTES], purpose))
     try:
-        return bytes(aead.decrypt(_SINGLE_USE_NONCE, sealed[_SALT_BYTES:], None))
-    except _library().InvalidTag:
+        return bytes(cipher.decrypt(_SINGLE_USE_NONCE, sealed[_SALT_BYTES:], None))
+    except crypto_errors.InvalidTag:
         return None
 
 
 def _derive(secret: bytes, salt: bytes, info: bytes) -> bytes:
-    library = _library()
-    return bytes(library.HKDF(library.SHA256(), _KEY_BYTES, salt or None, info).derive(secret))
-
-
-@cache
-def _library() -> SimpleNamespace:
-    """Load the primitives on first use, because the import would slow down the start of a server."""
-    with importing("cryptography"):
-        from cryptography.exceptions import InvalidTag  # noqa: PLC0415 - see above
-        from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # noqa: PLC0415 - see above
-        from cryptography.hazmat.primitives.hashes import SHA256  # noqa: PLC0415 - see above
-        from cryptography.hazmat.primitives.kdf.hkdf import HKDF  # noqa: PLC0415 - see above
-
-    return SimpleNamespace(AESGCM=AESGCM, HKDF=HKDF, SHA256=SHA256, InvalidTag=InvalidTag)
+    return bytes(hkdf.HKDF(hashes.SHA256(), _KEY_BYTES, salt or None, info).derive(secret))

@@ -6,15 +6,10 @@ Each subkey is used once, so one master key can wrap any number of data keys. Se
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
-from functools import cache
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final
 
-from objstore.lazy_imports import importing
+from objstore.lazy_imports import aead, crypto_errors, hashes, hkdf
 from objstore.model.errors import CorruptRecord
-
-if TYPE_CHECKING:
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 __all__ = ["FINGERPRINT_BYTES", "KEY_BYTES", "fingerprint", "unwrap_key", "wrap_key"]
 
@@ -26,7 +21,7 @@ _NONCE: Final = bytes(12)
 
 def fingerprint(key: bytes) -> bytes:
     """Return a public identifier of a key."""
-    return _library().derive(key, b"objstore key fingerprint")[:FINGERPRINT_BYTES]
+    return _derive(key, b"objstore key fingerprint")[:FINGERPRINT_BYTES]
 
 
 def wrap_key(wrapping_key: bytes, key: bytes, context: bytes) -> bytes:
@@ -39,30 +34,13 @@ def unwrap_key(wrapping_key: bytes, wrapped: bytes, context: bytes) -> bytes:
     cipher = _cipher(wrapping_key, wrapped[:_SALT_BYTES])
     try:
         return cipher.decrypt(_NONCE, wrapped[_SALT_BYTES:], context)
-    except _library().invalid_tag as error:
+    except crypto_errors.InvalidTag as error:
         raise CorruptRecord("a wrapped key failed authentication") from error
 
 
-def _cipher(wrapping_key: bytes, salt: bytes) -> AESGCM:
-    library = _library()
-    return library.cipher(library.derive(wrapping_key, b"objstore key wrap" + salt))
+def _cipher(wrapping_key: bytes, salt: bytes) -> aead.AESGCM:
+    return aead.AESGCM(_derive(wrapping_key, b"objstore key wrap" + salt))
 
 
-class _Library(NamedTuple):
-    cipher: Callable[[bytes], AESGCM]
-    derive: Callable[[bytes, bytes], bytes]
-    invalid_tag: type[Exception]
-
-
-@cache
-def _library() -> _Library:
-    """Import `cryptography` at first use, because that takes 0.1 seconds."""
-    with importing("cryptography"):
-        from cryptography.exceptions import InvalidTag  # noqa: PLC0415 - see above
-        from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # noqa: PLC0415 - likewise
-        from cryptography.hazmat.primitives.hashes import SHA256  # noqa: PLC0415 - likewise
-        from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand  # noqa: PLC0415 - likewise
-
-    return _Library(
-        AESGCM, lambda key, info: HKDFExpand(SHA256(), KEY_BYTES, info).derive(key), InvalidTag
-    )
+def _derive(key: bytes, info: bytes) -> bytes:
+    return hkdf.HKDFExpand(hashes.SHA256(), KEY_BYTES, info).derive(key)

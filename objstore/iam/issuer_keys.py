@@ -22,7 +22,7 @@ import msgspec
 import structlog
 
 from objstore.iam.errors import InvalidInput, QueryRefusal
-from objstore.lazy_imports import importing
+from objstore.lazy_imports import jwt
 from objstore.model.instant import MS_PER_SECOND, Instant
 
 __all__ = ["DISCOVERY", "Fetch", "IdpCommunicationError", "IssuerKeys", "issuer_name", "may_ask"]
@@ -135,9 +135,6 @@ class IssuerKeys:
 
 def _usable(published: list[Any]) -> Iterator[_Key]:
     """Yield the signature keys of a key set. Others, such as Keycloak's encryption key, are skipped."""
-    with importing("jwt"):
-        import jwt  # noqa: PLC0415 - takes a tenth of a second, for those who use it
-
     for jwk in published:
         try:
             usage = msgspec.convert(jwk, _KeyUsage)
@@ -154,9 +151,6 @@ def _usable(published: list[Any]) -> Iterator[_Key]:
 
 def _verifies(cache: _Cache, token: str, now: Instant) -> bool:
     """Return whether a cached key signed a token. A token without `kid` is tried with every key."""
-    with importing("jwt"):
-        import jwt  # noqa: PLC0415 - takes a tenth of a second, for those who use it
-
     if now - cache.fetched_at >= _OUTAGE_MS_MAX:
         return False
     key_id = jwt.get_unverified_header(token).get("kid")

@@ -1,7 +1,6 @@
 """Encryption of secrets at rest, so that a copy of the control store alone is not enough to sign requests.
 
-A secret is encrypted with AES-256-GCM and bound to its name, so one cannot be substituted for another. The cipher library takes
-0.1 seconds to import, so it is loaded when the first user or session needs it.
+A secret is encrypted with AES-256-GCM and bound to its name, so one cannot be substituted for another.
 """
 
 from __future__ import annotations
@@ -9,13 +8,10 @@ from __future__ import annotations
 import hmac
 from collections.abc import Callable
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from objstore.lazy_imports import importing
+from objstore.lazy_imports import aead, crypto_errors
 from objstore.model.errors import CorruptRecord
-
-if TYPE_CHECKING:
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 __all__ = ["KEY_BYTES", "Sealer"]
 
@@ -39,13 +35,10 @@ class Sealer:
 
     def open(self, sealed: bytes, name: str) -> str:
         """Return the secret. Raises `CorruptRecord` if it was sealed with another key or for another name."""
-        with importing("cryptography"):
-            from cryptography.exceptions import InvalidTag  # noqa: PLC0415 - see the module docstring
-
         nonce, hidden = sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:]
         try:
             return self._cipher.decrypt(nonce, hidden, name.encode()).decode()
-        except (InvalidTag, ValueError) as error:  # the second for one that is too short
+        except (crypto_errors.InvalidTag, ValueError) as error:  # ValueError: too short
             raise CorruptRecord(
                 "a secret was encrypted with a different store key", access_key=name
             ) from error
@@ -55,8 +48,5 @@ class Sealer:
         return hmac.digest(self._derivation_key, name.encode(), "sha256").hex()[:_DERIVED_LETTERS]
 
     @cached_property
-    def _cipher(self) -> AESGCM:
-        with importing("cryptography"):
-            from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # noqa: PLC0415 - see the module docstring
-
-        return AESGCM(self._encryption_key)
+    def _cipher(self) -> aead.AESGCM:
+        return aead.AESGCM(self._encryption_key)

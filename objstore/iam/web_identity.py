@@ -12,7 +12,7 @@ from objstore.iam.errors import QueryRefusal
 from objstore.iam.issuer_keys import IssuerKeys
 from objstore.iam.parameters import Parameters
 from objstore.iam.records import Provider, provider_arn
-from objstore.lazy_imports import importing
+from objstore.lazy_imports import jwt
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.policy.caller import Caller, federated_caller, with_claims
 
@@ -135,9 +135,6 @@ def _tag_parameters(payload: dict[str, Any]) -> dict[str, str]:
 
 def _parse(token: str) -> dict[str, Any]:
     """Return the claims of a token without verifying them."""
-    with importing("jwt"):
-        import jwt  # noqa: PLC0415 - takes a tenth of a second, for those who use it
-
     if len(token) > _TOKEN_CHARACTERS_MAX:
         raise InvalidIdentityToken("The token is too long.")
     try:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import binascii
 import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import cache, partial
+from functools import partial
 from types import MappingProxyType
 from typing import Any, Final, Protocol, TypeAlias
 
@@ -20,7 +20,7 @@ import msgspec
 import xxhash
 from zlib_ng import zlib_ng
 
-from objstore.lazy_imports import importing
+from objstore.lazy_imports import awscrt_checksums
 from objstore.model.checksum import ChecksumAlgorithm, ChecksumType
 from objstore.model.errors import InvariantError, check
 
@@ -33,7 +33,6 @@ __all__ = [
     "decode_digest",
     "digest_of",
     "encode_digest",
-    "load_native",
     "traits_of",
 ]
 
@@ -109,31 +108,22 @@ _NEW_HASH: Final[Mapping[ChecksumAlgorithm, Callable[[], _Hash]]] = MappingProxy
 )
 
 
-@cache
-def load_native() -> Any:
-    """Return the library that computes CRC-32C and CRC-64, and combines CRCs. It loads on first use, to speed up the start."""
-    with importing("awscrt"):
-        from awscrt import checksums  # noqa: PLC0415 - see above
-
-    return checksums
-
-
 _CrcFunction: TypeAlias = Callable[[Any, int], int]
 
 # zlib-ng's CRC-32 uses carry-less multiplication. On most x86 CPUs it is ten times as fast as that of zlib or awscrt.
 _CRC: Final[Mapping[ChecksumAlgorithm, _CrcFunction]] = MappingProxyType(
     {
         ChecksumAlgorithm.CRC32: zlib_ng.crc32,
-        ChecksumAlgorithm.CRC32C: lambda data, crc: load_native().crc32c(data, crc),
-        ChecksumAlgorithm.CRC64NVME: lambda data, crc: load_native().crc64nvme(data, crc),
+        ChecksumAlgorithm.CRC32C: lambda data, crc: awscrt_checksums.crc32c(data, crc),  # noqa: PLW0108 - a lazy import
+        ChecksumAlgorithm.CRC64NVME: lambda data, crc: awscrt_checksums.crc64nvme(data, crc),  # noqa: PLW0108 - a lazy import
     }
 )
 
 _COMBINE: Final[Mapping[ChecksumAlgorithm, Callable[[int, int, int], int]]] = MappingProxyType(
     {
-        ChecksumAlgorithm.CRC32: lambda *crcs: load_native().combine_crc32(*crcs),
-        ChecksumAlgorithm.CRC32C: lambda *crcs: load_native().combine_crc32c(*crcs),
-        ChecksumAlgorithm.CRC64NVME: lambda *crcs: load_native().combine_crc64nvme(*crcs),
+        ChecksumAlgorithm.CRC32: lambda *crcs: awscrt_checksums.combine_crc32(*crcs),  # noqa: PLW0108 - a lazy import
+        ChecksumAlgorithm.CRC32C: lambda *crcs: awscrt_checksums.combine_crc32c(*crcs),  # noqa: PLW0108 - a lazy import
+        ChecksumAlgorithm.CRC64NVME: lambda *crcs: awscrt_checksums.combine_crc64nvme(*crcs),  # noqa: PLW0108 - a lazy import
     }
 )
 

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from enum import Enum
 from typing import Any
 
-from objstore.lazy_imports import importing
+from objstore.lazy_imports import load
 from objstore.model.instant import Clock
 from objstore.observability.metrics import Gauge, Metrics
 
@@ -111,8 +111,9 @@ def health_app(
     async def answer(scope: Any, receive: Any, send: Any) -> None:
         nonlocal router
         if router is None:
-            with importing("starlette"):
-                from objstore.observability.endpoints import NodeEndpoints  # noqa: PLC0415 - lazy import
+            load("starlette.routing")
+            from objstore.observability.endpoints import NodeEndpoints  # noqa: PLC0415 - lazy import
+
             router = NodeEndpoints(
                 problems=readiness.problems,
                 notices=readiness.notices,

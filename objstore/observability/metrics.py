@@ -15,13 +15,13 @@ import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from time import monotonic
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 import structlog
 
 from objstore import machine
-from objstore.lazy_imports import importing
+from objstore.lazy_imports import prometheus, prometheus_exposition
 from objstore.model.histogram import (
     BATCH_BOUNDS,
     REQUEST_BOUNDS_S,
@@ -31,9 +31,6 @@ from objstore.model.histogram import (
 )
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.observability.versions import versions
-
-if TYPE_CHECKING:
-    from prometheus_client.core import Metric
 
 __all__ = ["AuditCounts", "Gauge", "Metrics", "ProcessCounts", "Totals"]
 
@@ -257,56 +254,47 @@ class Metrics:
 
     def exposition(self) -> tuple[bytes, str]:
         """Return the text for Prometheus and its content type."""
-        with importing("prometheus_client"):
-            from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest  # noqa: PLC0415 - 80 ms
+        return prometheus_exposition.generate_latest(
+            self
+        ), prometheus_exposition.CONTENT_TYPE_LATEST
 
-        return generate_latest(self), CONTENT_TYPE_LATEST
-
-    def load_exposition(self) -> None:
-        """Load what only the page needs: when somebody asks for it, an upgrade may have replaced the files."""
-        self.exposition()
-
-    def collect(self) -> Iterator[Metric]:
+    def collect(self) -> Iterator[prometheus.Metric]:
         """Yield all families; what `prometheus_client` calls."""
         yield from self._sum().node_families()
         yield from self._collect_process()
 
-    def node_families(self) -> Iterator[Metric]:
+    def node_families(self) -> Iterator[prometheus.Metric]:
         """Yield the families that are summed over the processes of a node."""
         yield from self._collect_requests()
         yield from self._collect_histograms()
         yield from self._collect_audit()
         yield from self._collect_counters()
 
-    def _collect_counters(self) -> Iterator[Metric]:
-        with importing("prometheus_client"):
-            from prometheus_client.core import CounterMetricFamily  # noqa: PLC0415
-
+    def _collect_counters(self) -> Iterator[prometheus.Metric]:
         for name, (meaning, label) in self._counter_help.items():
-            family = CounterMetricFamily(name, meaning, labels=(label,))
+            family = prometheus.CounterMetricFamily(name, meaning, labels=(label,))
             for value, count in self._counters[name].items():
                 family.add_metric((value,), count)
             yield family
 
-    def _collect_requests(self) -> Iterable[Metric]:
-        with importing("prometheus_client"):
-            from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily  # noqa: PLC0415
-
-        requests = CounterMetricFamily(
+    def _collect_requests(self) -> Iterable[prometheus.Metric]:
+        requests = prometheus.CounterMetricFamily(
             "objstore_requests", "Completed requests.", labels=("operation", "status")
         )
-        outcomes = CounterMetricFamily(
+        outcomes = prometheus.CounterMetricFamily(
             "objstore_request_outcomes",
             "Completed requests by outcome. A server error is a 5xx status other than 501.",
             labels=("outcome",),
         )
         for outcome, count in self._outcomes().items():
             outcomes.add_metric((outcome,), count)
-        received = CounterMetricFamily(
+        received = prometheus.CounterMetricFamily(
             "objstore_received_bytes", "Body bytes received.", labels=("operation",)
         )
-        sent = CounterMetricFamily("objstore_sent_bytes", "Body bytes sent.", labels=("operation",))
-        latency = HistogramMetricFamily(
+        sent = prometheus.CounterMetricFamily(
+            "objstore_sent_bytes", "Body bytes sent.", labels=("operation",)
+        )
+        latency = prometheus.HistogramMetricFamily(
             "objstore_request_seconds",
             "Time from the end of the request headers to the end of the response.",
             labels=("operation",),
@@ -319,10 +307,7 @@ class Metrics:
             latency.add_metric((name,), _buckets(counts.seconds), counts.seconds.total)
         return requests, outcomes, received, sent, latency
 
-    def _collect_audit(self) -> Iterator[Metric]:
-        with importing("prometheus_client"):
-            from prometheus_client.core import CounterMetricFamily  # noqa: PLC0415
-
+    def _collect_audit(self) -> Iterator[prometheus.Metric]:
         audit = _sum_audit(self.audit, self._retired_audit)
         for name, meaning, count in (
             ("written_records", "Records written to the audit log.", audit.written),
@@ -333,14 +318,13 @@ class Metrics:
             ),
             ("write_errors", "Failed or stalled writes to the audit log.", audit.write_errors),
         ):
-            yield CounterMetricFamily(f"objstore_audit_{name}", meaning, count)
+            yield prometheus.CounterMetricFamily(f"objstore_audit_{name}", meaning, count)
 
-    def _collect_histograms(self) -> Iterator[Metric]:
-        with importing("prometheus_client"):
-            from prometheus_client.core import HistogramMetricFamily  # noqa: PLC0415
-
+    def _collect_histograms(self) -> Iterator[prometheus.Metric]:
         for name, meaning, histogram in self._histograms():
-            yield HistogramMetricFamily(name, meaning, _buckets(histogram), histogram.total)
+            yield prometheus.HistogramMetricFamily(
+                name, meaning, _buckets(histogram), histogram.total
+            )
 
     def _histograms(self) -> tuple[tuple[str, str, Histogram], ...]:
         """Return the histograms in the order in which their counts travel."""
@@ -359,12 +343,9 @@ class Metrics:
             ("objstore_loop_lag_seconds", "Event loop lag, sampled twice a second.", self.loop_lag),
         )
 
-    def _collect_process(self) -> Iterator[Metric]:
-        with importing("prometheus_client"):
-            from prometheus_client.core import GaugeMetricFamily, InfoMetricFamily  # noqa: PLC0415
-
+    def _collect_process(self) -> Iterator[prometheus.Metric]:
         for name, gauge in sorted(self._gauges.items()):
-            family = GaugeMetricFamily(
+            family = prometheus.GaugeMetricFamily(
                 name, gauge.meaning, labels=(gauge.label,) if gauge.label else ()
             )
             found = self._value(name)
@@ -375,16 +356,13 @@ class Metrics:
                 family.add_metric((), found)
             yield family
         yield from self._process_gauges()
-        yield InfoMetricFamily(
+        yield prometheus.InfoMetricFamily(
             "objstore_build",
             "Versions of objstore, Python, SQLite and the libraries.",
             value=versions(),
         )
 
-    def _process_gauges(self) -> Iterator[Metric]:
-        with importing("prometheus_client"):
-            from prometheus_client.core import GaugeMetricFamily  # noqa: PLC0415
-
+    def _process_gauges(self) -> Iterator[prometheus.Metric]:
         own = ("0", _open_files(), machine.resident_bytes())
         workers = [(n, c.open_files, c.resident_bytes) for n, c in sorted(self._workers.items())]
         names, files, memory = zip(own, *workers, strict=True)
@@ -393,12 +371,12 @@ class Metrics:
             ("process_resident_memory_bytes", "Resident memory size.", memory, sum),
         ):
             if workers and self._labels_workers:
-                family = GaugeMetricFamily(name, text, labels=("worker",))
+                family = prometheus.GaugeMetricFamily(name, text, labels=("worker",))
                 for worker, value in zip(names, values, strict=True):
                     family.add_metric((worker,), value)
                 yield family
             else:
-                yield GaugeMetricFamily(name, text, value=combine(values))
+                yield prometheus.GaugeMetricFamily(name, text, value=combine(values))
 
     def _value(self, name: str) -> float | Mapping[str, float]:
         """Return a present value; one that cannot be read must not take the others with it."""

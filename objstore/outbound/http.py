@@ -5,14 +5,11 @@ from __future__ import annotations
 import os
 import socket
 import ssl
-from typing import TYPE_CHECKING
 
+from objstore.lazy_imports import aiohttp
 from objstore.outbound.errors import OutboundError
 
-if TYPE_CHECKING:
-    import aiohttp
-
-__all__ = ["new_session", "transport_error", "transport_failures"]
+__all__ = ["new_session", "transport_error"]
 
 
 def new_session(
@@ -22,8 +19,6 @@ def new_session(
 
     `ca_pem` holds certificates to trust besides the system's. `timeout_s` limits connecting and each wait for response bytes.
     """
-    import aiohttp  # noqa: PLC0415 - takes 0.2 seconds, and most servers never need it
-
     context = None
     if ca_pem:
         context = ssl.create_default_context()
@@ -42,13 +37,6 @@ def new_session(
         read_bufsize=512 * 1024,
         max_field_size=64 * 1024,
     )
-
-
-def transport_failures() -> tuple[type[Exception], ...]:
-    """Return the exceptions to pass to `transport_error`."""
-    import aiohttp  # noqa: PLC0415 - see new_session
-
-    return (aiohttp.ClientError, OSError)
 
 
 def transport_error(error: Exception, host: str) -> OutboundError:

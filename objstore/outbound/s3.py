@@ -11,22 +11,20 @@ import base64
 import hashlib
 from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias
+from typing import Any, Final, Self, TypeAlias
 from urllib.parse import quote, urlsplit
 
 import msgspec
 
+from objstore.lazy_imports import aiohttp, yarl
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock, Instant
 from objstore.outbound.errors import OutboundError
-from objstore.outbound.http import new_session, transport_error, transport_failures
+from objstore.outbound.http import new_session, transport_error
 from objstore.s3 import xml
 from objstore.s3.merge_batch import BATCH_BYTES_MAX, SUBRESOURCE, MergeEntry, MergeOutcome
 from objstore.s3.signature.canonical import canonical_query, encode_component
 from objstore.s3.signature.client import ClientSigner
-
-if TYPE_CHECKING:
-    import aiohttp
 
 __all__ = [
     "Body",
@@ -117,7 +115,7 @@ class Download:
         try:
             while chunk := await self._content.readany():
                 yield chunk
-        except transport_failures() as error:
+        except (aiohttp.ClientError, OSError) as error:
             raise transport_error(error, self._host) from error
 
     async def read(self, bytes_max: int = _DOCUMENT_BYTES_MAX) -> bytes:
@@ -268,8 +266,6 @@ class S3Client:
     async def _send(
         self, method: str, target: tuple[str, str], headers: Mapping[str, str], body: Body
     ) -> aiohttp.ClientResponse:
-        from yarl import URL  # noqa: PLC0415 - part of aiohttp, which loads lazily
-
         if self._session is None:
             self._session = new_session(
                 ca_pem=self.endpoint.ca_pem,
@@ -279,7 +275,7 @@ class S3Client:
             # aiohttp would repeat a PUT on a new connection, with what is left of a streamed body.
             self._session._retry_connection = False  # noqa: SLF001 - there is no public switch
         path, query = target
-        url = URL.build(
+        url = yarl.URL.build(
             scheme=self._scheme, authority=self.host, path=path, query_string=query, encoded=True
         )
         in_memory = len(body) if isinstance(body, bytes) else 0
@@ -292,7 +288,7 @@ class S3Client:
                 return await self._session.request(
                     method, url, headers=signed, data=data, allow_redirects=False
                 )
-        except transport_failures() as error:
+        except (aiohttp.ClientError, OSError) as error:
             if upload and upload.failure:
                 raise upload.failure from None
             raise transport_error(error, self.host) from error

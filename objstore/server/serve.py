@@ -28,7 +28,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 import structlog
 
@@ -39,7 +39,7 @@ from objstore.config.root_keys import RootKeys
 from objstore.config.settings import ListenSettings, Settings
 from objstore.config.sockets import bind
 from objstore.drives.file_limit import raise_file_limit
-from objstore.lazy_imports import preload_lazy_imports
+from objstore.lazy_imports import MAIN_PROCESS_MODULES, REQUEST_MODULES, preload
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness, health_app
 from objstore.observability.metrics import Gauge, Metrics
@@ -64,6 +64,9 @@ if TYPE_CHECKING:
 __all__ = ["OpenNode", "ServedNode", "run"]
 
 EXIT_REQUESTS_CUT = 1
+
+_PRELOAD_DELAY_S: Final = 3.0
+"""Keeps 0.5 seconds of imports from competing with the first requests and with starting workers."""
 
 _log = structlog.get_logger("objstore.serve")
 
@@ -159,9 +162,7 @@ async def _serve(
         await _start_workers(node, listener, is_explicit=count.is_explicit)
         announce(_banner(settings, node.root_keys, notices, begun_s=begun_s))
         supervisor.say_ready()
-        asyncio.get_running_loop().run_in_executor(
-            None, _load_the_rest, metrics, node.console if console.address else None
-        )
+        await _preload(metrics, node.console if console.address else None)
 
     with signals.heard(reload):
         await listener.start(sockets)
@@ -252,12 +253,19 @@ def _reload(what: Sequence[Callable[[], object]], supervisor: Supervisor) -> Non
             read_again()
 
 
-def _load_the_rest(metrics: Metrics, console: LazyConsole | None) -> None:
-    """Import what a start need not wait for, before the first request has to."""
-    preload_lazy_imports()
-    metrics.load_exposition()
-    if console is not None:
-        console.load()
+async def _preload(metrics: Metrics, console: LazyConsole | None) -> None:
+    """Import what the start has deferred: first what early requests need, then everything else."""
+
+    def load_first() -> None:
+        preload(REQUEST_MODULES)
+        metrics.exposition()
+        if console is not None:
+            console.load()
+
+    loop = asyncio.get_running_loop()
+    loop.run_in_executor(None, load_first)
+    await asyncio.sleep(_PRELOAD_DELAY_S)
+    loop.run_in_executor(None, preload, MAIN_PROCESS_MODULES)
 
 
 def _bind_ports(settings: Settings) -> tuple[Settings, list[socket.socket], ConsolePort]:

@@ -7,6 +7,7 @@ import asyncio
 from objstore.model.instant import Clock
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
+from objstore.outbound.s3 import S3Client, S3Endpoint
 from objstore.outbound.senders.pool import send_once
 from objstore.outbound.senders.sender import Message
 from objstore.s3.events import encode_test_event
@@ -31,8 +32,6 @@ async def target_problem(target: Target, clock: Clock, *, sends: bool, timeout_s
 
 
 async def _list_buckets(target: Target, clock: Clock) -> None:
-    from objstore.outbound.s3 import S3Client, S3Endpoint  # noqa: PLC0415 - slow to import
-
     keys = target.option("access_key"), target.option("secret_key")
     endpoint = S3Endpoint(target.url, *keys, target.option("region"), ca_pem=target.option("ca"))
     async with S3Client(endpoint, clock) as client:

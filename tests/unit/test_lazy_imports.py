@@ -1,23 +1,67 @@
-"""Modules that a running server still has to load."""
+"""A running server has loaded every module that it can need, so that an in-place upgrade cannot mix releases."""
 
 from __future__ import annotations
 
 import ast
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections import defaultdict
 from pathlib import Path
 
+import pytest
+
 import objstore
-from objstore.lazy_imports import LAZY_IMPORTS
+from objstore import lazy_imports
+from objstore.testing import S3Server
+from tests.kit.waiting import wait_until
 
-SERVING = ("api", "metadata", "model", "policy", "replication", "s3", "service", "storage")
-AT_THE_START = {"cffi"}
-"""Imported while the directories are opened, where they are needed at all."""
+ROOT = Path(objstore.__file__).parent
+NOT_IN_A_SERVER = {"cli", "importer", "testing"}
+DURING_THE_START = (
+    "cffi",
+    "urllib.request",
+    "uvloop",
+    "objstore.cluster.control.remote_store",
+    "objstore.cluster.etcd.initial_members",
+    "objstore.config.control_address",
+    "objstore.integrity.copy_check",
+    "objstore.metadata.workers.",
+    "objstore.observability.audit_writer",
+    "objstore.observability.otel",
+    "objstore.server.backends.",
+    "objstore.server.gateway.audit_log",
+    "objstore.server.worker_setup",
+    "objstore.server.workers.",
+)
+"""Prefixes of the modules that a server imports either during its start or never."""
+EXTRAS = {"aio_pika", "aiokafka", "aiomqtt", "nats", "redis"}
+
+RECORDER = """
+import os, sys
+
+class Recorder:
+    @staticmethod
+    def find_spec(name, path=None, target=None):
+        with open(os.environ["IMPORT_LOG"], "a") as log:
+            log.write(f"{os.getpid()} {name}\\n")
+
+sys.meta_path.insert(0, Recorder)
+"""
 
 
-def late_imports(tree: ast.AST) -> Iterator[str]:
-    """Yield what functions import from other projects."""
+@pytest.fixture(scope="module")
+def deferred():
+    """The modules that server code imports inside functions or by name."""
+    found = {
+        f"objstore.outbound.senders.{path.stem}" for path in ROOT.glob("outbound/senders/[!_]*.py")
+    }
+    for path in ROOT.rglob("*.py"):
+        if path.relative_to(ROOT).parts[0] not in NOT_IN_A_SERVER:
+            found.update(imports_in_functions(ast.parse(path.read_text())))
+    return {name for name in found if not name.startswith(DURING_THE_START)}
+
+
+def imports_in_functions(tree):
     for function in ast.walk(tree):
         if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
             for node in ast.walk(function):
@@ -27,43 +71,51 @@ def late_imports(tree: ast.AST) -> Iterator[str]:
                     yield node.module
 
 
-def test_nothing_is_left_to_load_when_an_upgrade_replaces_the_files():
-    """New access keys and sessions were refused with 500 until the server was started again."""
-    root = Path(objstore.__file__).parent
-    files = (path for floor in SERVING for path in (root / floor).rglob("*.py"))
-    found = {name for path in files for name in late_imports(ast.parse(path.read_text()))}
-    late = {name for name in found if not name.startswith("objstore")} - AT_THE_START
+def test_preload_covers_every_deferred_module_and_no_extra(deferred):
     program = (
-        "import sys; from objstore.lazy_imports import preload_lazy_imports; "
-        "preload_lazy_imports(); print(*sys.modules)"
+        "import sys, objstore.server.serve; from objstore.lazy_imports import *; "
+        "preload(REQUEST_MODULES + MAIN_PROCESS_MODULES); print(*sys.modules)"
     )
-    done = subprocess.run(
-        [sys.executable, "-c", program], capture_output=True, text=True, check=True
-    )
-    loaded = set(done.stdout.split())
-    assert late
-    assert late - loaded - {"awscrt"} == set()
-    assert set(LAZY_IMPORTS) <= loaded
+    loaded = set(subprocess.check_output([sys.executable, "-c", program], text=True).split())
+    proxies = {
+        value._name
+        for value in vars(lazy_imports).values()
+        if type(value) is lazy_imports._LazyModule
+    }
+    listed = {*lazy_imports.REQUEST_MODULES, *lazy_imports.MAIN_PROCESS_MODULES}
+    assert "objstore.integrity.scrub.run" in deferred
+    assert (deferred | proxies | listed) - loaded == EXTRAS
 
 
-def test_two_threads_never_import_a_late_module_at_once():
-    """The first scrape after a start was answered with 500 when it met the thread that loads these modules."""
-    packages = {name.partition(".")[0] for name in LAZY_IMPORTS}
-    held, found = set(), set()
-    for path in Path(objstore.__file__).parent.rglob("*.py"):
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.With) and ast.unparse(node.items[0]).startswith("importing("):
-                held.update(late_import_lines(path, node, packages))
-            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-                found.update(late_import_lines(path, node, packages))
-    assert found
-    assert found <= held
+def test_lazy_libraries_are_imported_only_under_their_lock(deferred):
+    """The first scrape after a start failed when it met the preloading thread in a circular import."""
+    unlocked = {name for name in deferred if not name.startswith("objstore.")}
+    assert unlocked <= {"apsw", "importlib"}
 
 
-def late_import_lines(path, tree, packages):
-    """Yield where below `tree` a late module is imported."""
-    for node in ast.walk(tree):
-        names = [alias.name for alias in node.names] if isinstance(node, ast.Import) else []
-        names += [node.module or ""] if isinstance(node, ast.ImportFrom) else []
-        if packages & {name.partition(".")[0] for name in names}:
-            yield path.name, node.lineno
+@pytest.mark.system
+def test_idle_server_preloads_deferred_modules_and_workers_stay_small(tmp_path, deferred):
+    (tmp_path / "sitecustomize.py").write_text(RECORDER)
+    log = tmp_path / "imports.log"
+
+    def imports():
+        by_process = defaultdict(set)
+        for line in log.read_text().splitlines():
+            process, _, name = line.partition(" ")
+            by_process[process].add(name)
+        return list(by_process.values())
+
+    def workers():
+        return [names for names in imports() if "objstore.server.workers.process" in names]
+
+    environment = {"PYTHONPATH": str(tmp_path), "IMPORT_LOG": str(log), "OBJSTORE_WORKERS": "2"}
+    with S3Server([tmp_path / "data"], environment=environment):
+        wait_until(
+            lambda: any(deferred | {"aiohttp"} <= names for names in imports()),
+            "the main process to preload",
+        )
+        wait_until(
+            lambda: any({"jwt", "objstore.api.minio.app"} <= names for names in workers()),
+            "a worker to preload",
+        )
+    assert not any(names & {"aiohttp", "prometheus_client", "starlette"} for names in workers())

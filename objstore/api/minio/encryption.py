@@ -13,12 +13,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from objstore.iam.errors import ValidationError
-from objstore.lazy_imports import importing
-
-with importing("cryptography"):
-    from cryptography.exceptions import InvalidTag
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
-    from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
+from objstore.lazy_imports import aead, argon2, crypto_errors
 
 __all__ = ["BodyKey", "decrypt", "derive_key", "encrypt", "salt_of"]
 
@@ -27,7 +22,7 @@ _NONCE_BYTES: Final = 8
 _HEADER_BYTES: Final = _SALT_BYTES + 1 + _NONCE_BYTES
 _TAG_BYTES: Final = 16
 _CHUNK_BYTES: Final = 16 * 1024
-_CIPHERS: Final[tuple[type[AESGCM | ChaCha20Poly1305], ...]] = (AESGCM, ChaCha20Poly1305)
+_CIPHERS: Final = ("AESGCM", "ChaCha20Poly1305")
 
 
 class BodyKey(NamedTuple):
@@ -40,8 +35,8 @@ class BodyKey(NamedTuple):
 def derive_key(secret: str, salt: bytes | None = None) -> BodyKey:
     """Derive the key for a salt, by default a new one. This blocks for about 0.1 seconds and uses 64 MiB."""
     salt = salt or os.urandom(_SALT_BYTES)
-    argon2 = Argon2id(salt=salt, length=32, iterations=1, lanes=4, memory_cost=64 * 1024)
-    return BodyKey(salt, argon2.derive(secret.encode()))
+    kdf = argon2.Argon2id(salt=salt, length=32, iterations=1, lanes=4, memory_cost=64 * 1024)
+    return BodyKey(salt, kdf.derive(secret.encode()))
 
 
 def salt_of(body: bytes) -> bytes:
@@ -55,12 +50,12 @@ def salt_of(body: bytes) -> bytes:
 
 def decrypt(key: BodyKey, body: bytes) -> bytes:
     """Decrypt a body that `salt_of` accepted. Raises `ValidationError`."""
-    cipher = _CIPHERS[body[_SALT_BYTES]](key.key)
+    cipher = getattr(aead, _CIPHERS[body[_SALT_BYTES]])(key.key)
     nonce, data = body[_SALT_BYTES + 1 : _HEADER_BYTES], body[_HEADER_BYTES:]
     try:
         chunks = _chunks(cipher, nonce, data, _CHUNK_BYTES + _TAG_BYTES)
         return b"".join(cipher.decrypt(*chunk) for chunk in chunks)
-    except InvalidTag as error:
+    except crypto_errors.InvalidTag as error:
         raise ValidationError(
             "The request body cannot be decrypted with the caller's secret key."
         ) from error
@@ -68,13 +63,13 @@ def decrypt(key: BodyKey, body: bytes) -> bytes:
 
 def encrypt(key: BodyKey, data: bytes) -> bytes:
     """Encrypt a response with AES-GCM and a new nonce."""
-    cipher, nonce = AESGCM(key.key), os.urandom(_NONCE_BYTES)
+    cipher, nonce = aead.AESGCM(key.key), os.urandom(_NONCE_BYTES)
     chunks = (cipher.encrypt(*chunk) for chunk in _chunks(cipher, nonce, data, _CHUNK_BYTES))
     return b"".join((key.salt, b"\0", nonce, *chunks))
 
 
 def _chunks(
-    cipher: AESGCM | ChaCha20Poly1305, nonce: bytes, data: bytes, size: int
+    cipher: aead.AESGCM | aead.ChaCha20Poly1305, nonce: bytes, data: bytes, size: int
 ) -> Iterator[tuple[bytes, bytes, bytes]]:
     """Yield the nonce, content and associated data of each chunk."""
     tag = cipher.encrypt(nonce + bytes(4), b"", b"")

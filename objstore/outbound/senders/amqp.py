@@ -9,9 +9,9 @@ from contextlib import AsyncExitStack
 from typing import Any, Final
 from urllib.parse import quote
 
-import aio_pika
 import msgspec
 
+from objstore.lazy_imports import aio_pika
 from objstore.model.targets import Target
 from objstore.outbound.senders.sender import Message, Sender
 from objstore.tasks import gather

@@ -8,9 +8,7 @@ from contextlib import AsyncExitStack
 from contextvars import ContextVar
 from typing import Final
 
-from aiokafka import AIOKafkaProducer
-from aiokafka.errors import KafkaConnectionError, UnknownTopicOrPartitionError
-
+from objstore.lazy_imports import aiokafka
 from objstore.model.targets import Target
 from objstore.outbound.senders.sender import Message, Sender
 from objstore.tasks import gather
@@ -47,7 +45,7 @@ class KafkaSender(Sender):
     async def connect(self) -> None:
         username, password = self.login()
         tls = self.tls("kafkas")
-        self._producer = AIOKafkaProducer(
+        self._producer = aiokafka.AIOKafkaProducer(
             bootstrap_servers=self.target.hosts.split(","),
             client_id="objstore",
             acks="all",
@@ -62,7 +60,7 @@ class KafkaSender(Sender):
         _logged_error.set(None)
         try:
             await self._producer.start()
-        except KafkaConnectionError as error:
+        except aiokafka.errors.KafkaConnectionError as error:
             raise _logged_error.get() or error from None
 
     async def send(self, messages: Sequence[Message]) -> None:
@@ -72,7 +70,7 @@ class KafkaSender(Sender):
                 await self._producer.send(topic, message.body, message.key.encode() or _TEST_KEY)
                 for message in messages
             ]
-        except UnknownTopicOrPartitionError as error:
+        except aiokafka.errors.UnknownTopicOrPartitionError as error:
             raise ConnectionError(f"the topic {topic} does not exist") from error
         await gather(pending, cancel_on_error=False)
 

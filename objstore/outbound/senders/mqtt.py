@@ -7,8 +7,7 @@ from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from typing import Final
 
-import aiomqtt
-
+from objstore.lazy_imports import aiomqtt
 from objstore.model.targets import Target
 from objstore.outbound.senders.sender import Message, Sender
 from objstore.tasks import gather

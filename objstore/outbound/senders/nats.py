@@ -8,9 +8,8 @@ from itertools import count
 from typing import Final
 
 import msgspec
-from nats.aio.client import Client
-from nats.aio.msg import Msg
 
+from objstore.lazy_imports import nats
 from objstore.model.targets import Target
 from objstore.outbound.senders.sender import Message, Sender
 
@@ -39,7 +38,7 @@ class NatsSender(Sender):
         super().__init__(target)
         self.is_ordered = not target.flag("jetstream")
         self._subject = target.option("subject")
-        self._client = Client()
+        self._client = nats.NATS()
         self._error: Exception | None = None
         self._numbers = count()
         self._pending: dict[str, _Acknowledgements] = {}
@@ -93,7 +92,7 @@ class NatsSender(Sender):
     async def close(self) -> None:
         await self._client.close()
 
-    async def _on_reply(self, reply: Msg) -> None:
+    async def _on_reply(self, reply: nats.aio.msg.Msg) -> None:
         waiting = self._pending.get(reply.subject)
         if waiting is None:
             return

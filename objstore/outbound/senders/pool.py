@@ -6,10 +6,10 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from importlib import import_module
 from typing import Final, cast
 from urllib.parse import urlsplit
 
+from objstore.lazy_imports import load
 from objstore.model.targets import KINDS, Target
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.http import transport_error
@@ -17,6 +17,13 @@ from objstore.outbound.senders.sender import Message, Sender
 
 __all__ = ["SenderPool", "send_once"]
 
+_LIBRARIES: Final = {
+    "amqp": ("aio_pika",),
+    "kafka": ("aiokafka",),
+    "mqtt": ("aiomqtt",),
+    "nats": ("nats",),
+    "redis": ("redis.asyncio",),
+}
 _CLOSE_S: Final = 2.0
 
 
@@ -99,7 +106,8 @@ def _waves(messages: Sequence[Message]) -> list[list[Message]]:
 
 async def _connect(target: Target) -> Sender:
     try:  # in a thread, because a client library takes up to 0.5 seconds to import
-        module = await asyncio.to_thread(import_module, f"{__package__}.{target.kind}")
+        for name in (*_LIBRARIES.get(target.kind, ()), f"{__package__}.{target.kind}"):
+            module = await asyncio.to_thread(load, name)
     except ImportError as error:
         cause = f"the client library is missing ({error.name}); run pip install 'objstore[{target.kind}]' on every node"
         raise OutboundError(cause, retryable=False) from error

@@ -6,10 +6,7 @@ from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from typing import Final
 
-from redis.asyncio import Redis
-from redis.asyncio.retry import Retry
-from redis.backoff import NoBackoff
-
+from objstore.lazy_imports import redis
 from objstore.model.targets import Target
 from objstore.outbound.senders.sender import Message, Sender
 
@@ -27,7 +24,7 @@ class RedisSender(Sender):
 
     async def connect(self) -> None:
         username, password = self.login()
-        self._client = Redis(
+        self._client = redis.asyncio.Redis(
             host=self.url.hostname or "",
             port=self.url.port or 6379,
             db=int(self.url.path.strip("/") or 0),
@@ -38,7 +35,7 @@ class RedisSender(Sender):
             ssl_check_hostname=True,
             socket_timeout=self.timeout_s,
             max_connections=2**31,
-            retry=Retry(NoBackoff(), 0),
+            retry=redis.asyncio.retry.Retry(redis.backoff.NoBackoff(), 0),
             protocol=2,
         )
         self._stack.push_async_callback(self._client.aclose)

@@ -8,7 +8,7 @@ from threading import Lock
 from typing import Any, NamedTuple
 
 from objstore.console import API_PATH
-from objstore.lazy_imports import importing
+from objstore.lazy_imports import load
 from objstore.server.http.listener import AsgiApp
 
 __all__ = ["AdminApiRouter", "ConsoleApps", "LazyConsole"]
@@ -39,10 +39,9 @@ class LazyConsole:
             if apps is None:
                 if self.make is None:
                     raise RuntimeError("the node is not open")
-                # The health endpoints may be importing it in another thread. The lock is released before the slower
-                # import of the console, so that they do not wait for that.
-                with importing("starlette"):
-                    import starlette.routing  # noqa: F401, PLC0415
+                load(
+                    "starlette.routing"
+                )  # The health endpoints may be importing it in another thread.
                 apps = self._apps = self.make()
             return apps
 

@@ -23,8 +23,7 @@ from objstore.clock import SystemClock
 from objstore.jobs.clock_guard import TRUSTED_TIME
 from objstore.jobs.runner import JobRunner
 from objstore.jobs.share_counters import ShareCounterJob
-from objstore.lazy_imports import preload_lazy_imports
-from objstore.model.digests import load_native
+from objstore.lazy_imports import REQUEST_MODULES, load, preload
 from objstore.model.errors import Unavailable
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
@@ -52,8 +51,6 @@ from objstore.server.workers.stores import WorkerContext, WorkerStores, open_wor
 __all__ = ["run"]
 
 EXIT_OWNER_GONE: Final = 4
-_MAIN_ONLY: Final = ("prometheus_client", "starlette")
-"""The libraries of the endpoints that a worker forwards."""
 
 _log = structlog.get_logger("objstore.worker-process")
 
@@ -71,7 +68,7 @@ def run(cluster_id: str, name: str, *numbers: str) -> None:
     main_pid, link, shared_page, *channel = map(int, numbers)
     page = PageReader(shared_page, owner_pid=main_pid)
     keep_freed_memory()
-    load_native()
+    load("awscrt.checksums")
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         try:
             runner.run(
@@ -110,7 +107,7 @@ async def _run(
         settle_objects()
         process.readiness.become_ready()
         await SERVING.call(link, None)
-        asyncio.get_running_loop().run_in_executor(None, preload_lazy_imports, _MAIN_ONLY)
+        asyncio.get_running_loop().run_in_executor(None, preload, REQUEST_MODULES)
         await process.start(listener.sweep)
         await drained.wait()
 

@@ -15,7 +15,7 @@ from objstore.cli import main as product
 from objstore.clock import SystemClock
 from objstore.config.settings import Settings
 from objstore.drives.file_limit import connections_that_fit
-from objstore.lazy_imports import preload_lazy_imports
+from objstore.lazy_imports import MAIN_PROCESS_MODULES, REQUEST_MODULES, preload
 from objstore.observability.health import Readiness
 from objstore.server.serve import run as run_node
 from objstore.testing.rehearsal.door import Door
@@ -33,7 +33,7 @@ def run(owner: Owner) -> None:
 
 def import_rest() -> None:
     """Import what each server would otherwise import for itself, during and after its start."""
-    preload_lazy_imports()
+    preload(REQUEST_MODULES + MAIN_PROCESS_MODULES)
     for backend in ("single", "multidrive"):
         import_module(f"objstore.server.backends.{backend}")
     gc.freeze()
