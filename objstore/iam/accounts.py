@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final
 
-import msgspec
-
 from objstore.iam.call import Answer, Handler, IamCall
 from objstore.iam.directory import Directory, LoadedEntity
 from objstore.iam.errors import (
@@ -22,7 +20,7 @@ from objstore.iam.errors import (
 )
 from objstore.iam.paging import page_of
 from objstore.iam.records import AccessKey, Account, Kind, account_id_of, account_named
-from objstore.iam.users import KEYS_MAX, new_key
+from objstore.iam.users import KEYS_MAX, named_key, new_key
 from objstore.model.names import CanonicalId
 from objstore.model.objects import BucketRecord, Quota
 from objstore.s3.dates import iso_date
@@ -34,7 +32,7 @@ _DIGITS_MAX: Final = 18
 
 
 class AccountActions:
-    """What root does with accounts."""
+    """The actions on accounts, which only root may call."""
 
     def __init__(
         self,
@@ -50,7 +48,6 @@ class AccountActions:
         self._is_in_settings = is_in_settings
 
     def actions(self) -> Mapping[str, Handler]:
-        """Return the handlers by the names of their actions."""
         found = {
             "CreateAccount": self._create,
             "ListAccounts": self._list,
@@ -63,7 +60,6 @@ class AccountActions:
         return {name: _for_root(handler) for name, handler in found.items()}
 
     async def _create(self, call: IamCall) -> Answer:
-        """Make an account with a key pair, and show its secret this once."""
         name = call.parameters.name("AccountName")
         if self._is_in_settings(name) or await self._directory.load_account(name) is not None:
             raise EntityAlreadyExists(f"Account with name {name} already exists.")
@@ -73,12 +69,11 @@ class AccountActions:
         return {"Account": _element(account), "AccessKey": _key_element(key, secret)}
 
     async def _list(self, call: IamCall) -> Answer:
-        """List the accounts that were made so."""
         accounts = self._directory.accounts()
         return page_of(call, "Accounts", [(one.name, _element(one)) for one in accounts])
 
     async def _delete(self, call: IamCall) -> Answer:
-        """Remove an account that has nothing: the next one of its name would get what is left."""
+        """The account must be empty, because a new account with the same name would inherit what is left."""
         held = await self._held(call)
         account = account_named(held.record.name)
         if await self._buckets_of(account) or not self._directory.is_empty(account):
@@ -90,7 +85,6 @@ class AccountActions:
         return {}
 
     async def _create_key(self, call: IamCall) -> Answer:
-        """Make another key pair, to change the first."""
         held = await self._held(call)
         if len(held.record.keys) >= KEYS_MAX:
             raise LimitExceeded(f"Cannot exceed quota for AccessKeysPerAccount: {KEYS_MAX}")
@@ -100,16 +94,13 @@ class AccountActions:
         return {"AccessKey": _key_element(key, secret)}
 
     async def _delete_key(self, call: IamCall) -> Answer:
-        """Take a key away."""
-        held, name = await self._held(call), call.parameters.text("AccessKeyId")
-        kept = tuple(key for key in held.record.keys if key.access_key != name)
-        if len(kept) == len(held.record.keys):
-            raise NoSuchEntity(f"The Access Key with id {name} cannot be found.")
-        await self._save(held, keys=kept)
+        held = await self._held(call)
+        gone = named_key(call, held.record)
+        await self._save(held, keys=tuple(key for key in held.record.keys if key is not gone))
         return {}
 
     async def _get_quota(self, call: IamCall) -> Answer:
-        """Tell what the buckets of an account hold together, and what they may."""
+        """Return the total usage and the quota of the account's buckets."""
         name = call.parameters.name("AccountName")
         if not self._is_in_settings(name):
             await self._held(call)
@@ -121,7 +112,7 @@ class AccountActions:
         return {"UsedBytes": size, "UsedObjects": objects, **shown}
 
     async def _put_quota(self, call: IamCall) -> Answer:
-        """Limit what the buckets of an account hold together; without limits there is none. It keeps what it has."""
+        """A request without limits removes the quota. Existing data is kept if it exceeds the new quota."""
         name = call.parameters.name("AccountName")
         limits = [_limit(call, parameter) for parameter in ("Bytes", "Objects")]
         quota = None if limits == [None, None] else Quota(*limits)
@@ -139,18 +130,16 @@ class AccountActions:
         return held
 
     async def _save(self, held: LoadedEntity[Account], **changes: object) -> None:
-        changed = msgspec.structs.replace(held.record, **changes)
-        account = account_named(changed.name)
-        await self._directory.save(account, Kind.ACCOUNT, changed, held.revision)
+        await self._directory.update(account_named(held.record.name), Kind.ACCOUNT, held, **changes)
 
 
 def _for_root(handler: Handler) -> Handler:
-    async def judged(call: IamCall) -> Answer:
+    async def authorized(call: IamCall) -> Answer:
         if not call.caller.principal.is_administrator:
             raise Denied("Only root can manage accounts.")
         return await handler(call)
 
-    return judged
+    return authorized
 
 
 def _limit(call: IamCall, parameter: str) -> int | None:

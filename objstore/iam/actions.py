@@ -1,4 +1,4 @@
-"""Dispatch tables of the implemented IAM and STS actions, by action name."""
+"""Dispatch tables of the IAM and STS actions, with the account summary and the stubs for unsupported features."""
 
 from __future__ import annotations
 
@@ -6,43 +6,71 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final
 
-from objstore.iam.attachments import AttachmentActions
-from objstore.iam.call import Handler
+from objstore.iam.attachments import ATTACHED_MAX, AttachmentActions
+from objstore.iam.call import Answer, Handler, IamCall
 from objstore.iam.directory import Directory
-from objstore.iam.errors import QueryRefusal
+from objstore.iam.errors import NoSuchEntity, QueryRefusal
 from objstore.iam.issuer_keys import IssuerKeys
 from objstore.iam.lookup import find_policy, find_role, find_user
-from objstore.iam.managed import PolicyActions
+from objstore.iam.managed import CHARACTERS_MAX, VERSIONS_MAX, PolicyActions
 from objstore.iam.providers import ProviderActions
 from objstore.iam.records import Kind
 from objstore.iam.roles import RoleActions
 from objstore.iam.sessions import Sessions
 from objstore.iam.simulation import SimulationActions
-from objstore.iam.summary import account_summary
 from objstore.iam.tagging import TagActions
 from objstore.iam.tokens import TokenActions
-from objstore.iam.unsupported import unsupported_actions
-from objstore.iam.users import UserActions
+from objstore.iam.users import GROUPS_MAX, KEYS_MAX, UserActions
 from objstore.iam.web_identity import WebIdentities
 from objstore.model.names import CanonicalId
 
-__all__ = ["UNSIGNED", "UnknownAction", "actions_of_iam", "actions_of_sts"]
+__all__ = [
+    "UNSIGNED",
+    "UnknownAction",
+    "account_summary",
+    "actions_of_iam",
+    "actions_of_sts",
+    "unsupported_actions",
+]
 
 
 class UnknownAction(QueryRefusal):
-    """AWS may have it, this store has not."""
+    """The action is not implemented."""
 
     code = "InvalidAction"
 
 
 UNSIGNED: Final = frozenset({"AssumeRoleWithWebIdentity"})
-"""Comes with a token instead."""
+"""Actions that carry a token instead of a signature."""
+_COUNTED: Final = {"Users": Kind.USER, "Groups": Kind.GROUP, "Roles": Kind.ROLE}
+_LIMITS: Final = {
+    "AccessKeysPerUserQuota": KEYS_MAX,
+    "AttachedPoliciesPerGroupQuota": ATTACHED_MAX,
+    "AttachedPoliciesPerRoleQuota": ATTACHED_MAX,
+    "AttachedPoliciesPerUserQuota": ATTACHED_MAX,
+    "GroupsPerUserQuota": GROUPS_MAX,
+    "PolicySizeQuota": CHARACTERS_MAX,
+    "VersionsPerPolicyQuota": VERSIONS_MAX,
+}
+_UNLIMITED: Final = 2**31 - 1
+"""The quota that is reported where there is no limit."""
+_LISTS: Final = {
+    "ListAccountAliases": "AccountAliases",
+    "ListInstanceProfiles": "InstanceProfiles",
+    "ListInstanceProfilesForRole": "InstanceProfiles",
+    "ListMFADevices": "MFADevices",
+    "ListSSHPublicKeys": "SSHPublicKeys",
+    "ListServiceSpecificCredentials": "ServiceSpecificCredentials",
+    "ListSigningCertificates": "Certificates",
+    "ListVirtualMFADevices": "VirtualMFADevices",
+}
+"""The list actions of unsupported features, each with its response element."""
 
 
 def actions_of_iam(
     directory: Directory, simulation: SimulationActions, home: CanonicalId
 ) -> Mapping[str, Handler]:
-    """Return the handlers of IAM; `home` is the account of root."""
+    """Return the IAM handlers by action name. `home` is the root account."""
     users, policies = UserActions(directory), PolicyActions(directory)
     roles = RoleActions(directory)
     named: list[Handler] = [
@@ -82,7 +110,6 @@ def actions_of_sts(
     *,
     ignores_unknown_roles: bool = False,
 ) -> Mapping[str, Handler]:
-    """Return the handlers of STS."""
     tokens = TokenActions(
         directory,
         sessions,
@@ -94,6 +121,41 @@ def actions_of_sts(
         *(tokens.assume_role, tokens.assume_role_with_web_identity),
     ]
     return {_name_of(handler): handler for handler in named}
+
+
+def account_summary(directory: Directory) -> Handler:
+    """Return the handler of GetAccountSummary."""
+
+    async def answer(call: IamCall) -> Answer:
+        found = {"Policies": len(await directory.list_policies(call.account))}
+        for name, kind in _COUNTED.items():
+            found[name] = len(await directory.list(call.account, kind))
+        quotas = {f"{name}Quota": _UNLIMITED for name in found}
+        entries = {**found, **quotas, **_LIMITS}.items()
+        return {"SummaryMap": {"entry": tuple({"key": k, "value": v} for k, v in entries)}}
+
+    return answer
+
+
+def unsupported_actions() -> Mapping[str, Handler]:
+    """Return stubs for passwords, MFA devices, certificates and instance profiles.
+
+    Tools query all of them before deleting a user or a role, and continue if there are none.
+    """
+    lists = {action: _list_of_nothing(element) for action, element in _LISTS.items()}
+    return {**lists, "GetLoginProfile": _no_password, "DeleteLoginProfile": _no_password}
+
+
+def _list_of_nothing(element: str) -> Handler:
+    async def answer(_: IamCall) -> Answer:
+        return {element: [], "IsTruncated": False}
+
+    return answer
+
+
+async def _no_password(call: IamCall) -> Answer:
+    name = call.parameters.get("UserName") or call.caller.identity.name
+    raise NoSuchEntity(f"Login Profile for User {name} cannot be found.")
 
 
 def _name_of(handler: Handler) -> str:

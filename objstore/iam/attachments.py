@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-import msgspec
-
 from objstore.iam.call import Answer, Handler, IamCall, attachable, encoded
 from objstore.iam.directory import Directory, LoadedEntity
 from objstore.iam.documents import identity_policy_text
@@ -17,12 +15,12 @@ from objstore.iam.records import Entity, Kind
 __all__ = ["ATTACHED_MAX", "AttachmentActions"]
 
 _INLINE_CHARACTERS_MAX: Final = {Kind.USER: 2048, Kind.GROUP: 5120, Kind.ROLE: 10240}
-"""Of all own policies together, white space not counted; as IAM."""
+"""AWS's limits for all inline policies of an entity together."""
 ATTACHED_MAX: Final = 10
 
 
 def size_of(text: str) -> int:
-    """Return how much a policy counts: white space is free."""
+    """Return the size of a policy for quotas, which ignore white space."""
     return len("".join(text.split()))
 
 
@@ -31,7 +29,7 @@ def _path_of(arn: str) -> str:
 
 
 class AttachmentActions:
-    """The actions of one kind of holder; their names differ in `User`, `Group` and `Role` only."""
+    """The actions for one kind of entity. Their names differ only in `User`, `Group` or `Role`."""
 
     def __init__(self, directory: Directory, kind: Kind) -> None:
         self._directory = directory
@@ -39,10 +37,9 @@ class AttachmentActions:
         self._name = kind.value.capitalize()
 
     def actions(self) -> dict[str, Handler]:
-        """Return them under their names."""
         boundary: dict[str, Handler] = {
-            f"Put{self._name}PermissionsBoundary": self._limit,
-            f"Delete{self._name}PermissionsBoundary": self._unlimit,
+            f"Put{self._name}PermissionsBoundary": self._put_boundary,
+            f"Delete{self._name}PermissionsBoundary": self._delete_boundary,
         }
         return {
             **({} if self._kind is Kind.GROUP else boundary),
@@ -60,8 +57,7 @@ class AttachmentActions:
         return await load_entity(self._directory, call, self._kind, name)
 
     async def _save(self, call: IamCall, held: LoadedEntity[Entity], **changes: object) -> Answer:
-        record = msgspec.structs.replace(held.record, **changes)
-        await self._directory.save(call.account, self._kind, record, held.revision)
+        await self._directory.update(call.account, self._kind, held, **changes)
         return {}
 
     async def _put(self, call: IamCall) -> Answer:
@@ -127,12 +123,10 @@ class AttachmentActions:
         ]
         return page_of(call, "AttachedPolicies", found)
 
-    async def _limit(self, call: IamCall) -> Answer:
-        """Limit what the holder can be allowed."""
+    async def _put_boundary(self, call: IamCall) -> Answer:
         arn = call.parameters.text("PermissionsBoundary")
         attachable(call, self._directory, arn)
         return await self._save(call, await self._holder(call), boundary=arn)
 
-    async def _unlimit(self, call: IamCall) -> Answer:
-        """Take the limit away."""
+    async def _delete_boundary(self, call: IamCall) -> Answer:
         return await self._save(call, await self._holder(call), boundary="")

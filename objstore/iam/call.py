@@ -25,31 +25,28 @@ __all__ = [
     "IamCall",
     "Origin",
     "attachable",
-    "boundary_element",
     "encoded",
-    "group_element",
+    "entity_element",
     "tag_elements",
-    "user_element",
 ]
 
 Answer: TypeAlias = Mapping[str, Any]
-"""Elements by name: texts, numbers, booleans, `Instant`s, lists, and elements in them."""
+"""The elements of a response by name: strings, numbers, booleans, `Instant`s, lists and nested elements."""
 
 
 class Origin(NamedTuple):
     """Where a request came from."""
 
     peer: str = ""
-    """Address of the client."""
+    """The client's IP address."""
     is_encrypted: bool = False
     user_agent: str = ""
     region: str = ""
-    """Of the server: IAM has none of its own."""
+    """The server's region, because IAM has none."""
     referer: str = ""
 
     @classmethod
     def of(cls, scope: Mapping[str, Any], region: str) -> Origin:
-        """Read it from an ASGI scope."""
         client, headers = scope.get("client"), dict(scope["headers"])
         return cls(
             peer=client[0] if client else "",
@@ -64,7 +61,7 @@ _NOWHERE: Final = Origin()
 
 
 class IamCall(Struct, frozen=True):
-    """Who asks for what, and when."""
+    """One IAM or STS request."""
 
     caller: Caller
     parameters: Parameters
@@ -79,21 +76,20 @@ class IamCall(Struct, frozen=True):
 
     @property
     def account(self) -> CanonicalId:
-        """Whose users and policies are meant: those of the caller's account."""
+        """The caller's account, whose records the request acts on."""
         return self.caller.identity.canonical_id
 
     @property
     def account_id(self) -> AccountId:
-        """The number of that account."""
         return self.caller.identity.account_id
 
     def arn(self, kind: Kind, path: str, name: str) -> str:
-        """Return the ARN of something of the account."""
+        """Return the ARN of a record in the caller's account."""
         return f"arn:aws:iam::{self.account_id}:{kind.value}{path}{name}"
 
 
 def attachable(call: IamCall, directory: Directory, arn: str) -> str:
-    """Return the text of a policy that the caller's account has. Raises `NoSuchEntity` for any other."""
+    """Return the text of a built-in policy or one of the caller's account. Raises `NoSuchEntity` for any other."""
     is_own = arn in READY_MADE or arn.startswith(f"arn:aws:iam::{call.account_id}:policy/")
     text = directory.policy_text(arn) if is_own else None
     if text is None:
@@ -105,42 +101,35 @@ Handler: TypeAlias = Callable[[IamCall], Awaitable[Answer]]
 
 
 def encoded(document: str) -> str:
-    """Return a policy as answers carry it."""
+    """URL-encode a policy document for a response."""
     return quote(document, safe="")
 
 
 def tag_elements(tags: Tags) -> list[Answer]:
-    """Return tags as elements."""
     return [{"Key": key, "Value": value} for key, value in tags]
 
 
-def boundary_element(arn: str) -> Answer:
-    """Return the limit of a user or a role."""
-    return {"PermissionsBoundaryType": "Policy", "PermissionsBoundaryArn": arn}
-
-
-def user_element(call: IamCall, user: Entity) -> Answer:
-    """Describe a user."""
+def entity_element(call: IamCall, kind: Kind, entity: Entity) -> Answer:
+    """Return the response element of a user, group or role."""
+    word = kind.value.capitalize()
     element: dict[str, Any] = {
-        "Path": user.path,
-        "UserName": user.name,
-        "UserId": user.entity_id,
-        "Arn": call.arn(Kind.USER, user.path, user.name),
-        "CreateDate": iso_date(user.created),
+        "Path": entity.path,
+        f"{word}Name": entity.name,
+        f"{word}Id": entity.entity_id,
+        "Arn": call.arn(kind, entity.path, entity.name),
+        "CreateDate": iso_date(entity.created),
     }
-    if user.boundary:
-        element["PermissionsBoundary"] = boundary_element(user.boundary)
-    if user.tags:
-        element["Tags"] = tag_elements(user.tags)
+    if kind is Kind.GROUP:
+        return element
+    if kind is Kind.ROLE:
+        element["AssumeRolePolicyDocument"] = encoded(entity.trust)
+        element["Description"] = entity.description
+        element["MaxSessionDuration"] = entity.session_s_max
+    if entity.boundary:
+        element["PermissionsBoundary"] = {
+            "PermissionsBoundaryType": "Policy",
+            "PermissionsBoundaryArn": entity.boundary,
+        }
+    if entity.tags:
+        element["Tags"] = tag_elements(entity.tags)
     return element
-
-
-def group_element(call: IamCall, group: Entity) -> Answer:
-    """Describe a group."""
-    return {
-        "Path": group.path,
-        "GroupName": group.name,
-        "GroupId": group.entity_id,
-        "Arn": call.arn(Kind.GROUP, group.path, group.name),
-        "CreateDate": iso_date(group.created),
-    }

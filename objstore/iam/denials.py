@@ -36,22 +36,22 @@ POLICY_TYPES: Final = {
     Source.SESSION: "Session Policy",
 }
 _ACTIONS: Final = {action.lower(): action for row in OPERATIONS for action in row.actions}
-"""As policies write them."""
+"""The canonical spelling of each lower-case action."""
 _KINDS_MAX: Final = 1000
 _TOLD_AGAIN_MS: Final = 60 * MS_PER_SECOND
 
 
 class Refused(Struct):
-    """Refusals of one kind."""
+    """The denials of one combination of user, action, bucket and reason."""
 
     user: str
     action: str
     bucket: str
     reason: str
     owner: CanonicalId | None
-    """Of the bucket."""
+    """The bucket's owner."""
     at: Instant
-    """Of the last one, and so are resource and request."""
+    """The time of the latest denial, which `resource` and `request_id` also describe."""
     resource: str = ""
     request_id: str = ""
     times: int = 0
@@ -66,10 +66,10 @@ class DenialLog:
         self._clock = clock
         self._kinds: OrderedDict[tuple[str, str, str, str], Refused] = OrderedDict()
         self.gather: Callable[[], Awaitable[list[Refused]]] = self._gather_alone
-        """Returns what all processes remember; set where there are others."""
+        """Returns the denials of all processes. It is replaced where there are several."""
 
     def note(self, refusal: Refusal, request_id: str) -> Refused | None:
-        """Remember a refusal; return it if it is worth a line in the log: the first of its kind, then one a minute."""
+        """Record a denial. Return it if it should be logged: the first of its kind, then one per minute."""
         asked, now = refusal.asked, self._clock.now()
         bucket = asked.bucket
         name = "" if bucket is None else bucket.name
@@ -91,7 +91,7 @@ class DenialLog:
         return found
 
     async def list_refused_requests(self, call: IamCall) -> Answer:
-        """List them, the last one first: those on buckets of the caller's account, for root all."""
+        """List the denials on the caller's buckets, or for root all, newest first."""
         is_root = call.caller.principal.is_administrator
         latest = sorted(_merged(await self.gather()), key=lambda one: one.at, reverse=True)
         shown = (
@@ -103,7 +103,7 @@ class DenialLog:
         return page_of(call, "RefusedRequests", elements)
 
     def own(self) -> list[Refused]:
-        """Return what this process remembers, the last one first."""
+        """Return the denials of this process, newest first."""
         return list(reversed(self._kinds.values()))
 
     async def _gather_alone(self) -> list[Refused]:
@@ -124,7 +124,7 @@ def _for_tenant(call: IamCall, refused: Refused) -> Refused:
 
 
 def _merged(found: Iterable[Refused]) -> Iterable[Refused]:
-    """Make one entry of those of one kind."""
+    """Merge the entries of the same kind."""
     kinds: dict[tuple[str, str, str, str], Refused] = {}
     for one in found:
         kind = (one.user, one.action, one.bucket, one.reason)
@@ -140,7 +140,7 @@ def _merged(found: Iterable[Refused]) -> Iterable[Refused]:
 def statement_name(
     directory: Directory, caller: Caller, bucket: BucketRecord | None, decision: Decision
 ) -> str:
-    """Name the statement that decided as a person finds it: its policy, and its Sid or its place."""
+    """Return the policy of the deciding statement, and the statement's Sid or position."""
     statement = decision.statement
     if statement is None:
         return ""

@@ -89,7 +89,7 @@ class LoadedEntity(NamedTuple, Generic[Thing]):
 
 
 class _Holder(NamedTuple):
-    """Whose an access key is."""
+    """An access key and the record that owns it."""
 
     account: CanonicalId
     record: _KeyRecord
@@ -97,14 +97,13 @@ class _Holder(NamedTuple):
 
 
 class Role(NamedTuple):
-    """A role that is known here."""
+    """A role and its account."""
 
     account: CanonicalId
     record: Entity
 
     @property
     def arn(self) -> str:
-        """Its ARN, with its path."""
         role = self.record
         return f"arn:aws:iam::{account_id_of(self.account)}:role{role.path}{role.name}"
 
@@ -122,7 +121,7 @@ class Directory:
     def __init__(self, control: ControlStore, sealer: Sealer, *, jitter: random.Random) -> None:
         self._control = control
         self.sealer = sealer
-        self._view = ControlView(control, PREFIX, jitter=jitter, on_change=self._take)
+        self._view = ControlView(control, PREFIX, jitter=jitter, on_change=self._apply)
         self._accounts: dict[AccountId, CanonicalId] = {}
         self._names: dict[str, str] = {}
         self._records: dict[str, Record] = {}
@@ -132,15 +131,15 @@ class Directory:
         self._callers: dict[str, Caller] = {}
         self._quotas: dict[CanonicalId, Quota] = {}
         self.fixed_account: Callable[[str], Caller | None] = lambda _: None
-        """Returns root or a user of the settings by name; set where they are known."""
+        """Returns root or an account from the settings by name. The gateway sets this and the next two."""
         self.fixed_secret: Callable[[str], str | None] = lambda _: None
-        """Returns the secret of one of their access keys; set in the same place."""
+        """Returns the secret of an access key from the settings."""
         self.now: Callable[[], Instant] = lambda: _NEVER
-        """The clock by which service accounts expire; set in the same place."""
+        """The clock by which service accounts expire."""
         self.propagate: Callable[[Write], Awaitable[None]] | None = None
         """Waits until all processes of this node have applied a write. Set on nodes with workers."""
 
-    # --- what requests ask
+    # --- lookups in memory
 
     def secret_of(self, access_key: str) -> str | None:
         """Return the secret of a key that may be used now, or None."""
@@ -155,7 +154,7 @@ class Directory:
         return secret
 
     def unsealed(self, key: AccessKey) -> str | None:
-        """Return the secret of a key; None if it was sealed with a store key that is lost, which the start has logged."""
+        """Return the secret of a key, or None if the store key that encrypted it is lost."""
         try:
             return self.sealer.open(key.secret, key.access_key)
         except CorruptRecord:
@@ -231,7 +230,7 @@ class Directory:
         return any(key.is_active for key in owner.keys)
 
     def policy_text(self, arn: str) -> str | None:
-        """Return the text in force of a managed policy, ready-made or of an account."""
+        """Return the default version of a built-in or customer managed policy."""
         if arn in READY_MADE:
             return READY_MADE[arn]
         policy = self.managed_policy(arn)
@@ -249,11 +248,10 @@ class Directory:
         return record if parts[5] == f"policy{record.path}{record.name}" else None
 
     def entity_with(self, entity_id: str) -> Entity | None:
-        """Return a user, a group or a role by its id."""
         return self._by_id.get(entity_id)
 
     def role(self, account_id: str, name: str) -> Role | None:
-        """Return a role by the number of its account, or None."""
+        """Return a role by account ID and name, or None."""
         account = self.account_numbered(account_id)
         record = None if account is None else self._records.get(item_key(account, Kind.ROLE, name))
         if account is None or not isinstance(record, Entity):
@@ -261,7 +259,7 @@ class Directory:
         return Role(account, record)
 
     def role_caller(self, account: CanonicalId, name: str, session: str) -> Caller | None:
-        """Return a session of a role with the rights that the role has now; None for a role that is gone."""
+        """Return a role session with the role's current permissions, or None if the role no longer exists."""
         role = self._records.get(item_key(account, Kind.ROLE, name))
         if not isinstance(role, Entity):
             return None
@@ -270,19 +268,19 @@ class Directory:
             path=role.path,
             role_id=role.entity_id,
             tags=role.tags,
-            policies=tuple(map(compiled_policy, self._texts(role))),
+            policies=self._compiled(role),
             boundary=self._boundary(role),
         )
 
     def user_caller(self, account: CanonicalId, name: str) -> Caller | None:
-        """Return a user by name, with or without a key; None for one that is not there."""
+        """Return the caller for a user, which need not have a key, or None if there is no such user."""
         user = self._records.get(item_key(account, Kind.USER, name))
         if not isinstance(user, Entity):
             return None
         return self._caller(_Holder(account, user, AccessKey(name, b"", user.created)))
 
     def account_caller(self, name: str) -> Caller | None:
-        """Return an account that was made at run time, by name."""
+        """Return the caller for an account that was created at run time."""
         account = account_named(name)
         record = self._records.get(item_key(account, Kind.ACCOUNT, name))
         if not isinstance(record, Account):
@@ -290,17 +288,17 @@ class Directory:
         return self._caller(_Holder(account, record, AccessKey(name, b"", record.created)))
 
     def account_numbered(self, account_id: str) -> CanonicalId | None:
-        """Return the account of a number, if it has users, policies or an entry of its own."""
+        """Return the canonical ID for an account ID, if the account has any IAM record."""
         return self._accounts.get(AccountId(account_id))
 
     def policies_of(self, account: CanonicalId, name: str) -> Iterator[tuple[str, str]]:
-        """Yield names and texts of everything that speaks of a user, or of a session of a role (`<role>/<session>`)."""
+        """Yield the name and text of each identity policy of a user, or of a role session (`<role>/<session>`)."""
         holder, slash, _ = name.partition("/")
         found = self._records.get(item_key(account, Kind.ROLE if slash else Kind.USER, holder))
         return self._policies(found) if isinstance(found, Entity) else iter(())
 
     def uses_of_policies(self, account: CanonicalId) -> PolicyUses:
-        """Count what policies of an account are used for, as far as it is known here."""
+        """Count the attachments and boundary uses of each managed policy in an account."""
         uses = PolicyUses(Counter(), Counter())
         for key, record in self._records.items():
             if isinstance(record, Entity) and key.startswith(f"{PREFIX}{account}/"):
@@ -309,7 +307,7 @@ class Directory:
         return uses
 
     def provider(self, account_id: str, issuer: str) -> tuple[CanonicalId, Provider] | None:
-        """Return an issuer of tokens that an account has, by its URL."""
+        """Return an account's OIDC provider by its URL."""
         account = self.account_numbered(account_id)
         if account is None:
             return None
@@ -319,7 +317,7 @@ class Directory:
         return account, record
 
     def providers(self, account: CanonicalId) -> Sequence[Provider]:
-        """Return the issuers of tokens that an account has, as far as they are known here."""
+        """Return the OIDC providers of an account."""
         begin = item_key(account, Kind.PROVIDER)
         return [
             record
@@ -348,7 +346,7 @@ class Directory:
         )
 
     def shares(self, account: CanonicalId) -> Sequence[Share]:
-        """Return what is shared in an account, in the order in which it was."""
+        """Return the share links of an account, oldest first."""
         begin = item_key(account, Kind.SHARE)
         found = [
             record
@@ -364,10 +362,10 @@ class Directory:
             return None
         return holder.account, holder.record
 
-    # --- keeping up
+    # --- following the control store
 
     async def follow(self) -> None:
-        """Keep up with the control store until cancelled."""
+        """Watch the control store until cancelled."""
         await self._view.follow()
 
     async def loaded(self) -> None:
@@ -378,15 +376,15 @@ class Directory:
         """Return when this process has applied a write."""
         await self._view.wait_for(write)
 
-    def _take(self, change: Change) -> None:
-        """Note one change. Rights may follow from any of them, so all are worked out anew when they are asked for."""
+    def _apply(self, change: Change) -> None:
+        """Apply one change. Any change can affect permissions, so all cached callers are dropped."""
         account, kind = kind_of(change.key)
         if kind is None:
-            return  # of a newer version
+            return  # written by a newer release
         self._accounts[account_id_of(account)] = account
         before = self._records.pop(change.key, None)
         if isinstance(before, _KeyRecord):
-            self._forget(before)
+            self._unindex(before)
         self._callers.clear()
         if kind is Kind.ACCOUNT:
             self._quotas.pop(account, None)
@@ -403,9 +401,9 @@ class Directory:
                 self._quotas[account] = record.quota
         if isinstance(record, _KeyRecord):
             for key in record.keys:
-                self._remember(_Holder(account, record, key))
+                self._index_key(_Holder(account, record, key))
 
-    def _remember(self, holder: _Holder) -> None:
+    def _index_key(self, holder: _Holder) -> None:
         """Index a key. If concurrent requests chose the same ID for different owners, the earlier key wins."""
         access_key = holder.key.access_key
         other = self._holders.get(access_key)
@@ -413,8 +411,8 @@ class Directory:
             self._holders[access_key] = holder
             self._secrets.pop(access_key, None)
 
-    def _forget(self, record: _KeyRecord) -> None:
-        """Drop what was remembered of a record; one that has got another name since keeps its keys."""
+    def _unindex(self, record: _KeyRecord) -> None:
+        """Remove a record from the indexes. Entries that already point to its renamed successor stay."""
         if isinstance(record, Entity) and self._by_id.get(record.entity_id) is record:
             del self._by_id[record.entity_id]
         for key in record.keys:
@@ -423,10 +421,10 @@ class Directory:
                 del self._holders[key.access_key]
                 self._secrets.pop(key.access_key, None)
 
-    # --- rights
+    # --- permissions
 
     def _sharer(self, account: CanonicalId, share: Share) -> Caller | None:
-        """Return who shared an object, with no right but to read it; None for somebody who is gone."""
+        """Return the caller of a share link, or None if its owner no longer exists."""
         owner: Caller | None
         if share.owner_id:
             user = self._by_id.get(share.owner_id)
@@ -452,7 +450,7 @@ class Directory:
             path=user.path,
             user_id=user.entity_id,
             tags=user.tags,
-            policies=tuple(map(compiled_policy, self._texts(user))),
+            policies=self._compiled(user),
             boundary=self._boundary(user),
         )
 
@@ -475,11 +473,11 @@ class Directory:
             return None
         return compiled_policy(self.policy_text(holder.boundary) or _NOTHING)
 
-    def _texts(self, holder: Entity) -> Iterator[str]:
-        return (text for _, text in self._policies(holder))
+    def _compiled(self, holder: Entity) -> tuple[Policy, ...]:
+        return tuple(compiled_policy(text) for _, text in self._policies(holder))
 
     def _policies(self, user: Entity) -> Iterator[tuple[str, str]]:
-        """Yield names and texts of all policies of a user and his groups, or of a role."""
+        """Yield the name and text of each policy of a role, or of a user and its groups."""
         for holder in (user, *map(self._by_id.get, user.groups)):
             if holder is None or holder.is_disabled:
                 continue
@@ -489,50 +487,43 @@ class Directory:
                 if text is not None:
                     yield arn, text
 
-    # --- changing
+    # --- reads and writes of the control store
 
     async def load(
         self, account: CanonicalId, kind: Kind, name: str
     ) -> LoadedEntity[Entity] | None:
-        """Return a user or a group as it is now."""
-        item = await self._control.get(item_key(account, kind, name))
-        return None if item is None else LoadedEntity(ENTITIES.decode(item.value), item.revision)
+        """Read a user, group or role."""
+        return await self._load(ENTITIES, item_key(account, kind, name))
 
     async def load_policy(
         self, account: CanonicalId, name: str
     ) -> LoadedEntity[ManagedPolicy] | None:
-        """Return a managed policy as it is now."""
-        item = await self._control.get(item_key(account, Kind.POLICY, name))
-        return None if item is None else LoadedEntity(POLICIES.decode(item.value), item.revision)
+        return await self._load(POLICIES, item_key(account, Kind.POLICY, name))
 
     async def load_account(self, name: str) -> LoadedEntity[Account] | None:
-        """Return an account as it is now."""
-        item = await self._control.get(item_key(account_named(name), Kind.ACCOUNT, name))
-        return None if item is None else LoadedEntity(ACCOUNTS.decode(item.value), item.revision)
+        return await self._load(ACCOUNTS, item_key(account_named(name), Kind.ACCOUNT, name))
 
     async def load_provider(self, account: CanonicalId, name: str) -> LoadedEntity[Provider] | None:
-        """Return an issuer of tokens as it is now."""
-        item = await self._control.get(item_key(account, Kind.PROVIDER, name))
-        return None if item is None else LoadedEntity(PROVIDERS.decode(item.value), item.revision)
+        return await self._load(PROVIDERS, item_key(account, Kind.PROVIDER, name))
 
     async def load_share(self, account: CanonicalId, name: str) -> LoadedEntity[Share] | None:
-        """Return a share as it is now."""
-        item = await self._control.get(item_key(account, Kind.SHARE, name))
-        return None if item is None else LoadedEntity(SHARES.decode(item.value), item.revision)
+        return await self._load(SHARES, item_key(account, Kind.SHARE, name))
 
     async def load_service_account(
         self, account: CanonicalId, access_key: str
     ) -> LoadedEntity[ServiceAccount] | None:
-        """Return a service account as it is now, ignoring the case of its access key."""
-        item = await self._control.get(item_key(account, Kind.SERVICE_ACCOUNT, access_key))
-        if item is None:
-            return None
-        return LoadedEntity(SERVICE_ACCOUNTS.decode(item.value), item.revision)
+        """Read a service account, ignoring the case of its access key."""
+        return await self._load(
+            SERVICE_ACCOUNTS, item_key(account, Kind.SERVICE_ACCOUNT, access_key)
+        )
+
+    async def _load(self, codec: RecordCodec[Thing], key: str) -> LoadedEntity[Thing] | None:
+        item = await self._control.get(key)
+        return None if item is None else LoadedEntity(codec.decode(item.value), item.revision)
 
     async def list_service_accounts(
         self, account: CanonicalId
     ) -> Sequence[LoadedEntity[ServiceAccount]]:
-        """Return all service accounts of an account and its users."""
         items = await self._items(account, Kind.SERVICE_ACCOUNT)
         return [LoadedEntity(SERVICE_ACCOUNTS.decode(one.value), one.revision) for one in items]
 
@@ -542,20 +533,19 @@ class Directory:
             if record.owner_id == owner_id:
                 await self.remove(account, Kind.SERVICE_ACCOUNT, record.name, revision)
 
-    async def list(self, account: CanonicalId, kind: Kind) -> Iterable[Entity]:
-        """Return all users or groups of an account, in order of name."""
+    async def list(self, account: CanonicalId, kind: Kind) -> Sequence[Entity]:
+        """Return all users, groups or roles of an account, in order of name."""
         return [ENTITIES.decode(item.value) for item in await self._items(account, kind)]
 
-    async def list_policies(self, account: CanonicalId) -> Iterable[ManagedPolicy]:
+    async def list_policies(self, account: CanonicalId) -> Sequence[ManagedPolicy]:
         """Return all managed policies of an account, in order of name."""
         return [POLICIES.decode(item.value) for item in await self._items(account, Kind.POLICY)]
 
     async def list_providers(self, account: CanonicalId) -> Sequence[Provider]:
-        """Return all issuers of tokens of an account."""
         return [PROVIDERS.decode(item.value) for item in await self._items(account, Kind.PROVIDER)]
 
     async def save(self, account: CanonicalId, kind: Kind, record: Record, revision: int) -> None:
-        """Write a record whose last revision was this one, 0 for a new one. Raises `ConcurrentModification`."""
+        """Write a record if it still has this revision, which is 0 for a new one. Raises `ConcurrentModification`."""
         key = item_key(account, kind, record.name)
         value = _CODECS[kind].encode(record)
         if len(value) > VALUE_BYTES_MAX:
@@ -568,8 +558,16 @@ class Directory:
         if self.propagate is not None:
             await self.propagate(Write(key, written))
 
+    async def update(
+        self, account: CanonicalId, kind: Kind, held: LoadedEntity[Thing], **changes: object
+    ) -> Thing:
+        """Change fields of a loaded record and return the result. Raises `ConcurrentModification`."""
+        changed = msgspec.structs.replace(held.record, **changes)
+        await self.save(account, kind, changed, held.revision)
+        return changed
+
     async def remove(self, account: CanonicalId, kind: Kind, name: str, revision: int) -> None:
-        """Remove a record whose last revision was this one. Raises `ConcurrentModification`."""
+        """Remove a record if it still has this revision. Raises `ConcurrentModification`."""
         key = item_key(account, kind, name)
         if not await self._control.delete(key, expected_revision=revision):
             raise _changed(name)
@@ -592,7 +590,7 @@ class Directory:
 
 
 _NOTHING = '{"Statement":{"Effect":"Deny","Action":"*","Resource":"*"}}'
-"""A boundary that is gone allows nothing."""
+"""Stands in for a permissions boundary that was deleted."""
 
 
 def _changed(name: str) -> ConcurrentModification:
@@ -625,5 +623,5 @@ def _reading_only(share: Share) -> str:
 
 @lru_cache(maxsize=4096)
 def compiled_policy(text: str) -> Policy:
-    """Compile a policy that was judged when it came."""
+    """Compile a policy that was validated when it was stored."""
     return compile_identity_policy(text.encode())

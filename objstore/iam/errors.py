@@ -23,14 +23,14 @@ __all__ = [
 
 
 class QueryRefusal(ObjstoreError):
-    """A refusal with its own code and status; always raised with a text."""
+    """An IAM or STS error with its own code and status. It is always raised with a message."""
 
     code: ClassVar[str] = ""
     status: ClassVar[int] = 400
 
 
 class ValidationError(QueryRefusal):
-    """A parameter is missing or cannot be."""
+    """A parameter is missing or invalid."""
 
     code = "ValidationError"
 
@@ -40,13 +40,13 @@ class InvalidSecretKey(ValidationError):
 
 
 class InvalidInput(QueryRefusal):
-    """Parameters that do not fit together."""
+    """A value or a combination of parameters is not allowed."""
 
     code = "InvalidInput"
 
 
 class MalformedPolicyDocument(QueryRefusal):
-    """A policy does not fit its language."""
+    """A policy document is invalid."""
 
     code = "MalformedPolicyDocument"
 
@@ -58,7 +58,7 @@ class PackedPolicyTooLarge(QueryRefusal):
 
 
 class NoSuchEntity(QueryRefusal):
-    """What is named is not there."""
+    """The named record does not exist."""
 
     code = "NoSuchEntity"
     status = 404
@@ -72,28 +72,28 @@ class EntityAlreadyExists(QueryRefusal):
 
 
 class DeleteConflict(QueryRefusal):
-    """Something still hangs on it."""
+    """Other records still depend on the one to delete."""
 
     code = "DeleteConflict"
     status = 409
 
 
 class Denied(QueryRefusal):
-    """No policy allows it."""
+    """The caller is not authorized."""
 
     code = "AccessDenied"
     status = 403
 
 
 class LimitExceeded(QueryRefusal):
-    """More than there may be."""
+    """A quota would be exceeded."""
 
     code = "LimitExceeded"
     status = 409
 
 
 class ConcurrentModification(QueryRefusal):
-    """Somebody else changes it at this moment."""
+    """Another request has changed the record since it was read."""
 
     code = "ConcurrentModification"
     status = 409

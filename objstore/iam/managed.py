@@ -2,21 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
-
-import msgspec
 
 from objstore.iam.attachments import size_of
 from objstore.iam.builtin_policies import READY_MADE
-from objstore.iam.call import Answer, IamCall, encoded
+from objstore.iam.call import Answer, IamCall, encoded, tag_elements
 from objstore.iam.directory import Directory, PolicyUses
 from objstore.iam.documents import identity_policy_text
-from objstore.iam.errors import (
-    DeleteConflict,
-    EntityAlreadyExists,
-    LimitExceeded,
-    NoSuchEntity,
-)
+from objstore.iam.errors import DeleteConflict, EntityAlreadyExists, LimitExceeded, NoSuchEntity
 from objstore.iam.lookup import find_policy
 from objstore.iam.paging import page_of
 from objstore.iam.records import Entity, Kind, ManagedPolicy, PolicyVersion
@@ -40,13 +34,12 @@ _VERSION_KEY_BASE: Final = 10**18 - 1
 
 
 class PolicyActions:
-    """The actions of IAM whose subject is a managed policy."""
+    """The IAM actions on managed policies."""
 
     def __init__(self, directory: Directory) -> None:
         self._directory = directory
 
     async def create_policy(self, call: IamCall) -> Answer:
-        """Make a policy with its first text."""
         name = call.parameters.name("PolicyName")
         policy = ManagedPolicy(
             name=name,
@@ -65,7 +58,6 @@ class PolicyActions:
         return {"Policy": self._element(call, policy)}
 
     async def get_policy(self, call: IamCall) -> Answer:
-        """Describe a policy."""
         arn = call.parameters.text("PolicyArn")
         if arn in READY_MADE:
             return {"Policy": _ready_made(arn, self._directory.uses_of_policies(call.account))}
@@ -94,7 +86,6 @@ class PolicyActions:
         return page_of(call, "Policies", keyed)
 
     async def delete_policy(self, call: IamCall) -> Answer:
-        """Remove a policy that nobody has and that has one text."""
         held = await find_policy(self._directory, call)
         arn = call.parameters.text("PolicyArn")
         holders = [one for kind in await self._holders(call) for one in kind]
@@ -136,7 +127,6 @@ class PolicyActions:
     # --- versions
 
     async def create_policy_version(self, call: IamCall) -> Answer:
-        """Add a text, and put it in force if the request says so."""
         held = await find_policy(self._directory, call)
         policy, text = held.record, managed_policy_text(call)
         if len(policy.versions) >= VERSIONS_MAX:
@@ -146,23 +136,23 @@ class PolicyActions:
             )
         version = PolicyVersion(policy.newest + 1, text, call.now)
         is_default = call.parameters.flag("SetAsDefault")
-        changed = msgspec.structs.replace(
-            policy,
+        changed = await self._directory.update(
+            call.account,
+            Kind.POLICY,
+            held,
             versions=(*policy.versions, version),
             newest=version.number,
             default=version.number if is_default else policy.default,
         )
-        await self._directory.save(call.account, Kind.POLICY, changed, held.revision)
         return {"PolicyVersion": _version_element(changed, version, with_text=False)}
 
     async def get_policy_version(self, call: IamCall) -> Answer:
-        """Return one text."""
         policy = await self._any_policy(call)
         version = _version(call, policy)
         return {"PolicyVersion": _version_element(policy, version, with_text=True)}
 
     async def list_policy_versions(self, call: IamCall) -> Answer:
-        """List the texts, newest first."""
+        """The newest version comes first."""
         policy = await self._any_policy(call)
         versions = [
             (f"{_VERSION_KEY_BASE - one.number}", _version_element(policy, one, with_text=False))
@@ -171,25 +161,21 @@ class PolicyActions:
         return page_of(call, "Versions", versions)
 
     async def set_default_policy_version(self, call: IamCall) -> Answer:
-        """Put another text in force."""
         held = await find_policy(self._directory, call)
         number = _version(call, held.record).number
-        changed = msgspec.structs.replace(held.record, default=number)
-        await self._directory.save(call.account, Kind.POLICY, changed, held.revision)
+        await self._directory.update(call.account, Kind.POLICY, held, default=number)
         return {}
 
     async def delete_policy_version(self, call: IamCall) -> Answer:
-        """Remove a text that is not in force."""
         held = await find_policy(self._directory, call)
         gone = _version(call, held.record)
         if gone.number == held.record.default:
             raise DeleteConflict("Cannot delete the default version of a policy.")
         left = tuple(one for one in held.record.versions if one is not gone)
-        changed = msgspec.structs.replace(held.record, versions=left)
-        await self._directory.save(call.account, Kind.POLICY, changed, held.revision)
+        await self._directory.update(call.account, Kind.POLICY, held, versions=left)
         return {}
 
-    # --- what they share
+    # --- helpers
 
     async def _any_policy(self, call: IamCall) -> ManagedPolicy:
         """Return the built-in or own policy that the request names. Raises `NoSuchEntity`."""
@@ -198,10 +184,10 @@ class PolicyActions:
             return (await find_policy(self._directory, call)).record
         return ManagedPolicy("", "", Instant(0), (PolicyVersion(1, text, Instant(0)),))
 
-    async def _holders(self, call: IamCall) -> list[list[Entity]]:
+    async def _holders(self, call: IamCall) -> list[Sequence[Entity]]:
         """Return users, groups and roles of the account."""
         kinds = (Kind.USER, Kind.GROUP, Kind.ROLE)
-        return [list(await self._directory.list(call.account, kind)) for kind in kinds]
+        return [await self._directory.list(call.account, kind) for kind in kinds]
 
     def _element(self, call: IamCall, policy: ManagedPolicy) -> Answer:
         return _shown(call, policy, self._directory.uses_of_policies(call.account))
@@ -226,7 +212,7 @@ def _shown(call: IamCall, policy: ManagedPolicy, uses: PolicyUses) -> Answer:
         "Description": policy.description,
         "CreateDate": iso_date(policy.created),
         "UpdateDate": iso_date(policy.versions[-1].created),
-        "Tags": [{"Key": key, "Value": value} for key, value in policy.tags],
+        "Tags": tag_elements(policy.tags),
     }
 
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Any
 
-from objstore.iam.call import Answer, IamCall
-from objstore.iam.records import Entity
+from objstore.iam.call import Answer, IamCall, entity_element
+from objstore.iam.records import Entity, Kind
 
 __all__ = ["entities_of", "page_of"]
 
@@ -33,13 +33,9 @@ def _position(key: str) -> tuple[str, str]:
     return key.lower(), key
 
 
-def entities_of(
-    call: IamCall,
-    element: str,
-    entities: Iterable[Entity],
-    describe: Callable[[IamCall, Entity], Answer],
-) -> Answer:
-    """Return one page of users, groups or roles, of those below a path where the request names one."""
+def entities_of(call: IamCall, kind: Kind, entities: Iterable[Entity]) -> Answer:
+    """Return one page of the users, groups or roles that match the request's `PathPrefix`."""
     prefix = call.parameters.path_prefix()
-    found = [(one.name, describe(call, one)) for one in entities if one.path.startswith(prefix)]
-    return page_of(call, element, found)
+    found = [one for one in entities if one.path.startswith(prefix)]
+    elements = [(one.name, entity_element(call, kind, one)) for one in found]
+    return page_of(call, f"{kind.value.capitalize()}s", elements)

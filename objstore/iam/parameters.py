@@ -53,22 +53,20 @@ class Parameters:
                 self.name(name)  # An empty name must not fall back to the caller.
 
     def get(self, name: str) -> str | None:
-        """Return a value, or None where it was not sent."""
         return self._values.get(name)
 
     def names(self) -> Iterable[str]:
-        """Return the names of all parameters that were sent."""
         return self._values.keys()
 
     def text(self, name: str) -> str:
-        """Return a value that has to be there."""
+        """Return a required parameter."""
         value = self._values.get(name)
         if not value:
             raise ValidationError(f"The request must contain the parameter {name}.")
         return value
 
     def name(self, name: str) -> str:
-        """Return the name of something."""
+        """Return a required name, after checking its characters."""
         value = self.text(name)
         if _NAME.fullmatch(value) is None:
             raise ValidationError(
@@ -105,23 +103,16 @@ class Parameters:
         return prefix
 
     def path(self, name: str = "Path", default: str = "/") -> str:
-        """Return a path."""
         path = self._values.get(name, default)
         if _PATH.fullmatch(path) is None:
             raise ValidationError("The specified value for path is invalid.")
         return path
 
-    def members(self, name: str) -> list[str]:
-        """Return a list."""
+    def members(self, name: str, field: str = "") -> list[str]:
+        """Return the values of a list parameter, or one field of each of its elements."""
         found: list[str] = []
-        while (value := self._values.get(f"{name}.member.{len(found) + 1}")) is not None:
-            found.append(value)
-        return found
-
-    def nested(self, name: str, member: str) -> list[str]:
-        """Return one member of each element of a list."""
-        found: list[str] = []
-        while (value := self._values.get(f"{name}.member.{len(found) + 1}.{member}")) is not None:
+        suffix = f".{field}" if field else ""
+        while (value := self._values.get(f"{name}.member.{len(found) + 1}{suffix}")) is not None:
             found.append(value)
         return found
 
@@ -139,7 +130,7 @@ class Parameters:
         return tuple(tags)
 
     def page(self) -> tuple[str, int]:
-        """Return after which name a listing goes on, and how many items it may have."""
+        """Return the marker and the page size of a list action."""
         text = self._values.get("MaxItems", str(_PAGE_ITEMS))
         if not text.isdecimal() or not 1 <= int(text) <= PAGE_ITEMS_MAX:
             raise ValidationError(f"MaxItems must be a number from 1 to {PAGE_ITEMS_MAX}.")

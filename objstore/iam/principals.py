@@ -20,15 +20,15 @@ _SESSION: Final = re.compile(r"arn:aws:sts::([0-9]{12}):(assumed-role)(/)([^/]+)
 
 
 class PrincipalIds:
-    """Knows who bears a name."""
+    """Resolves principal ARNs to IDs and back."""
 
     def __init__(self, directory: Directory) -> None:
         self._directory = directory
 
     async def of(self, policy: Policy, home: CanonicalId) -> tuple[tuple[str, str], ...]:
-        """Return names and ids of the users and roles that a policy means; `home` is the account whose policy it is.
+        """Return the ARN and ID of each user and role that a policy of the account `home` names.
 
-        Raises `MalformedPolicy` for one that an account of this store does not have (s3 rule 6.3.1).
+        Raises `MalformedPolicy` if one of them is missing from an account of this store (s3 rule 6.3.1).
         """
         found = []
         for name in sorted(names_in(policy)):
@@ -40,12 +40,12 @@ class PrincipalIds:
         return tuple(found)
 
     async def shown(self, text: str, ids: Iterable[tuple[str, str]], home: CanonicalId) -> str:
-        """Return a policy with the names of today, and with the ids of those who are gone."""
+        """Return a policy with the current names of its principals, and with the IDs of deleted ones."""
         names = {name: await self._name_of(name, bearer, home) for name, bearer in ids}
         return renamed(text, {old: new for old, new in names.items() if old != new})
 
     async def _id_of(self, name: str, home: CanonicalId) -> str | None:
-        """Return the id behind an ARN: empty for accounts and what is elsewhere, None for whom an account here does not have."""
+        """Return the ID for an ARN: empty for accounts and foreign principals, None if a local account lacks the principal."""
         found = _BEARER.fullmatch(name) or _SESSION.fullmatch(name)
         if found is None:
             return ""

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-import msgspec
-
 from objstore.iam.call import Answer, Handler, IamCall, tag_elements
 from objstore.iam.claims import is_reserved_issuer
 from objstore.iam.directory import Directory, LoadedEntity
@@ -32,14 +30,13 @@ _CLIENTS_MAX: Final = 100
 
 
 class ProviderActions:
-    """Providers are of root's account alone: the server sends requests to the addresses that they name."""
+    """Only the root account may have providers, because the server sends requests to their addresses."""
 
     def __init__(self, directory: Directory, home: CanonicalId) -> None:
         self._directory = directory
         self._home = home
 
     def actions(self) -> Mapping[str, Handler]:
-        """Return the handlers by the names of their actions."""
         tags = TagActions(self._directory, Kind.PROVIDER, "OpenIDConnectProvider", self._held)
         return {
             "CreateOpenIDConnectProvider": self._create,
@@ -53,7 +50,6 @@ class ProviderActions:
         }
 
     async def _create(self, call: IamCall) -> Answer:
-        """Take tokens of an issuer from now on."""
         if call.account != self._home:
             raise Denied("Only the root account can have OpenID Connect providers.")
         url = call.parameters.text("Url")
@@ -77,7 +73,6 @@ class ProviderActions:
         return {"OpenIDConnectProviderArn": arn, "Tags": tag_elements(provider.tags)}
 
     async def _get(self, call: IamCall) -> Answer:
-        """Describe a provider."""
         provider = (await self._held(call)).record
         return {
             "Url": provider.url.removeprefix("https://"),
@@ -88,19 +83,16 @@ class ProviderActions:
         }
 
     async def _list(self, call: IamCall) -> Answer:
-        """List the providers of the account."""
         found = await self._directory.list_providers(call.account)
         arns = [{"Arn": provider_arn(call.account_id, provider.name)} for provider in found]
         return {"OpenIDConnectProviderList": arns}
 
     async def _delete(self, call: IamCall) -> Answer:
-        """Take no more tokens of an issuer."""
         held = await self._held(call)
         await self._directory.remove(call.account, Kind.PROVIDER, held.record.name, held.revision)
         return {}
 
     async def _add_client(self, call: IamCall) -> Answer:
-        """Take tokens that the issuer made for one more program."""
         held = await self._held(call)
         provider, client = held.record, call.parameters.text("ClientID")
         if client in provider.client_ids:
@@ -114,13 +106,12 @@ class ProviderActions:
         )
 
     async def _remove_client(self, call: IamCall) -> Answer:
-        """Take no more tokens for a program."""
         held, gone = await self._held(call), call.parameters.text("ClientID")
         kept = tuple(client for client in held.record.client_ids if client != gone)
         return await self._save(call, held, client_ids=kept)
 
     async def _update_thumbprints(self, call: IamCall) -> Answer:
-        """Note thumbprints. Certificates are judged by the authorities of this machine."""
+        """Thumbprints are only stored. Certificates are verified against the system's trusted CAs."""
         thumbprints = tuple(call.parameters.members("ThumbprintList"))
         return await self._save(call, await self._held(call), thumbprints=thumbprints)
 
@@ -136,8 +127,7 @@ class ProviderActions:
         return held
 
     async def _save(self, call: IamCall, held: LoadedEntity[Provider], **changes: object) -> Answer:
-        changed = msgspec.structs.replace(held.record, **changes)
-        await self._directory.save(call.account, Kind.PROVIDER, changed, held.revision)
+        await self._directory.update(call.account, Kind.PROVIDER, held, **changes)
         return {}
 
 

@@ -46,7 +46,7 @@ _ACCOUNT_DIGITS: Final = 12
 
 
 class Kind(Enum):
-    """What has a name in an account; the value is how ARNs call it."""
+    """The kinds of records. A value is the resource type in ARNs."""
 
     USER = "user"
     GROUP = "group"
@@ -77,21 +77,21 @@ class Entity(msgspec.Struct, frozen=True, array_like=True):
     created: Instant
     path: str = "/"
     inline: tuple[tuple[str, str], ...] = ()
-    """Names and texts of its own policies."""
+    """The name and text of each inline policy."""
     attached: tuple[str, ...] = ()
     """ARNs of managed policies."""
     tags: Tags = ()
     boundary: str = ""
-    """ARN of the policy that limits all others."""
+    """The ARN of the permissions boundary."""
     keys: tuple[AccessKey, ...] = ()
     groups: tuple[str, ...] = ()
-    """Ids of the groups that a user is in."""
+    """The IDs of a user's groups."""
     trust: str = ""
-    """Of a role: the policy that says who may take it."""
+    """A role's trust policy."""
     description: str = ""
     session_s_max: int = 3600
     trust_ids: tuple[tuple[str, str], ...] = ()
-    """Users and roles that `trust` names, with the ids that they had when it came."""
+    """The users and roles that `trust` names, with their IDs at the time it was stored."""
     is_disabled: bool = False
     """Of a group: its policies do not apply to its members."""
 
@@ -102,7 +102,7 @@ class Entity(msgspec.Struct, frozen=True, array_like=True):
 
 
 class PolicyVersion(msgspec.Struct, frozen=True, array_like=True):
-    """One text of a managed policy."""
+    """One version of a managed policy."""
 
     number: int
     text: str
@@ -110,7 +110,7 @@ class PolicyVersion(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ManagedPolicy(msgspec.Struct, frozen=True, array_like=True):
-    """A policy with a name of its own."""
+    """A customer managed policy."""
 
     name: str
     policy_id: str
@@ -121,60 +121,60 @@ class ManagedPolicy(msgspec.Struct, frozen=True, array_like=True):
     description: str = ""
     tags: Tags = ()
     newest: int = 1
-    """No number comes twice, also after its text was removed."""
+    """The highest version number so far. Numbers are never reused."""
 
     @property
     def text(self) -> str:
-        """What is in force."""
+        """The document of the default version."""
         return next(one.text for one in self.versions if one.number == self.default)
 
 
 class Account(msgspec.Struct, frozen=True, array_like=True):
-    """A tenant, with buckets, users and policies of his own."""
+    """A tenant, with its own buckets, users and policies."""
 
     name: str
     created: Instant
     keys: tuple[AccessKey, ...] = ()
-    """They may do everything in the account. Those of the settings are not among them."""
+    """Keys with full access to the account, besides those in the settings."""
     quota: Quota | None = None
-    """Of all its buckets together."""
+    """The limit for all of its buckets together."""
     is_of_settings: bool = False
-    """Its keys end when the settings have it no more."""
+    """Whether its keys stop working when the account is removed from the settings."""
 
 
 class Provider(msgspec.Struct, frozen=True, array_like=True):
-    """An issuer of OpenID Connect whose tokens are taken."""
+    """An OIDC provider whose tokens are accepted."""
 
     name: str
     """Its URL without the scheme."""
     url: str
     created: Instant
     client_ids: tuple[str, ...] = ()
-    """For whom a token must have been made."""
+    """The accepted audiences."""
     thumbprints: tuple[str, ...] = ()
-    """Shown as they were given."""
+    """Stored and returned, but not checked."""
     tags: Tags = ()
     client_versions: tuple[tuple[str, str], ...] = ()
     """A random ID for each client ID that was added later, so that adding one again does not revive its sessions."""
 
 
 class Share(msgspec.Struct, frozen=True, array_like=True):
-    """An object that whoever has a link may read, as long as the one who shared it may."""
+    """A share link: any holder may read the object for as long as the link's owner may."""
 
     name: str
-    """What a person revokes it by."""
+    """The ID by which the link is revoked."""
     created: Instant
     expires: Instant
     bucket: str
     key: ObjectKey
     version_id: str | None
-    """None for whatever is current."""
+    """None for the current version."""
     owner: str
-    """The name of who shared it."""
+    """The name of the user or account that created the link."""
     owner_id: str
     """The id of that user; empty for the account itself."""
     keys: tuple[AccessKey, ...]
-    """The one that the link is signed with. Nobody sees its secret."""
+    """The key that signs the link. Its secret is never shown."""
     parent: str = ""
     """The access key that created the link; empty in links of older versions."""
     parent_fingerprint: str = ""
@@ -211,12 +211,12 @@ SERVICE_ACCOUNTS: Final = RecordCodec(ServiceAccount, version=1)
 
 
 def item_key(account: CanonicalId, kind: Kind, name: str = "") -> str:
-    """Return the key of an item, or what those of one kind begin with. Two names that differ in case only are one."""
+    """Return the control store key of a record, or without a name the prefix of its kind. Names are case insensitive."""
     return f"{PREFIX}{account}/{kind.value}/{name.lower()}"
 
 
 def kind_of(key: str) -> tuple[CanonicalId, Kind | None]:
-    """Return account and kind that a key tells; None for a kind that a newer version knows."""
+    """Return the account and kind in a key. The kind is None if only a newer release knows it."""
     _, account, kind, _ = key.split("/", 3)
     return CanonicalId(account), _KINDS.get(kind)
 
@@ -225,7 +225,6 @@ _KINDS: Final = {kind.value: kind for kind in Kind}
 
 
 def provider_arn(account_id: str, name: str) -> str:
-    """Return the ARN of a provider."""
     return f"arn:aws:iam::{account_id}:{Kind.PROVIDER.value}/{name}"
 
 

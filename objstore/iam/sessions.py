@@ -33,26 +33,26 @@ __all__ = ["Credentials", "Session", "Sessions"]
 _PREFIX: Final = "ASIA"
 _RANDOM_LETTERS: Final = 10
 _TAG_LETTERS: Final = 6
-"""By these a made-up key is told from one of ours without asking anybody."""
+"""The length of a MAC in the access key, by which a forged key is recognized without a lookup."""
 _TOKEN_CHARACTERS_MAX: Final = 6000
 """All headers of a request share 8 KiB. This leaves room for the signature and the other headers."""
 _CACHED_MAX: Final = 1024
 
 
 class Session(msgspec.Struct, frozen=True, array_like=True):
-    """What a token says."""
+    """The content of a session token."""
 
     access_key: str
     issued: Instant
     expires: Instant
     parent: str = ""
-    """The access key whose rights it has; empty for a role."""
+    """The access key whose permissions the session has; empty for a role."""
     account: CanonicalId = CanonicalId("")
     role: str = ""
     name: str = ""
-    """Of the session, for a role."""
+    """The role session name."""
     policies: tuple[str, ...] | None = None
-    """Texts of which one has to allow; None for no limit."""
+    """Session policies, one of which must allow a request; None if the session is not limited."""
     tags: Tags = ()
     role_id: str = ""
     """Another role may have got the name since; empty in tokens of older versions."""
@@ -68,7 +68,7 @@ class Session(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Credentials(NamedTuple):
-    """What a client signs with."""
+    """Temporary credentials as a client receives them."""
 
     access_key: str
     secret: str
@@ -76,7 +76,7 @@ class Credentials(NamedTuple):
 
 
 class Sessions:
-    """Issues temporary credentials, and recognises them."""
+    """Issues and verifies temporary credentials."""
 
     def __init__(
         self, sealer: Sealer, directory: Directory, parent_of: Callable[[str], Caller]
@@ -103,7 +103,7 @@ class Sessions:
         return Credentials(access_key, self._sealer.derive(access_key), token)
 
     def secret_of(self, access_key: str) -> str | None:
-        """Return the secret of a temporary key that was given out here, however long ago; None for any other key."""
+        """Return the secret of a temporary key that this store issued, even an expired one; None for any other key."""
         return self._secrets(access_key)
 
     def _derive_secret(self, access_key: str) -> str | None:
@@ -124,10 +124,7 @@ class Sessions:
         if caller is None or not all(is_intact(self._directory, one) for one in session.anchors):
             raise InvalidAccessKeyId(aws_access_key_id=access_key)
         temporary = Temporary(
-            session.issued,
-            session.expires,
-            session.anchors,
-            session.transitive_tags,
+            session.issued, session.expires, session.anchors, session.transitive_tags
         )
         caller = in_session(
             caller,

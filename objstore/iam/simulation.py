@@ -44,14 +44,13 @@ class SimulationActions:
         account_named: Callable[[str], Caller | None],
         find_version: FindVersion,
     ) -> None:
-        """Take where buckets and objects are found, and users of the settings by their names."""
+        """`account_named` returns an account from the settings."""
         self._find_version = find_version
         self._directory = directory
         self._find_bucket = find_bucket
         self._account_named = account_named
 
     async def simulate_principal_policy(self, call: IamCall) -> Answer:
-        """Judge each action on each resource."""
         parameters = call.parameters
         arn = parameters.text("PolicySourceArn")
         actions = parameters.members("ActionNames")
@@ -70,7 +69,7 @@ class SimulationActions:
         return {"EvaluationResults": results, "IsTruncated": False}
 
     def _caller(self, call: IamCall, arn: str) -> Caller:
-        """Return whose rights are asked for: a user of the caller's account; where root asks, a user of any, or an account."""
+        """Return the simulated principal: a user of the caller's account or, for root, any user or account."""
         if ":role/" in arn or ":group/" in arn or ":assumed-role/" in arn:
             raise InvalidInput("PolicySourceArn must be the ARN of a user.")
         account, name = call.account, arn.rpartition("/")[2]
@@ -90,7 +89,7 @@ class SimulationActions:
     @staticmethod
     def _context(call: IamCall) -> dict[str, tuple[str, ...]]:
         parameters, context = call.parameters, {}
-        for number, name in enumerate(parameters.nested("ContextEntries", "ContextKeyName"), 1):
+        for number, name in enumerate(parameters.members("ContextEntries", "ContextKeyName"), 1):
             values = parameters.members(f"ContextEntries.member.{number}.ContextKeyValues")
             context[name.lower()] = tuple(values)
         return context
@@ -98,7 +97,7 @@ class SimulationActions:
     async def _version(
         self, call: IamCall, bucket: BucketRecord | None, key: str
     ) -> ObjectVersion | None:
-        """Return an object that may have an owner and a list of its own. Other accounts do not learn what a bucket has."""
+        """Return the object, if it can have its own owner and ACL. Other accounts must not learn whether it exists."""
         if bucket is None or not key or not takes_acls(bucket):
             return None
         if not _may_inspect(call, bucket):

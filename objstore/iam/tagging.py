@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeAlias
 
-import msgspec
-
 from objstore.iam.call import Answer, Handler, IamCall, tag_elements
 from objstore.iam.directory import Directory, LoadedEntity
 from objstore.iam.errors import LimitExceeded
@@ -17,11 +15,11 @@ from objstore.iam.records import Kind
 __all__ = ["Find", "TagActions"]
 
 Find: TypeAlias = Callable[[IamCall], Awaitable[LoadedEntity[Any]]]
-"""Returns what a request names. Raises `NoSuchEntity`."""
+"""Returns the record that a request names. Raises `NoSuchEntity`."""
 
 
 class TagActions:
-    """The actions on tags of one kind of thing; `word` is what their names call it."""
+    """The tag actions for one kind of record. `word` is that kind in the action names."""
 
     def __init__(self, directory: Directory, kind: Kind, word: str, find: Find) -> None:
         self._directory = directory
@@ -30,7 +28,6 @@ class TagActions:
         self._find = find
 
     def actions(self) -> dict[str, Handler]:
-        """Return them under their names."""
         return {
             f"Tag{self._word}": self._tag,
             f"Untag{self._word}": self._untag,
@@ -38,7 +35,6 @@ class TagActions:
         }
 
     async def _tag(self, call: IamCall) -> Answer:
-        """Add tags, or change them."""
         held, added = await self._find(call), call.parameters.tags()
         by_key = {self._identity(tag[0]): tag for tag in (*held.record.tags, *added)}
         tags = dict(by_key.values())
@@ -47,14 +43,12 @@ class TagActions:
         return await self._save(call, held, tags)
 
     async def _untag(self, call: IamCall) -> Answer:
-        """Remove tags."""
         held = await self._find(call)
         gone = set(map(self._identity, call.parameters.members("TagKeys")))
         kept = {key: value for key, value in held.record.tags if self._identity(key) not in gone}
         return await self._save(call, held, kept)
 
     async def _list(self, call: IamCall) -> Answer:
-        """List the tags."""
         tags = tag_elements((await self._find(call)).record.tags)
         return page_of(call, "Tags", [(str(tag["Key"]), tag) for tag in tags])
 
@@ -63,6 +57,5 @@ class TagActions:
         return key.lower() if self._kind in {Kind.USER, Kind.ROLE} else key
 
     async def _save(self, call: IamCall, held: LoadedEntity[Any], tags: dict[str, str]) -> Answer:
-        changed = msgspec.structs.replace(held.record, tags=tuple(tags.items()))
-        await self._directory.save(call.account, self._kind, changed, held.revision)
+        await self._directory.update(call.account, self._kind, held, tags=tuple(tags.items()))
         return {}

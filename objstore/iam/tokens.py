@@ -81,8 +81,7 @@ class TokenActions:
             raise _denied(call, "sts:AssumeRole", arn)
         if tags and not trusts_caller(call, role, "sts:TagSession"):
             raise _denied(call, "sts:TagSession", arn)
-        transitive = call.parameters.members("TransitiveTagKeys")
-        session = _tagged(call, self._role_session(call, role, name), tags, transitive)
+        session = _tagged(call, self._role_session(call, role, name), tags)
         return self._role_credentials(session)
 
     async def assume_role_with_web_identity(self, call: IamCall) -> Answer:
@@ -100,8 +99,7 @@ class TokenActions:
             raise Denied(
                 "Not authorized to perform sts:TagSession, which the tags in the token need"
             )
-        transitive = call.parameters.members("TransitiveTagKeys")
-        session = _tagged(call, self._role_session(call, role, name), tags, transitive)
+        session = _tagged(call, self._role_session(call, role, name), tags)
         client = json.dumps([account_id, identity.issuer, identity.client_id])
         session = self._anchored(session, "client", client)
         session = replace(session, provider=identity.provider, claims=identity.claims.packed())
@@ -128,7 +126,7 @@ class TokenActions:
         """Return whether to ignore this ARN. Once the account has roles, a typo must not grant the caller's permissions."""
         if not self._ignores_unknown_roles or (_ROLE.fullmatch(arn) and self._role(arn)):
             return False
-        return not list(await self._directory.list(call.caller.identity.canonical_id, Kind.ROLE))
+        return not await self._directory.list(call.account, Kind.ROLE)
 
     def _role(self, arn: str) -> Role | None:
         """Return the role with this ARN. As in IAM, the case of its name does not matter, but its path does."""
@@ -168,7 +166,7 @@ class TokenActions:
 
     def _limited(self, call: IamCall, session: Session) -> Session:
         """Add the request's session policies: an inline one, managed ones, or none."""
-        text, arns = call.parameters.get("Policy"), call.parameters.nested("PolicyArns", "arn")
+        text, arns = call.parameters.get("Policy"), call.parameters.members("PolicyArns", "arn")
         members = {f"PolicyArns.member.{number + 1}.arn" for number in range(len(arns))}
         _refuse_unread_limits(call, _LIMITS | members)
         if text is None and not arns:
@@ -223,13 +221,11 @@ def _parse_role(arn: str) -> tuple[str, str]:
     return found[1], found[2]
 
 
-def _tagged(call: IamCall, session: Session, tags: Tags, transitive_keys: list[str]) -> Session:
+def _tagged(call: IamCall, session: Session, tags: Tags) -> Session:
     """Add session tags, and the transitive tags of the calling session, which cannot be overridden."""
     inherited = () if call.caller.temporary is None else call.caller.temporary.transitive_tags
-    fixed, passed_on = (
-        {key.lower() for key, _ in inherited},
-        {key.lower() for key in transitive_keys},
-    )
+    fixed = {key.lower() for key, _ in inherited}
+    passed_on = {key.lower() for key in call.parameters.members("TransitiveTagKeys")}
     for key, _ in tags:
         if key.lower() in fixed:
             raise ValidationError(f"The session tag {key} is inherited and cannot be set again.")

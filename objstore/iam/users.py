@@ -6,11 +6,11 @@ import hmac
 import re
 import secrets
 import string
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
-from objstore.iam.call import Answer, IamCall, attachable, group_element, user_element
+from objstore.iam.call import Answer, IamCall, attachable, entity_element
 from objstore.iam.directory import Directory, LoadedEntity
 from objstore.iam.errors import (
     DeleteConflict,
@@ -31,6 +31,8 @@ __all__ = [
     "KEYS_MAX",
     "UserActions",
     "chosen_key",
+    "named_key",
+    "new_entity",
     "new_id",
     "new_key",
     "new_secret",
@@ -39,7 +41,7 @@ __all__ = [
 ]
 
 KEYS_MAX: Final = 2
-"""Of a user: the second one is there to change the first."""
+"""Per user. The second key allows rotation."""
 GROUPS_MAX: Final = 10
 _ID_LETTERS: Final = string.ascii_uppercase + "234567"
 _SECRET_LETTERS: Final = string.ascii_letters + string.digits
@@ -50,19 +52,18 @@ _STATUS: Final = {"Active": True, "Inactive": False}
 
 
 def new_id(prefix: str, length: int = 17) -> str:
-    """Return a fresh id in the form of AWS."""
+    """Return a random ID in the format of AWS."""
     return prefix + "".join(secrets.choice(_ID_LETTERS) for _ in range(length))
 
 
 def new_key(directory: Directory, now: Instant) -> tuple[AccessKey, str]:
-    """Return a fresh key, and the secret that is shown this once."""
+    """Return a random access key and its plaintext secret."""
     access_key = new_id("AKIA", 16)
     secret = new_secret()
     return AccessKey(access_key, directory.sealer.seal(secret, access_key), now), secret
 
 
 def new_secret() -> str:
-    """Return a random secret key."""
     return "".join(secrets.choice(_SECRET_LETTERS) for _ in range(40))
 
 
@@ -101,58 +102,58 @@ def with_status(directory: Directory, key: AccessKey, *, is_active: bool) -> Acc
     return msgspec.structs.replace(changed, secret=directory.sealer.seal(secret, key.access_key))
 
 
+def named_key(call: IamCall, owner: Entity | Account) -> AccessKey:
+    """Return the owner's key that `AccessKeyId` names. Raises `NoSuchEntity`."""
+    name = call.parameters.text("AccessKeyId")
+    for key in owner.keys:
+        if key.access_key == name:
+            return key
+    raise NoSuchEntity(f"The Access Key with id {name} cannot be found.")
+
+
+async def new_entity(
+    directory: Directory, call: IamCall, kind: Kind, name: str, id_prefix: str
+) -> Entity:
+    """Return the unsaved user, group or role that a request creates. Raises `EntityAlreadyExists`."""
+    if await directory.load(call.account, kind, name) is not None:
+        raise EntityAlreadyExists(f"{kind.value.capitalize()} with name {name} already exists.")
+    boundary = call.parameters.get("PermissionsBoundary") or ""
+    if boundary:
+        attachable(call, directory, boundary)
+    path, tags = call.parameters.path(), call.parameters.tags()
+    return Entity(name, new_id(id_prefix), call.now, path, tags=tags, boundary=boundary)
+
+
 class UserActions:
-    """The actions of IAM whose subject is a user, a key or a group."""
+    """The IAM actions on users, access keys and groups."""
 
     def __init__(self, directory: Directory) -> None:
         self._directory = directory
 
-    async def _save(
-        self, call: IamCall, kind: Kind, held: LoadedEntity[Entity], **changes: object
-    ) -> None:
-        record = msgspec.structs.replace(held.record, **changes)
-        await self._directory.save(call.account, kind, record, held.revision)
-
-    async def _create(self, call: IamCall, kind: Kind, name: str, prefix: str) -> Entity:
-        if await self._directory.load(call.account, kind, name) is not None:
-            raise EntityAlreadyExists(f"{kind.value.capitalize()} with name {name} already exists.")
-        boundary = call.parameters.get("PermissionsBoundary") or ""
-        if boundary:
-            attachable(call, self._directory, boundary)
-        entity = Entity(
-            name=name,
-            entity_id=new_id(prefix),
-            created=call.now,
-            path=call.parameters.path(),
-            tags=call.parameters.tags(),
-            boundary=boundary,
-        )
+    async def _create(self, call: IamCall, kind: Kind, name: str, prefix: str) -> Answer:
+        entity = await new_entity(self._directory, call, kind, name, prefix)
         await self._directory.save(call.account, kind, entity, 0)
-        return entity
+        return {kind.value.capitalize(): entity_element(call, kind, entity)}
 
     # --- users
 
     async def create_user(self, call: IamCall) -> Answer:
-        """Make a user, who may nothing."""
-        name = call.parameters.new_name("UserName")
-        return {"User": user_element(call, await self._create(call, Kind.USER, name, "AIDA"))}
+        return await self._create(call, Kind.USER, call.parameters.new_name("UserName"), "AIDA")
 
     async def get_user(self, call: IamCall) -> Answer:
-        """Describe a user; an account that asks for itself is shown as its root."""
+        """Without `UserName`, an account is described as its root user."""
         identity = call.caller.identity
         if call.caller.principal.is_account and not call.parameters.get("UserName"):
             arn = f"arn:aws:iam::{identity.account_id}:root"
             user_id = {"UserId": identity.account_id, "UserName": identity.name}
             return {"User": {"Path": "/", **user_id, "Arn": arn, "CreateDate": iso_date(call.now)}}
-        return {"User": user_element(call, (await find_user(self._directory, call)).record)}
+        user = (await find_user(self._directory, call)).record
+        return {"User": entity_element(call, Kind.USER, user)}
 
     async def list_users(self, call: IamCall) -> Answer:
-        """List the users of the account."""
-        users = await self._directory.list(call.account, Kind.USER)
-        return entities_of(call, "Users", users, user_element)
+        return entities_of(call, Kind.USER, await self._directory.list(call.account, Kind.USER))
 
     async def delete_user(self, call: IamCall) -> Answer:
-        """Remove a user of whom nothing is left."""
         name = call.parameters.name("UserName")
         held = await load_entity(self._directory, call, Kind.USER, name)
         user = held.record
@@ -168,11 +169,9 @@ class UserActions:
         return {}
 
     async def update_user(self, call: IamCall) -> Answer:
-        """Give a user another name or path."""
         return await self._rename(call, Kind.USER, "User")
 
     async def update_group(self, call: IamCall) -> Answer:
-        """Give a group another name or path; its members stay."""
         return await self._rename(call, Kind.GROUP, "Group")
 
     async def _rename(self, call: IamCall, kind: Kind, word: str) -> Answer:
@@ -191,7 +190,6 @@ class UserActions:
     # --- keys
 
     async def create_access_key(self, call: IamCall) -> Answer:
-        """Make a key pair, and show its secret this once."""
         held = await self._key_holder(call)
         if len(held.record.keys) >= KEYS_MAX:
             raise LimitExceeded(f"Cannot exceed quota for AccessKeysPerUser: {KEYS_MAX}")
@@ -209,13 +207,12 @@ class UserActions:
         return chosen_key(self._directory, access_key, secret, call.now), secret
 
     async def list_access_keys(self, call: IamCall) -> Answer:
-        """List the keys of a user, without their secrets."""
         holder = (await self._key_holder(call)).record
         keys = [(key.access_key, _key_element(holder, key)) for key in holder.keys]
         return page_of(call, "AccessKeyMetadata", keys)
 
     async def get_access_key_last_used(self, call: IamCall) -> Answer:
-        """Tell whose a key is; tools look it up so. When it was used is not kept."""
+        """Tools use this to find the owner of a key. The time of last use is not recorded."""
         key = call.parameters.text("AccessKeyId")
         for user in await self._directory.list(call.account, Kind.USER):
             if any(one.access_key == key for one in user.keys):
@@ -224,27 +221,25 @@ class UserActions:
         raise NoSuchEntity(f"The Access Key with id {key} cannot be found.")
 
     async def update_access_key(self, call: IamCall) -> Answer:
-        """Switch a key off, or on again."""
         held = await self._key_holder(call)
         status = call.parameters.text("Status")
         if status not in _STATUS:
             raise ValidationError("Status must be Active or Inactive.")
-        wanted = self._named_key(call, held.record)
+        wanted = named_key(call, held.record)
         changed = with_status(self._directory, wanted, is_active=_STATUS[status])
         keys = tuple(changed if key is wanted else key for key in held.record.keys)
         await self._save_keys(call, held, keys)
         return {}
 
     async def delete_access_key(self, call: IamCall) -> Answer:
-        """Take a key away."""
         held = await self._key_holder(call)
-        gone = self._named_key(call, held.record)
+        gone = named_key(call, held.record)
         keys = tuple(key for key in held.record.keys if key is not gone)
         await self._save_keys(call, held, keys)
         return {}
 
     async def _key_holder(self, call: IamCall) -> LoadedEntity[Entity] | LoadedEntity[Account]:
-        """Return the user that is named, or the caller: an account has keys of its own, too."""
+        """Return the user that the request names, or else the calling user or account."""
         caller = call.caller
         if call.parameters.get("UserName") or not caller.principal.is_account:
             return await find_user(self._directory, call)
@@ -252,56 +247,37 @@ class UserActions:
         return await self._directory.load_account(name) or LoadedEntity(Account(name, call.now), 0)
 
     async def _save_keys(
-        self,
-        call: IamCall,
-        held: LoadedEntity[Entity] | LoadedEntity[Account],
-        keys: tuple[AccessKey, ...],
+        self, call: IamCall, held: LoadedEntity[Any], keys: tuple[AccessKey, ...]
     ) -> None:
-        record = msgspec.structs.replace(held.record, keys=keys)
-        kind = Kind.USER
-        if isinstance(record, Account):
-            is_of_settings = self._directory.fixed_account(record.name) is not None
-            kind = Kind.ACCOUNT
-            record = msgspec.structs.replace(record, is_of_settings=is_of_settings)
-        await self._directory.save(call.account, kind, record, held.revision)
-
-    @staticmethod
-    def _named_key(call: IamCall, user: Entity | Account) -> AccessKey:
-        name = call.parameters.text("AccessKeyId")
-        for key in user.keys:
-            if key.access_key == name:
-                return key
-        raise NoSuchEntity(f"The Access Key with id {name} cannot be found.")
+        if isinstance(held.record, Entity):
+            await self._directory.update(call.account, Kind.USER, held, keys=keys)
+            return
+        is_fixed = self._directory.fixed_account(held.record.name) is not None
+        await self._directory.update(
+            call.account, Kind.ACCOUNT, held, keys=keys, is_of_settings=is_fixed
+        )
 
     # --- groups
 
     async def create_group(self, call: IamCall) -> Answer:
-        """Make a group without members."""
-        name = call.parameters.name("GroupName")
-        return {"Group": group_element(call, await self._create(call, Kind.GROUP, name, "AGPA"))}
+        return await self._create(call, Kind.GROUP, call.parameters.name("GroupName"), "AGPA")
 
     async def get_group(self, call: IamCall) -> Answer:
-        """Describe a group and list its members."""
         group = await self._group(call)
-        members = [
-            (user.name, user_element(call, user)) for user in await self._members(call, group)
-        ]
-        return page_of(call, "Users", members, Group=group_element(call, group))
+        users = await self._members(call, group)
+        members = [(user.name, entity_element(call, Kind.USER, user)) for user in users]
+        return page_of(call, "Users", members, Group=entity_element(call, Kind.GROUP, group))
 
     async def list_groups(self, call: IamCall) -> Answer:
-        """List the groups of the account."""
-        groups = await self._directory.list(call.account, Kind.GROUP)
-        return entities_of(call, "Groups", groups, group_element)
+        return entities_of(call, Kind.GROUP, await self._directory.list(call.account, Kind.GROUP))
 
     async def list_groups_for_user(self, call: IamCall) -> Answer:
-        """List the groups that a user is in."""
         user = (await find_user(self._directory, call)).record
         groups = await self._directory.list(call.account, Kind.GROUP)
         found = [group for group in groups if group.entity_id in user.groups]
-        return entities_of(call, "Groups", found, group_element)
+        return entities_of(call, Kind.GROUP, found)
 
     async def delete_group(self, call: IamCall) -> Answer:
-        """Remove a group without members and policies."""
         name = call.parameters.name("GroupName")
         held = await load_entity(self._directory, call, Kind.GROUP, name)
         if held.record.inline or held.record.attached or await self._members(call, held.record):
@@ -310,22 +286,20 @@ class UserActions:
         return {}
 
     async def add_user_to_group(self, call: IamCall) -> Answer:
-        """Let a user have what a group has."""
         group, held = await self._group(call), await find_user(self._directory, call)
         if group.entity_id not in held.record.groups:
             if len(held.record.groups) >= GROUPS_MAX:
                 raise LimitExceeded(f"Cannot exceed quota for GroupsPerUser: {GROUPS_MAX}")
             groups = (*held.record.groups, group.entity_id)
-            await self._save(call, Kind.USER, held, groups=groups)
+            await self._directory.update(call.account, Kind.USER, held, groups=groups)
         return {}
 
     async def remove_user_from_group(self, call: IamCall) -> Answer:
-        """Take a user out of a group."""
         gone, held = await self._group(call), await find_user(self._directory, call)
         if gone.entity_id not in held.record.groups:
             raise NoSuchEntity(f"User {held.record.name} is not in group {gone.name}.")
         groups = tuple(group for group in held.record.groups if group != gone.entity_id)
-        await self._save(call, Kind.USER, held, groups=groups)
+        await self._directory.update(call.account, Kind.USER, held, groups=groups)
         return {}
 
     async def _group(self, call: IamCall) -> Entity:

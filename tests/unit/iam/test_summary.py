@@ -4,10 +4,10 @@ from types import SimpleNamespace
 
 import anyio
 
+from objstore.iam.actions import account_summary
 from objstore.iam.call import IamCall
 from objstore.iam.parameters import Parameters
 from objstore.iam.records import Kind, account_id_of
-from objstore.iam.summary import account_summary
 from objstore.model.instant import Instant
 from objstore.model.names import CanonicalId
 from objstore.model.objects import Identity

@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from objstore.iam.call import IamCall
-from objstore.iam.directory import LoadedEntity
+from objstore.iam.directory import Directory, LoadedEntity
 from objstore.iam.errors import LimitExceeded
 from objstore.iam.parameters import Parameters
 from objstore.iam.records import Entity, Kind, account_id_of
@@ -23,6 +23,8 @@ class Shelf:
 
     def __init__(self, *tags):
         self.role = Entity("r", "AROA", Instant(0), tags=tags)
+
+    update = Directory.update
 
     async def save(self, _account, _kind, record, _revision):
         self.role = record

@@ -4,10 +4,10 @@ import anyio
 import botocore.session
 import pytest
 
+from objstore.iam.actions import unsupported_actions
 from objstore.iam.call import IamCall
 from objstore.iam.errors import NoSuchEntity
 from objstore.iam.parameters import Parameters
-from objstore.iam.unsupported import unsupported_actions
 
 
 def test_lists_of_nothing_have_the_elements_that_clients_look_for():
