@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from types import TracebackType
 from typing import Any, Generic, Self, TypeVar
 
 from objstore.model.errors import InvariantError, check
@@ -22,7 +21,7 @@ T = TypeVar("T")
 
 
 class Pending(Generic[T]):
-    """One piece of work under way."""
+    """The handle of one background task."""
 
     __slots__ = ("_task",)
 
@@ -30,16 +29,13 @@ class Pending(Generic[T]):
         self._task = task
 
     async def result(self) -> T:
-        """Wait for the value.
-
-        Raises what the work raised. Cancelling the wait leaves the work alone.
-        """
+        """Return the task's result or raise its error. Cancelling this wait does not cancel the task."""
         await self.settled()
         check(not self._task.cancelled(), "the work was cancelled by its owner")
         return self._task.result()
 
     async def settled(self) -> None:
-        """Wait until the work has ended, well or not."""
+        """Wait until the task has ended, with or without an error."""
         if self._task.done():
             return
         waiter = asyncio.get_running_loop().create_future()
@@ -52,12 +48,11 @@ class Pending(Generic[T]):
         await waiter
 
     def cancel(self) -> None:
-        """Nobody wants the value any more."""
         self._task.cancel()
 
 
 class Background:
-    """Owner of the tasks; an async context manager."""
+    """The owner of the tasks, as an async context manager."""
 
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -67,12 +62,7 @@ class Background:
         self._is_open = True
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         """Cancel the remaining tasks, such as writes to hung drives, and any cleanup that they start."""
         check(self._is_open, "the background was never opened")
         try:
@@ -81,7 +71,7 @@ class Background:
             self._is_open = False
 
     def start(self, work: Callable[[], Coroutine[Any, Any, T]]) -> Pending[T]:
-        """Begin work and return what to wait on."""
+        """Start a task and return its handle."""
         if not self._is_open:
             raise InvariantError("the data store is not open")
         task = asyncio.get_running_loop().create_task(work())
@@ -92,4 +82,4 @@ class Background:
     def _end(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
         if not task.cancelled():
-            task.exception()  # whoever waits hears of it; where nobody does, there is nothing to say
+            task.exception()  # Only `Pending.result` reports it; otherwise asyncio would log it.

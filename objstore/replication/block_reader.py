@@ -32,7 +32,7 @@ from objstore.replication.locations import DamageReport, Drives, ShardLocations,
 from objstore.storage import Buffer, ShardId
 from objstore.tasks import gather
 
-__all__ = ["CODING_THREAD_BYTES_MIN", "BlockReader"]
+__all__ = ["CODING_THREAD_BYTES_MIN", "BlockReader", "absent_shard_error"]
 
 CODING_THREAD_BYTES_MIN: Final = 4 * MIB + 1
 """Coding less than this holds the event loop for less than a millisecond."""
@@ -41,7 +41,7 @@ _READ_SLOW_S: Final = 2.0
 
 
 class BlockReader:
-    """Reads one extent for one caller."""
+    """Reads one extent for one request."""
 
     def __init__(
         self,
@@ -81,10 +81,10 @@ class BlockReader:
         return b"".join(await gather(self._read_coded(block, *each) for each in ranges))
 
     def read_cached(self, block: int, *, start: int, length: int) -> Buffer | None:
-        """Return verified bytes that need no wait, as many of them as lie in one shard; None where `read` has to look."""
+        """Return verified bytes from the page cache, up to the end of one shard, or None if `read` is needed."""
         scheme = self._extent.scheme
         if scheme.k == 1:
-            shard = self._near_copy(block)
+            shard = self._preferred_copy(block)
         else:
             size = shard_bytes(scheme, self._block_bytes(block))
             shard, start = divmod(start, size)
@@ -108,8 +108,8 @@ class BlockReader:
             self._located = block, located(self._homes, self._extent, block)
         return self._located[1]
 
-    def _near_copy(self, block: int) -> int:
-        """Return the copy that is asked first; of a ring that is not known yet any."""
+    def _preferred_copy(self, block: int) -> int:
+        """Return the copy to read first; any copy if the ring is not known yet."""
         if self._ways is None:
             return block % self._extent.scheme.width
         try:
@@ -128,20 +128,20 @@ class BlockReader:
             is_last = number == len(shards) - 1
             read = partial(self._read_shard, block, shard, start, length, is_last=is_last)
             try:
-                if is_last or not self._is_far(block, shard):
+                if is_last or not self._is_remote(block, shard):
                     return await read()
                 other = partial(
                     self._read_shard, block, shards[number + 1], start, length, is_last=False
                 )
-                return await self._read_either(read, other)
+                return await self._read_hedged(read, other)
             except (Corrupt, DriveUnavailable) as error:
                 errors.append(error)
-        raise _verdict(errors, usable=0, needed=1)
+        raise _read_error(errors, usable=0, needed=1)
 
     def _copies(self, block: int) -> list[int]:
-        """Return the copies of a block in the order in which they are asked."""
+        """Return the copies of a block in the order in which they are tried."""
         width = self._extent.scheme.width
-        # Blocks take turns, so that a large download is served by all its drives.
+        # The first copy rotates by block, so that all drives serve a large download.
         shards = [(block + number) % width for number in range(width)]
         if self._ways is not None:
             places = self._places(block)
@@ -151,35 +151,32 @@ class BlockReader:
     def _distance(self, place: DriveId | None) -> int:
         return 0 if self._ways is None or place is None else self._ways.distance(place)
 
-    def _is_far(self, block: int, shard: int) -> bool:
-        """Tell whether a shard is on another node."""
-        if self._ways is None:
-            return False
-        return self._distance(self._places(block)[shard]) > 0
+    def _is_remote(self, block: int, shard: int) -> bool:
+        return self._ways is not None and self._distance(self._places(block)[shard]) > 0
 
-    async def _read_either(
+    async def _read_hedged(
         self, read: Callable[[], Awaitable[Buffer]], other: Callable[[], Awaitable[Buffer]]
     ) -> Buffer:
-        """Read from another node, and from a second one where the first takes long."""
+        """Read from another node, and also from a second source if the first is slow."""
         if self._ways is None:
             return await read()
         times, clock = self._ways.times, asyncio.get_running_loop().time
         begun_s = clock()
         retry_timeout_s = times.retry_timeout_s(begun_s)
-        answer = await hedged_read(
+        data = await hedged_read(
             read, other, retry_timeout_s=retry_timeout_s, may_ask_again=times.may_ask_again
         )
         times.note(clock() - begun_s, clock())
-        return answer
+        return data
 
     async def _read_coded(self, block: int, shard: int, start: int, length: int) -> Buffer:
         read = partial(self._read_shard, block, shard, start, length, is_last=False)
         try:
-            if not self._is_far(block, shard):
+            if not self._is_remote(block, shard):
                 return await read()
             slow = DriveUnavailable("drive is slow")
             other = partial(self._rebuild, block, shard, start, length, slow)
-            return await self._read_either(read, other)
+            return await self._read_hedged(read, other)
         except (Corrupt, DriveUnavailable) as error:
             return await self._rebuild(block, shard, start, length, error)
 
@@ -213,7 +210,7 @@ class BlockReader:
                 else:
                     payloads[shard] = result
         if len(payloads) < scheme.k:
-            raise _verdict(errors, usable=len(payloads), needed=scheme.k)
+            raise _read_error(errors, usable=len(payloads), needed=scheme.k)
         return payloads
 
     async def _try_shard(
@@ -233,7 +230,7 @@ class BlockReader:
         drive_id = self._places(block)[shard]
         drive = None if drive_id is None else self._drives.get(drive_id)
         if drive is None:
-            raise _absent(drive_id, shard)
+            raise absent_shard_error(drive_id, shard)
         shard_id = ShardId(self._extent.data_id, self._extent.part, block, shard)
         data = drive.read_cached(shard_id, start=start, length=length)
         if data is not None:
@@ -251,17 +248,18 @@ class BlockReader:
             raise
 
 
-def _absent(drive_id: DriveId | None, shard: int) -> ObjstoreError:
+def absent_shard_error(drive_id: DriveId | None, shard: int) -> ObjstoreError:
+    """Return the error for a shard that has no drive, or whose drive cannot be reached."""
     if drive_id is None:
         return UnreadableData("shard was never stored", shard=shard)
     return DriveUnavailable("drive cannot be reached", drive=drive_id)
 
 
-def _verdict(errors: list[ObjstoreError], *, usable: int, needed: int) -> ObjstoreError:
-    """Say whether the bytes are gone or only out of reach."""
-    away = [error for error in errors if isinstance(error, DriveUnavailable)]
-    if usable + len(away) >= needed:
-        return away[0]
+def _read_error(errors: list[ObjstoreError], *, usable: int, needed: int) -> ObjstoreError:
+    """Return an error that says whether the data is lost or only temporarily unavailable."""
+    offline = [error for error in errors if isinstance(error, DriveUnavailable)]
+    if usable + len(offline) >= needed:
+        return offline[0]
     return UnreadableData(
         "too few intact shards are left",
         shards=usable,

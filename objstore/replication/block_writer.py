@@ -26,14 +26,14 @@ __all__ = ["BlockWriter", "WriteTimes"]
 
 
 class WriteTimes(msgspec.Struct, frozen=True):
-    """How long a write waits for whom."""
+    """The timeouts of a block write."""
 
     slow_s: float = 3.0
-    """After this a drive that keeps the block from being durable is doubled by a spare."""
+    """After this time, the missing shards of a block that is not yet durable are also sent to handoff drives."""
     grace_s: float = 0.5
-    """How long a durable block waits for its last shards; without them it goes to repair."""
+    """How long a durable block waits for its last shards before it leaves them to repair."""
     deadline_s: float = 30.0
-    """After this a block that is not durable has failed."""
+    """After this time, a block that is not durable has failed."""
 
 
 class BlockWriter:
@@ -54,18 +54,14 @@ class BlockWriter:
         zones: Zones | None = None,
         has_other_way: bool = False,
     ) -> tuple[Misplaced, ...]:
-        """Return once the block is durable, with its shards that are not at home.
+        """Return the misplaced shards of a block once it is durable. With `has_other_way`, it waits less for slow drives.
 
-        Whoever has another way to store it waits less for drives that are slow.
-
-        Raises `StorageFull`, `DriveUnavailable` or `QuorumNotReached`; nothing stays behind then,
-        apart from drives that cannot be reached to remove it. Cancelling leaves the clean-up to the
-        background.
+        Raises `StorageFull`, `DriveUnavailable` or `QuorumNotReached`. Then, and after a cancellation, the stored shards are
+        removed in the background from all reachable drives.
         """
         header = shards[0].header
         if header.scheme.width == 1 and not spares and homes[0] in self._drives:
-            # One shard, one drive: nothing to decide. Saves the tasks on a single machine's hot
-            # path.
+            # Fast path for a single drive, which needs no quorum and no tasks.
             await self._write_alone(homes[0], shards)
             return ()
         core = BlockWrite(header.scheme, homes, spares, nodes, zones)
@@ -73,10 +69,10 @@ class BlockWriter:
         try:
             await self._wait(core, flight, has_other_way=has_other_way)
         except BaseException:
-            flight.give_up()
+            flight.abort()
             raise
         if not core.is_durable:
-            flight.give_up()
+            flight.abort()
             raise core.failure()
         flight.accept()
         return core.misplaced(header.shard_id.block)
@@ -90,19 +86,19 @@ class BlockWriter:
             raise DriveUnavailable("drive did not respond in time", drive=drive_id) from error
 
     async def _wait(self, core: BlockWrite, flight: _Flight, *, has_other_way: bool) -> None:
-        flight.follow(core.start())
+        flight.send_all(core.start())
         await flight.until(_is_decided, self._times.slow_s)
         if not _is_decided(core):
-            flight.follow(core.on_slow())
+            flight.send_all(core.on_slow())
             times = self._times
             left_s = times.slow_s if has_other_way else times.deadline_s - times.slow_s
             await flight.until(_is_decided, left_s)
         if core.is_durable:
-            await flight.until(_is_settled, self._times.grace_s)
+            await flight.until(lambda core: core.is_settled, self._times.grace_s)
 
 
 class _Flight:
-    """The sends of one block and what became of them."""
+    """The shard writes of one block."""
 
     def __init__(
         self,
@@ -117,15 +113,14 @@ class _Flight:
         self._background = background
         self._wait: tuple[Callable[[BlockWrite], bool], asyncio.Future[None]] | None = None
         self._kept: tuple[Send, ...] | None = None
-        """What the record names, once it is decided; sends that end later are judged by it."""
+        """The writes that the extent refers to, once that is decided. Any other shard that is stored later is removed."""
 
-    def follow(self, sends: Iterable[Send]) -> None:
-        """Start sends."""
+    def send_all(self, sends: Iterable[Send]) -> None:
         for send in sends:
             self._background.start(partial(self._send, send))
 
     async def until(self, condition: Callable[[BlockWrite], bool], timeout_s: float) -> None:
-        """Wait until the condition holds or the time is over."""
+        """Wait until the condition holds or the timeout expires."""
         if condition(self._core):
             return
         loop = asyncio.get_running_loop()
@@ -139,16 +134,13 @@ class _Flight:
             self._wait = None
 
     def accept(self) -> None:
-        """The block is durable as recorded.
-
-        Second copies go, late shards may stay at their recorded place.
-        """
+        """Finish a durable block: remove duplicate shards, and keep late ones only at their recorded location."""
         strays = self._core.strays()
         self._kept = self._core.wanted()
         self._remove(strays)
 
-    def give_up(self) -> None:
-        """The write failed: remove what is stored, and what will be."""
+    def abort(self) -> None:
+        """Remove the shards of a failed write, including those that are stored later."""
         self._kept = ()
         self._remove(self._core.stored())
 
@@ -161,7 +153,7 @@ class _Flight:
         except ObjstoreError as error:
             sends = self._core.on_failed(send, error)
             if self._kept is None:
-                self.follow(sends)
+                self.send_all(sends)
         else:
             self._core.on_stored(send)
             if self._kept is not None and send not in self._kept:
@@ -186,7 +178,3 @@ def _wake(waiter: asyncio.Future[None]) -> None:
 
 def _is_decided(core: BlockWrite) -> bool:
     return core.is_durable or core.is_lost
-
-
-def _is_settled(core: BlockWrite) -> bool:
-    return core.is_settled

@@ -44,14 +44,14 @@ async def in_coding_thread(work: Callable[[], T]) -> T:
 
 
 def require_code(scheme: Scheme) -> None:
-    """Raise `ImportError` where this machine cannot make the shards of a scheme. Copies need no library."""
+    """Raise `ImportError` if the scheme needs ISA-L and this machine lacks it."""
     if scheme.k > 1:
         isal.require()
 
 
 @functools.cache
 def has_code() -> bool:
-    """Tell whether this machine can make shards of more than copies."""
+    """Return whether erasure coding is available on this machine."""
     try:
         isal.require()
     except ImportError:

@@ -46,16 +46,16 @@ __all__ = ["DataRings", "open_rings", "read_rings", "update_ring", "wanted_ring"
 
 _COPIES: Final = scheme_for(3)
 _COPIES_DRIVES_MAX: Final = 5
-"""Up to so many drives a machine without the library may have."""
+"""The most drives that a machine without ISA-L may have."""
 
 _log = structlog.get_logger("objstore.drives")
 
 
 class DataRings:
-    """All versions of the data ring: old extents name the one they were placed by."""
+    """All versions of the data ring. Each extent names the version that placed it."""
 
     def __init__(self, rings: Mapping[int, Ring], control: ControlStore | None = None) -> None:
-        """Make it; without a control store there are no other versions than these."""
+        """Without a control store, no other versions are ever loaded."""
         self._rings = dict(rings)
         self._control = control
         self._use(self._rings[max(self._rings)])
@@ -65,10 +65,10 @@ class DataRings:
         self.version = ring.version
         """Version that new blocks are placed by."""
         self.scheme = scheme_for(ring.width)
-        """How new blocks are spread."""
+        """The scheme of new blocks."""
         several = count_domains(ring.members) < len(ring.members)
         self.nodes = {member.drive: member.node for member in ring.members if several}
-        """What fails together; nothing where each drive fails alone."""
+        """The node of each drive; empty if each drive is its own failure domain."""
         active = {member.drive: member.zone for member in ring.members if not member.is_draining}
         self.zones = active if len(set(active.values())) > 1 else {}
         """The zone of each active drive; empty if there is only one zone."""
@@ -78,7 +78,7 @@ class DataRings:
 
     @property
     def first_scheme(self) -> Scheme:
-        """How the first blocks of the store were spread, which stay as they are."""
+        """The scheme of the store's first ring, whose blocks are not rewritten."""
         return scheme_for(self._rings[min(self._rings)].width)
 
     def homes(self, block_id: bytes, ring_version: int) -> Sequence[DriveId]:
@@ -89,11 +89,11 @@ class DataRings:
         return ring.homes(ring.partition_for(block_id))
 
     def partition(self, block_id: bytes, ring_version: int) -> PartitionId:
-        """Return the arc of a ring that a block lies on; `homes` knows the ring."""
+        """Return the ring partition of a block. The ring version must be known."""
         return self._rings[ring_version].partition_for(block_id)
 
     async def catch_up(self, ring_version: int) -> None:
-        """Ask for a version that others have placed data by before this process heard of it; raise `Unavailable`."""
+        """Load a ring version that another process has already used. Raises `Unavailable`."""
         if ring_version in self._rings or self._control is None:
             return
         item = await self._control.get(ring_key(DATA_RINGS, ring_version))
@@ -186,7 +186,7 @@ async def _next_ring(
 
 
 def _scheme_for(newest: Ring | None, drives_count: int, *, has_several: bool) -> Scheme:
-    """Return the scheme for that many drives, or nodes; a few keep copies where the machine has no library for codes."""
+    """Return the scheme for that many drives or nodes. Without ISA-L, a small store falls back to replication."""
     scheme = (scheme_for_nodes if has_several else scheme_for)(drives_count)
     try:
         require_code(scheme)

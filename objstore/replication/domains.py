@@ -16,28 +16,26 @@ from objstore.model.objects import Scheme
 __all__ = ["Nodes", "Zones", "count_by_node", "count_by_zone", "is_safe", "node_of"]
 
 Nodes: TypeAlias = Mapping[DriveId, NodeId]
-"""The node of each drive, where nodes have several; a drive that is not named fails alone."""
+"""The node of each drive, if nodes have several. A drive that is not listed is its own failure domain."""
 Zones: TypeAlias = Mapping[DriveId, Zone]
 """The zone of each drive; empty if there is only one zone. Zones guide the choice of handoff drives, not the quorum."""
 
 
 def node_of(drive: DriveId, nodes: Nodes) -> NodeId:
-    """Return what a drive fails with."""
+    """Return the failure domain of a drive."""
     return nodes.get(drive, NodeId(drive))
 
 
 def count_by_node(drives: Iterable[DriveId], nodes: Nodes) -> Counter[NodeId]:
-    """Return how many of some drives each node has."""
     return Counter(node_of(drive, nodes) for drive in drives)
 
 
 def count_by_zone(drives: Iterable[DriveId], zones: Zones) -> Counter[Zone | None]:
-    """Return how many of the drives are in each zone."""
     return Counter(map(zones.get, drives))
 
 
 def is_safe(scheme: Scheme, places: Mapping[int, Sequence[DriveId]], nodes: Nodes) -> bool:
-    """Tell whether a block may be acknowledged whose shards are on these drives, by number of the shard."""
+    """Return whether a block may be acknowledged, given the drives that hold each shard number."""
     if len(places) < scheme.durable_shards_min:
         return False
     if not (nodes and scheme.m):

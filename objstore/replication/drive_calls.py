@@ -37,53 +37,47 @@ __all__ = [
 
 
 class OfDrive(msgspec.Struct, frozen=True, array_like=True):
-    """Ping, usage, size of the trash."""
+    """A request about a whole drive, and the base of the others."""
 
     drive: DriveId
 
 
-class OfShard(msgspec.Struct, frozen=True, array_like=True):
-    """Stat, verify."""
+class OfShard(OfDrive, frozen=True):
+    """A request to stat or verify a shard."""
 
-    drive: DriveId
     shard_id: ShardId
 
 
-class OfRange(msgspec.Struct, frozen=True, array_like=True):
-    """Read."""
+class OfRange(OfDrive, frozen=True):
+    """A request to read a range of a shard."""
 
-    drive: DriveId
     shard_id: ShardId
     start: int
     length: int
 
 
-class Shards(msgspec.Struct, frozen=True, array_like=True):
-    """Write; the payloads follow each other in the order of the headers."""
+class Shards(OfDrive, frozen=True):
+    """A request to write shards. Their payloads are concatenated in the order of the headers."""
 
-    drive: DriveId
     headers: tuple[ShardHeader, ...]
 
 
-class Removal(msgspec.Struct, frozen=True, array_like=True):
-    """Delete."""
+class Removal(OfDrive, frozen=True):
+    """A request to delete shards."""
 
-    drive: DriveId
     shard_ids: tuple[ShardId, ...]
     at_once: bool
 
 
-class OfTrash(msgspec.Struct, frozen=True, array_like=True):
-    """Purge the trash."""
+class OfTrash(OfDrive, frozen=True):
+    """A request to purge the trash."""
 
-    drive: DriveId
     deleted_before: Instant
 
 
-class OfDirectory(msgspec.Struct, frozen=True, array_like=True):
-    """List the names in a directory."""
+class OfDirectory(OfDrive, frozen=True):
+    """A request to list the names in a directory."""
 
-    drive: DriveId
     directory: int
 
 

@@ -9,7 +9,7 @@ __all__ = ["describe"]
 
 
 def describe(usual: Scheme, domain: str = "directories", *, is_reduced: bool = False) -> str:
-    """Say how new data is kept, and what it survives; `domain` is what may fail."""
+    """Describe the scheme of new data and the losses that it survives. `domain` names the failure domains."""
     scheme = scheme_of_class(usual, is_reduced=is_reduced)
     if scheme.k > 1:
         return (

@@ -20,9 +20,9 @@ async def hedged_read(
     retry_timeout_s: float,
     may_ask_again: Callable[[], bool],
 ) -> T:
-    """Return the answer that comes first; raise the error of `first` where there is none.
+    """Return the first successful result, or raise the first error if there is none.
 
-    `second` is asked after `retry_timeout_s`, unless `first` has failed by then: that is for the caller to judge.
+    `second` is called after `retry_timeout_s`, unless `first` has failed by then; the caller handles that case.
     """
     answers: asyncio.Queue[T | ObjstoreError] = asyncio.Queue()
 

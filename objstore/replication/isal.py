@@ -25,7 +25,7 @@ void ec_init_tables(int k, int rows, unsigned char *a, unsigned char *gftbls);
 void ec_encode_data(int len, int k, int rows, unsigned char *gftbls, unsigned char **data, unsigned char **coding);
 """
 _TABLE_BYTES: Final = 32
-"""Of a coefficient."""
+"""The size of ISA-L's table for one coefficient."""
 _SYSTEM_NAME: Final = "libisal.so.2"
 
 
@@ -41,9 +41,9 @@ def combine(
     shards: Sequence[Buffer],
     take: Callable[[int], Buffer] = bytearray,
 ) -> list[Buffer]:
-    """Return the wanted shards of a block from k others, or the same range of them; `sources` says which those are.
+    """Compute the `wanted` shards, or the same range of them, from the k shards numbered `sources`.
 
-    They are made in the memory that `take` returns for a size.
+    `take` allocates the memory of each result.
     """
     ffi, library = _library()
     size = len(shards[0])
@@ -63,7 +63,7 @@ def combine(
 
 @functools.lru_cache(maxsize=1024)
 def _tables(scheme: Scheme, sources: tuple[int, ...], wanted: tuple[int, ...]) -> Any:
-    """Return what the library multiplies by: the rows of the wanted shards over those of the sources."""
+    """Return ISA-L's multiplication tables for computing the wanted shards from the sources."""
     ffi, library = _library()
     k = scheme.k
     generator = ffi.new("unsigned char[]", scheme.width * k)

@@ -36,10 +36,10 @@ DamageReport: TypeAlias = Callable[[Extent, int, int, ObjstoreError], None]
 
 
 class Ways(NamedTuple):
-    """What readers know of the network, where drives are on several nodes."""
+    """The network topology and latencies that guide reads in a cluster."""
 
     distance: Callable[[DriveId], int]
-    """Who is asked first: 0 a drive of this node, more for others, most for those that hardly answer."""
+    """The read preference of a drive: 0 if it is local, more if it is remote, and most if its node is unresponsive."""
     times: ReadTimes
 
 
@@ -53,12 +53,12 @@ class ShardLocations(Protocol):
 
     @property
     def scheme(self) -> Scheme:
-        """How new extents are spread; it changes with the version."""
+        """The scheme of new extents, which can change with the version."""
         ...
 
     @property
     def nodes(self) -> Nodes:
-        """What fails together."""
+        """The failure domain of each drive."""
         ...
 
     @property
@@ -66,7 +66,7 @@ class ShardLocations(Protocol):
 
     @property
     def leaving(self) -> Collection[DriveId]:
-        """Drives that get nothing new, and are to give away what they have."""
+        """The drives that take no new data and are being emptied."""
         ...
 
     def homes(self, block: bytes, ring_version: int) -> Sequence[DriveId]:
@@ -74,7 +74,7 @@ class ShardLocations(Protocol):
         ...
 
     async def catch_up(self, ring_version: int) -> None:
-        """Return when a version is known that others have placed data by; raise `Unavailable` where it cannot be had."""
+        """Wait until this process knows a ring version. Raises `Unavailable`."""
         ...
 
 
@@ -84,7 +84,7 @@ def block_id(data_id: DataId, part: int, block: int) -> bytes:
 
 
 def located(homes: ShardLocations, extent: Extent, block: int) -> list[DriveId | None]:
-    """Return where each shard of a block is recorded to be; None for nowhere."""
+    """Return the recorded drive of each shard of a block; None for a shard that is not stored."""
     name = block_id(extent.data_id, extent.part, block)
     width = extent.scheme.width
     drives: list[DriveId | None] = list(homes.homes(name, extent.ring_version)[:width])
@@ -103,7 +103,7 @@ def shard_ids(extent: Extent, block: int) -> list[ShardId]:
 
 
 def handoff_drives(drives: Drives, homes: Sequence[DriveId], block: bytes) -> list[DriveId]:
-    """Return the other drives in an order that spreads what a lost drive would have taken."""
+    """Return the other drives in an order that differs by block, which spreads the load of a failed drive."""
     return sorted(
         (drive for drive in drives if drive not in homes),
         key=lambda drive: xxhash.xxh3_64_digest(block + drive.encode()),

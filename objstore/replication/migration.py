@@ -27,11 +27,11 @@ class ExtentPlacement(NamedTuple):
 
     is_at_home: bool
     lost: int
-    """Shards that the worst of its blocks has lost for good; all that it may lose where the next node would take too many."""
+    """The shards that its worst block has lost permanently; at least `m` if one more node failure would lose data."""
 
 
 def gone_for_good(drives: Drives, homes: ShardLocations) -> frozenset[DriveId]:
-    """Return the drives that have to give up their shards and cannot be read."""
+    """Return the leaving drives that cannot be read."""
     return frozenset(
         slot
         for slot in homes.leaving
@@ -42,7 +42,7 @@ def gone_for_good(drives: Drives, homes: ShardLocations) -> frozenset[DriveId]:
 def standing_of(
     extent: Extent, homes: ShardLocations, gone: Collection[DriveId]
 ) -> ExtentPlacement:
-    """Return how an extent stands; its ring and the newest one are known."""
+    """Compare an extent's placement with the newest ring. Both rings must be known."""
     if extent.ring_version == homes.version and not (gone or extent.misplaced):
         return ExtentPlacement(is_at_home=True, lost=0)
     lost, is_at_home = 0, True
@@ -62,7 +62,7 @@ def standing_of(
 
 
 def as_placed_by(extent: Extent, homes: ShardLocations) -> Extent:
-    """Return an extent with the shards where they are, in the words of the newest ring."""
+    """Return the extent with its current shard locations expressed as exceptions to the newest ring."""
     new = msgspec.structs.replace(extent, ring_version=homes.version, misplaced=())
     misplaced = [
         Misplaced(block, shard, place)

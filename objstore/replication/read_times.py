@@ -16,9 +16,9 @@ __all__ = ["ReadTimes"]
 
 WINDOW_S: Final = 60.0
 PATIENCE_S_MIN: Final = 0.02
-"""Whoever asks twice sooner than this pays more for it than he gains."""
+"""Hedging sooner than this costs more than it gains."""
 _PATIENCE_S_FIRST: Final = 0.2
-"""As long as there is nothing to go by."""
+"""The delay until there are enough samples."""
 _SAMPLES_MAX: Final = 1_000
 _SAMPLES_MIN: Final = 20
 _TWICE_OF: Final = 20
@@ -26,7 +26,7 @@ _JUDGED_FOR_S: Final = 1.0
 
 
 class ReadTimes:
-    """How long reads over the network took lately."""
+    """The recent latencies of remote reads."""
 
     def __init__(self) -> None:
         self._taken: deque[tuple[float, float]] = deque(maxlen=_SAMPLES_MAX)
@@ -36,11 +36,10 @@ class ReadTimes:
         self._credit = 1.0
 
     def note(self, took_s: float, now_s: float) -> None:
-        """Take note of a read that was answered."""
         self._taken.append((now_s, took_s))
 
     def retry_timeout_s(self, now_s: float) -> float:
-        """Count one more read, and return after how long it may be asked again elsewhere."""
+        """Count a read, and return the delay after which it may be hedged."""
         self._credit = min(self._credit + 1 / _TWICE_OF, 2.0)
         if now_s >= self._judge_at_s:
             self._judge_at_s = now_s + _JUDGED_FOR_S
@@ -54,7 +53,7 @@ class ReadTimes:
         return self._retry_timeout_s
 
     def may_ask_again(self) -> bool:
-        """Tell whether one more read may be asked twice, and count it."""
+        """Return whether the budget allows another hedged read, and charge it."""
         if self._credit < 1.0:
             return False
         self._credit -= 1.0

@@ -21,13 +21,13 @@ from objstore.storage.offline_drive import OfflineDrive
 __all__ = ["ReducedWay", "is_reduced", "other_name"]
 
 _WARY_S: Final = 60.0
-"""How long uploads are kept as others after one that found too few places."""
+"""How long uploads use the standard scheme after one found too few drives."""
 _COPIES_WIDTH_MAX: Final = 2
-"""A ring of this width has one way for all."""
+"""In a ring of this width, both storage classes have the same scheme."""
 
 
 class ReducedWay:
-    """Knows whether there are places enough."""
+    """Decides whether enough nodes are available for the reduced scheme."""
 
     def __init__(self, drives: Drives, homes: ShardLocations) -> None:
         self._drives = drives
@@ -35,7 +35,7 @@ class ReducedWay:
         self._wary_until_s = 0.0
 
     def scheme(self) -> Scheme | None:
-        """Return the scheme for an upload that begins now; None where it has to be kept as others are."""
+        """Return the reduced scheme for a new upload, or None if it must use the standard scheme."""
         usual = self._homes.scheme
         scheme = scheme_of_reduced(usual)
         if scheme == usual or not has_code() or _now_s() < self._wary_until_s:
@@ -49,14 +49,13 @@ class ReducedWay:
         return scheme if len(there) >= scheme.width else None
 
     def note_failure(self) -> None:
-        """An upload found too few places."""
         self._wary_until_s = _now_s() + _WARY_S
 
 
 def is_reduced(extent: Extent, homes: ShardLocations) -> bool:
-    """Tell whether an extent was meant to survive one loss only; its ring is known.
+    """Return whether an extent was written with reduced redundancy on purpose. Its ring must be known.
 
-    Two copies by a ring for two are all that there was, and are wanted as safe as others when there is more.
+    Two copies in a ring of width 2 do not count: they get the standard scheme when the store grows.
     """
     if extent.scheme.m != 1:
         return False
@@ -65,7 +64,7 @@ def is_reduced(extent: Extent, homes: ShardLocations) -> bool:
 
 
 def other_name(data_id: DataId) -> DataId:
-    """Return the name for a second attempt with the same bytes: no name of a shard is given twice."""
+    """Return the data ID for a second attempt with the same bytes, because shard names are never reused."""
     return DataId(data_id[:-1] + bytes([data_id[-1] ^ 1]))
 
 

@@ -31,55 +31,43 @@ class RemoteDrive:
         self._peer = peer
 
     async def ping(self) -> None:
-        """See `Drive.ping`."""
         await self._call(calls.PING, calls.OfDrive(self.drive_id))
 
     async def usage(self) -> DriveUsage:
-        """See `Drive.usage`."""
         return (await self._call(calls.USAGE, calls.OfDrive(self.drive_id)))[0]
 
     async def write(self, shards: Sequence[NewShard]) -> None:
-        """See `Drive.write`."""
         request = calls.Shards(self.drive_id, tuple(shard.header for shard in shards))
         await self._call(calls.WRITE, request, [shard.payload for shard in shards])
 
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
-        """See `Drive.read`."""
         request = calls.OfRange(self.drive_id, shard_id, start, length)
         _, payload = await self._call(calls.READ, request)
         if len(payload) != length:
             raise DriveUnavailable("a range read returned the wrong length", drive=self.drive_id)
         return payload
 
-    def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:  # noqa: ARG002 - the shape of the port
-        """Have nothing at hand: every answer has to be waited for."""
+    def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:  # noqa: ARG002 - the `Drive` interface
         return None
 
     async def stat(self, shard_id: ShardId) -> ShardHeader:
-        """See `Drive.stat`."""
         return (await self._call(calls.STAT, calls.OfShard(self.drive_id, shard_id)))[0]
 
     async def verify(self, shard_id: ShardId) -> ShardHeader:
-        """See `Drive.verify`; the bytes are read where they are."""
         return (await self._call(calls.VERIFY, calls.OfShard(self.drive_id, shard_id)))[0]
 
     async def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool = False) -> int:
-        """See `Drive.delete`."""
         request = calls.Removal(self.drive_id, tuple(shard_ids), at_once)
         return (await self._call(calls.DELETE, request))[0]
 
     async def purge_trash(self, deleted_before: Instant) -> TrashReport:
-        """See `Drive.purge_trash`. Nodes purge the trash of their own drives by themselves."""
-        return (await self._call(calls.PURGE_TRASH, calls.OfTrash(self.drive_id, deleted_before)))[
-            0
-        ]
+        request = calls.OfTrash(self.drive_id, deleted_before)
+        return (await self._call(calls.PURGE_TRASH, request))[0]
 
     async def trash_bytes(self) -> int:
-        """See `Drive.trash_bytes`."""
         return (await self._call(calls.TRASH_BYTES, calls.OfDrive(self.drive_id)))[0]
 
     async def list_names(self, directory: int) -> tuple[str, ...]:
-        """See `Drive.list_names`."""
         return (await self._call(calls.LIST_NAMES, calls.OfDirectory(self.drive_id, directory)))[0]
 
     async def _call(

@@ -25,7 +25,6 @@ import xxhash
 from objstore.model.errors import (
     Corrupt,
     CorruptShard,
-    DriveUnavailable,
     ObjstoreError,
     Unavailable,
     UnknownFormat,
@@ -34,6 +33,7 @@ from objstore.model.errors import (
 )
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent, Misplaced
+from objstore.replication.block_reader import absent_shard_error
 from objstore.replication.coding import decode, encode, in_coding_thread, rebuild
 from objstore.replication.domains import count_by_node, count_by_zone, node_of
 from objstore.replication.locations import (
@@ -52,7 +52,7 @@ __all__ = ["BlockRepair"]
 
 
 class BlockRepair:
-    """One run over one block."""
+    """One repair of one block."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class BlockRepair:
         self._drives = drives
         self._lost_drives = lost_drives
         self._expected: DriveId | None = None
-        """The only drive that is to be filled; None for all."""
+        """The only drive to write to, during a drive rebuild; otherwise None."""
         self._name = block_id(extent.data_id, extent.part, block)
         width = extent.scheme.width
         self._homes = tuple(homes.homes(self._name, extent.ring_version)[:width])
@@ -79,13 +79,11 @@ class BlockRepair:
         self._leaving = homes.leaving
 
     async def run(self, expected: DriveId | None = None) -> tuple[Misplaced, ...]:
-        """Repair and return the misplaced shards of the block; see `DataStore.repair`."""
+        """Repair the block and return its misplaced shards. `DataStore.repair` describes the errors."""
         self._expected = expected
         states = await gather(map(self._examine, range(self._extent.scheme.width)))
-        good = {
-            shard: state for shard, state in enumerate(states) if isinstance(state, ShardHeader)
-        }
-        wanted = [shard for shard, state in enumerate(states) if self._is_wanted(shard, state)]
+        good = {shard: one for shard, one in enumerate(states) if isinstance(one, ShardHeader)}
+        wanted = [shard for shard, state in enumerate(states) if self._needs_write(shard, state)]
         if wanted:
             await self._rebuild(wanted, good, states)
         for shard, state in enumerate(states):
@@ -95,23 +93,18 @@ class BlockRepair:
         return self._misplaced()
 
     async def _examine(self, shard: int) -> ShardHeader | ObjstoreError:
-        """Return the header of a good shard, or what is wrong with it."""
+        """Return the header of an intact shard, or its error."""
         drive_id = self._places[shard]
-        if drive_id is None:
-            return UnreadableData("shard was never stored", shard=shard)
-        drive = self._drives.get(drive_id)
+        drive = None if drive_id is None else self._drives.get(drive_id)
         if drive is None:
-            return DriveUnavailable("drive cannot be reached", drive=drive_id)
+            return absent_shard_error(drive_id, shard)
         try:
             return await drive.verify(self._ids[shard])
         except (Corrupt, Unavailable) as error:
             return error
 
-    def _is_wanted(self, shard: int, state: ShardHeader | ObjstoreError) -> bool:
-        """Tell whether a shard is to be written.
-
-        Missing, damaged, lost, or away from a home that is there.
-        """
+    def _needs_write(self, shard: int, state: ShardHeader | ObjstoreError) -> bool:
+        """Return whether a shard is missing, damaged, on a lost drive, or on a handoff drive while its primary is available."""
         place, home = self._places[shard], self._home(shard)
         if self._expected is not None:
             return place == self._expected and isinstance(state, Corrupt)
@@ -179,7 +172,7 @@ class BlockRepair:
         }
 
     def _too_few(self, count: int, offline: list[Unavailable]) -> ObjstoreError:
-        """Return the error that says whether a block is lost, or only out of reach."""
+        """Return an error that says whether the block is lost or only temporarily unavailable."""
         needed = self._extent.scheme.k
         if count + len(offline) >= needed:
             return offline[0]
@@ -201,7 +194,7 @@ class BlockRepair:
         return encode(scheme, data)
 
     async def _place(self, shard: int, new: NewShard, candidates: list[DriveId]) -> bool:
-        """Write a shard to the first drive that takes it; False when none does."""
+        """Write a shard to the first drive that accepts it, and return whether one did."""
         for drive_id in candidates:
             drive = self._drives.get(drive_id)
             if drive is None:
@@ -216,11 +209,11 @@ class BlockRepair:
         return False
 
     def _candidates(self, shard: int, *, is_good: bool) -> list[DriveId]:
-        """Home first; for a shard that exists nowhere intact also its place and the spares."""
+        """Return the primary drive and, for a shard without an intact copy, also its current drive and the handoff drives."""
         home, place = self._home(shard), self._places[shard]
         if self._expected is not None:
             return [self._expected]
-        wished = [home]
+        candidates = [home]
         if not is_good:
             taken = [drive for drive in self._places if drive is not None]
             others_than = (*self._homes, *taken, *self._leaving)
@@ -233,10 +226,10 @@ class BlockRepair:
                 spares.sort(
                     key=lambda d: (crowd[node_of(d, self._nodes)], in_zone[self._zones.get(d)])
                 )
-            wished.extend((place, *spares))
+            candidates.extend((place, *spares))
         return [
             drive
-            for drive in dict.fromkeys(wished)
+            for drive in dict.fromkeys(candidates)
             if drive is not None and drive not in self._lost_drives
         ]
 

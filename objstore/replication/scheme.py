@@ -27,7 +27,7 @@ __all__ = [
 ]
 
 SMALL_BYTES_MAX: Final = 512 * KIB
-"""Up to this a body is kept as copies."""
+"""Bodies up to this size are replicated instead of erasure coded."""
 
 _COPIES_NODES_MAX: Final = 5
 
@@ -50,20 +50,20 @@ def scheme_for(domains_count: int) -> Scheme:
 
 
 def scheme_for_nodes(nodes_count: int) -> Scheme:
-    """Return the default scheme for that many nodes: codes from six on.
+    """Return the default scheme for that many nodes. Erasure coding starts at six.
 
-    With less, a node that comes or goes would change the scheme, and all data had to be written anew.
+    With fewer, each added or removed node would change the scheme, and all data would have to be rewritten.
     """
     return scheme_for(nodes_count if nodes_count > _COPIES_NODES_MAX else min(nodes_count, 3))
 
 
 def scheme_of_reduced(scheme: Scheme) -> Scheme:
-    """Return what has as many shards as a scheme and survives one loss; a single copy stays one."""
+    """Return the scheme of the same width that survives one loss. A single copy stays a single copy."""
     return Scheme(scheme.width - 1, 1) if scheme.m else scheme
 
 
 def scheme_of_class(usual: Scheme, *, is_reduced: bool) -> Scheme:
-    """Return how objects of a class are kept where others have the usual scheme."""
+    """Return the scheme of a storage class, given the standard scheme."""
     return scheme_of_reduced(usual) if is_reduced else usual
 
 

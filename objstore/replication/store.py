@@ -17,7 +17,6 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from types import TracebackType
 from typing import Final, Protocol, Self
 
 import msgspec
@@ -86,18 +85,22 @@ _BUSY_BYTES_MIN: Final = 24 * MIB
 _CACHED_PIECE_BYTES: Final = 1 * MIB
 """The size of a read from the page cache. The event loop reads, verifies and sends it in about 0.5 ms."""
 _LENT_BYTES_MAX: Final = 128 * MIB
-"""Of pieces that clients have not taken yet. Above it pieces are short and none is read ahead, so that slow clients,
-however many, cost little more."""
+"""A limit for the pieces that clients have not consumed yet. Above it, pieces are small and there is no read-ahead, so slow
+clients use little memory.
+"""
 _CROWD_PIECE_BYTES: Final = 128 * KIB
 _BLOCKS_AHEAD_MAX: Final = 2
 _AHEAD_BYTES_MAX: Final = 16 * MIB
-"""Of blocks that are written while the one before still is, in all uploads together; half as much again where others come
-later. A few clients need not wait for the slowest drive at each block, and a crowd takes no more memory for it."""
+"""The budget of all uploads for blocks that start while an earlier block is still being written. Uploads that start later can
+exceed it by 50%.
+
+A few uploads thus do not wait for the slowest drive at each block, and many uploads use no more memory.
+"""
 _TOO_FEW_PLACES: Final = (DriveUnavailable, QuorumNotReached, StorageFull)
 _CLEAN_UP_S: Final = 5.0
-"""How long a failed write waits for its shards to be removed before it leaves that to the background."""
+"""How long a failed write waits for the removal of its shards, which then continues in the background."""
 _REMOVE_AGAIN_S: Final = (1.0, 5.0, 30.0)
-"""Pauses before shards of a failed write are removed again, where drives were slow or away."""
+"""The delays between further attempts to remove the shards of a failed write from slow or offline drives."""
 
 
 class BodyReader(Protocol):
@@ -105,16 +108,16 @@ class BodyReader(Protocol):
 
     @property
     def size(self) -> int | None:
-        """Number of bytes that will come, if it is known."""
+        """The announced size of the body, if any."""
         ...
 
     async def read_into(self, buffer: memoryview) -> int:
-        """Fill a buffer and return how many bytes came, fewer than fit only at the end of the body."""
+        """Fill a buffer and return the number of bytes, which is smaller only at the end of the body."""
         ...
 
 
 class DataStore:
-    """Keeps extents; an async context manager that owns what goes on in the background."""
+    """Stores extents. It is an async context manager that owns the background tasks."""
 
     def __init__(
         self,
@@ -133,7 +136,7 @@ class DataStore:
         self._block_bytes = block_bytes
         self._ways = None if distance is None else Ways(distance, ReadTimes())
         self.copied_bytes_max = SMALL_BYTES_MAX
-        """Up to this a body is kept as copies, whatever the scheme."""
+        """Bodies up to this size are replicated, whatever the scheme."""
         self._lent_bytes = 0
         self._uploads_count = 0
         self._downloads_count = 0
@@ -142,22 +145,17 @@ class DataStore:
         self._reduced = ReducedWay(drives, homes)
 
     async def __aenter__(self) -> Self:
-        # Loads what coding takes while the program's files are those that run.
+        # Load ISA-L now, before an upgrade can replace its files.
         require_code(self._homes.scheme)
         await self._background.__aenter__()
         usual = self._homes.scheme
         if usual.k == 1 and scheme_of_reduced(usual).k > 1:
-            # Copies need nothing of it, and a start does not wait for what some uploads want.
+            # Only reduced-redundancy uploads need it here, so the start does not wait.
             self._background.start(partial(in_coding_thread, has_code))
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        await self._background.__aexit__(kind, error, trace)
+    async def __aexit__(self, *_: object) -> None:
+        await self._background.__aexit__()
 
     @property
     def drives(self) -> Drives:
@@ -170,21 +168,21 @@ class DataStore:
         return self._uploads_count + self._downloads_count
 
     def scheme_of(self, size: int, *, is_reduced: bool = False) -> Scheme:
-        """Return how a new body of a size is kept; a reduced one survives one loss only."""
+        """Return the scheme for a new body of this size."""
         scheme = scheme_of_class(self._homes.scheme, is_reduced=is_reduced)
         return scheme_of_small(scheme) if size <= self.copied_bytes_max else scheme
 
     def is_reduced(self, extent: Extent) -> bool:
-        """Tell whether an extent was written so that it survives one loss only, where others survive more."""
+        """Return whether an extent was written with reduced redundancy."""
         return is_reduced(extent, self._homes)
 
     async def write(
         self, data_id: DataId, part: int, source: BodyReader, *, is_reduced: bool = False
     ) -> Extent:
-        """Store a body durably and return where it is; a reduced one is kept as others while a place is missing.
+        """Store a body durably and return its extent. If too few nodes are available, a reduced body gets the standard scheme.
 
-        Raises what the source raises, `StorageFull`, `DriveUnavailable` or `QuorumNotReached`;
-        then, and when it is cancelled, the shards already written are removed.
+        Raises the source's errors, `StorageFull`, `DriveUnavailable` or `QuorumNotReached`. Then, and after a cancellation, the
+        shards that were already written are removed.
         """
         homes = self._homes
         blank = Extent(data_id, part, 0, self._block_bytes, homes.scheme, homes.version)
@@ -201,11 +199,7 @@ class DataStore:
         return upload.extent()
 
     async def read(self, extent: Extent, start: int, length: int) -> AsyncGenerator[Buffer, None]:
-        """Yield `length` verified bytes from `start`, in pieces.
-
-        Raises `UnreadableData` or `DriveUnavailable`; before the first piece, or between two of
-        them.
-        """
+        """Yield `length` verified bytes from `start`, in pieces. Raises `UnreadableData` or `DriveUnavailable` at any piece."""
         check(start >= 0 and start + length <= extent.size, "range exceeds the extent")
         await self._homes.catch_up(extent.ring_version)
         reader = self._reader(extent)
@@ -272,10 +266,7 @@ class DataStore:
         return self._background.start(partial(reader.read, block, start=offset, length=size))
 
     async def read_at_once(self, extent: Extent, start: int, length: int) -> Buffer | None:
-        """Return a short range that lies in one block, verified; None for others, which `read` yields.
-
-        Errors as `read`. Saves small objects the machinery of a stream.
-        """
+        """The fast path of `read` for small objects: return a short range within one block, or None for any other range."""
         check(start >= 0 and start + length <= extent.size, "range exceeds the extent")
         if not _is_one_piece(extent, start, length):
             return None
@@ -288,10 +279,7 @@ class DataStore:
         await self.remove(extent)
 
     async def remove(self, extent: Extent, *, at_once: bool = False) -> tuple[DriveId, ...]:
-        """Move the shards to the trash, also those that came home too late to be recorded.
-
-        Return the drives that could not be reached and still hold theirs.
-        """
+        """Move the shards to the trash, including late ones that were never recorded. Return the drives that still hold some."""
         await self._homes.catch_up(extent.ring_version)
         stored = tuple(entry for entry in extent.misplaced if entry.drive is not None)
         by_drive = _shards_by_drive(self._homes, msgspec.structs.replace(extent, misplaced=stored))
@@ -303,13 +291,13 @@ class DataStore:
         return tuple(drive for drive in failed if drive is not None and drive in recorded)
 
     def lives(self) -> Mapping[DriveId, DriveId]:
-        """Return which drive is in each slot now, as far as it can be reached."""
+        """Return the drive incarnation in each online slot."""
         return _lives(self._drives)
 
     def report_replaced(self, extent: Extent, before: Mapping[DriveId, DriveId]) -> None:
-        """Report the shards that went to drives which others have replaced since `before`.
+        """Report the shards on drives that were replaced since `before`.
 
-        Call it when the catalogue has the extent: whoever fills the new drive may have passed its place there by then.
+        Call it after the commit, because the rebuild of the new drive may already have passed the extent's catalog row.
         """
         if self.lives() == before:
             return
@@ -326,12 +314,11 @@ class DataStore:
         lost_drives: Sequence[DriveId] = (),
         expected: DriveId | None = None,
     ) -> tuple[Misplaced, ...]:
-        """Bring a block back to full strength; return what the extent must now record as misplaced
-        for it.
+        """Restore a block to full redundancy, and return the misplaced shards that the extent must record for it.
 
-        Shards on drives that are only away are left alone, unless those drives are named as lost.
-        Raises `UnreadableData` or `DriveUnavailable` when too few shards are left or in reach;
-        nothing is deleted then. Raises `Unavailable`, too, where the shard on the `expected` drive could not be looked at.
+        Shards on offline drives are left alone, unless the drives are in `lost_drives`. Raises `UnreadableData` or
+        `DriveUnavailable` if too few shards are intact or reachable, and `Unavailable` if the shard on the `expected` drive
+        cannot be checked. Nothing is deleted.
         """
         await self._homes.catch_up(extent.ring_version)
         repair = BlockRepair(
@@ -340,14 +327,14 @@ class DataStore:
         return await repair.run(expected)
 
     async def standing(self, extent: Extent) -> ExtentPlacement:
-        """Return how an extent is kept, against how it should be. With one node there is no other place to be."""
+        """Compare an extent's placement with the newest ring. On a single node it is always balanced."""
         if self._ways is None:
             return ExtentPlacement(is_at_home=True, lost=0)
         await self._homes.catch_up(extent.ring_version)
         return standing_of(extent, self._homes, gone_for_good(self._drives, self._homes))
 
     async def rehome(self, extent: Extent) -> Extent:
-        """Bring the shards to where the newest ring has them; return what is to be recorded. Errors as `repair`."""
+        """Copy shards to their drives in the newest ring, and return the extent to record. Raises like `repair`."""
         await self._homes.catch_up(extent.ring_version)
         seen = as_placed_by(extent, self._homes)
         gone = tuple(gone_for_good(self._drives, self._homes))
@@ -357,17 +344,17 @@ class DataStore:
         return msgspec.structs.replace(seen, misplaced=tuple(misplaced))
 
     async def leave(self, before: Extent, after: Extent) -> None:
-        """Move the shards to the trash that were moved on; what cannot be reached is left to the sweep."""
+        """Move the old copies of migrated shards to the trash. The sweep removes those on unreachable drives."""
         by_drive = left_behind(before, after, self._homes)
         await gather(
             self._remove_from(drive, ids, at_once=False) for drive, ids in by_drive.items()
         )
 
     async def _write_blocks(self, upload: _Upload, source: BodyReader) -> None:
-        """Write block after block, reading one ahead; where few uploads are under way several blocks at once.
+        """Write the blocks while reading one ahead. If there are few uploads, several blocks are in flight.
 
-        Blocks are written in the background, because a cancelled upload must know when its last
-        write has ended before it removes what it wrote.
+        Blocks are written in the background, because a cancelled upload must wait for its last write before it removes its
+        shards.
         """
         announced = source.size
         is_last = announced == 0
@@ -378,7 +365,7 @@ class DataStore:
             is_last = size < len(buffer) or size + upload.size == announced
             await upload.settle(left=self._blocks_ahead(upload))
             if is_last and not upload.size and size <= self.copied_bytes_max:
-                upload.keep_as_copies()
+                upload.use_replication()
             if size:
                 upload.lives.append(_lives(self._drives))
                 data = buffer[:size]
@@ -388,22 +375,22 @@ class DataStore:
         await upload.settle()
 
     def _blocks_ahead(self, upload: _Upload) -> int:
-        """Return how many blocks of an upload may still be on their way when the next one goes."""
+        """Return how many blocks of an upload may be in flight when the next one starts."""
         if upload.is_reduced and upload.blocks_count == 1:
-            return 0  # it decides how all others are kept
+            return 0  # The first block decides the scheme of the upload.
         return min(_BLOCKS_AHEAD_MAX, _AHEAD_BYTES_MAX // (self._block_bytes * self._uploads_count))
 
     async def _write_reduced(
         self, upload: _Upload, block: int, data: Buffer
     ) -> tuple[Misplaced, ...]:
-        """Write a block that wants all of its places; where the first one does not find them, keep the upload as others."""
+        """Write a reduced-redundancy block. If the first block finds too few drives, switch to the standard scheme."""
         try:
             return await self._write_block(upload, block, data, has_other_way=not block)
         except _TOO_FEW_PLACES:
             self._reduced.note_failure()
             if block:
                 raise
-        upload.keep_as_others()
+        upload.use_standard_scheme()
         return await self._write_block(upload, block, data)
 
     async def _write_block(
@@ -429,13 +416,13 @@ class DataStore:
         )
 
     async def _abandon(self, upload: _Upload) -> None:
-        """Remove what a failed write stored. Waits a little, then leaves it to the background."""
+        """Remove the shards of a failed write. After a timeout, this continues in the background."""
         clean_up = self._background.start(partial(self._remove_upload, upload))
         await shielded(clean_up.settled(), timeout_s=_CLEAN_UP_S)
 
     async def _remove_upload(self, upload: _Upload) -> None:
         for pending in upload.pending:
-            with suppress(ObjstoreError):  # what failed took its own shards back
+            with suppress(ObjstoreError):  # A failed block has removed its own shards.
                 upload.misplaced.extend(await pending.result())
         extent = upload.extent()
         late = [entry for entry in extent.misplaced if entry.drive is None]
@@ -443,7 +430,7 @@ class DataStore:
             self._background.start(partial(self._remove_again, extent))
 
     async def _remove_again(self, extent: Extent) -> None:
-        """Remove what slow drives stored late, or could not remove; what comes after the last try is the sweep's."""
+        """Remove shards that slow drives stored late or failed to remove. The sweep removes any that are left."""
         for pause_s in _REMOVE_AGAIN_S:
             await asyncio.sleep(pause_s)
             await self.remove(extent, at_once=True)
@@ -462,36 +449,35 @@ class DataStore:
 
 
 class _Upload:
-    """A write in progress: what is stored so far."""
+    """The progress of one write."""
 
     def __init__(self, blank: Extent, reduced: Scheme | None = None) -> None:
         self._usual = blank.scheme
         self.blank = blank if reduced is None else msgspec.structs.replace(blank, scheme=reduced)
         self.is_reduced = reduced is not None
-        """It takes more places than others, and fewer bytes."""
+        """Whether it has the reduced scheme, which needs more drives and fewer bytes."""
         self.is_copied = False
         self.size = 0
         self.blocks_count = 0
         self.misplaced: list[Misplaced] = []
         self.lives: list[Mapping[DriveId, DriveId]] = []
-        """Which drive was in each slot when the write of each block began."""
+        """The drive incarnation in each slot when the write of each block began."""
         self.pending: deque[Pending[tuple[Misplaced, ...]]] = deque()
         """Blocks that are being written, in their order."""
 
     def add(self, size: int) -> int:
-        """Count a block in and return its index."""
+        """Count a block and return its index."""
         self.size += size
         self.blocks_count += 1
         return self.blocks_count - 1
 
-    def keep_as_copies(self) -> None:
-        """Store no shards of a code."""
+    def use_replication(self) -> None:
         self.is_copied = True
         scheme = scheme_of_small(self.blank.scheme)
         self.blank = msgspec.structs.replace(self.blank, scheme=scheme)
 
-    def keep_as_others(self) -> None:
-        """Begin again with the usual scheme, and other names: what was stored under the first ones is being removed."""
+    def use_standard_scheme(self) -> None:
+        """Restart with the standard scheme and a new data ID, because the shards of the first attempt are being removed."""
         self.is_reduced = False
         self.blank = msgspec.structs.replace(
             self.blank,
@@ -500,7 +486,7 @@ class _Upload:
         )
 
     async def settle(self, *, left: int = 0) -> None:
-        """Wait for the blocks that are being written, but for so many; raises their errors."""
+        """Wait until at most `left` blocks are in flight, and raise their errors."""
         while len(self.pending) > left:
             self.misplaced.extend(await self.pending[0].result())
             self.pending.popleft()
@@ -511,7 +497,6 @@ class _Upload:
 
 
 def _lives(drives: Drives) -> dict[DriveId, DriveId]:
-    """Return which drive is in each slot now, as far as it can be reached."""
     return {
         slot: drive.drive_id
         for slot, drive in drives.items()
@@ -520,10 +505,10 @@ def _lives(drives: Drives) -> dict[DriveId, DriveId]:
 
 
 def _with_replaced(upload: _Upload, homes: ShardLocations, drives: Drives) -> list[Misplaced]:
-    """Return what is misplaced, with the shards that went to drives which another one has replaced since.
+    """Return the misplaced shards, including those on drives that were replaced during the upload.
 
-    Whoever fills the new drive goes by the catalogue, which does not know an upload before its end. Raises `DriveUnavailable`
-    where too little is left of a block.
+    The rebuild of a new drive follows the catalog, which does not know the upload yet. Raises `DriveUnavailable` if a block is no
+    longer durable.
     """
     misplaced = upload.misplaced
     for block, before in enumerate(upload.lives):
@@ -548,7 +533,7 @@ def _replaced(
     block: int,
     before: Mapping[DriveId, DriveId],
 ) -> list[tuple[int, DriveId]]:
-    """Return the shards of a block whose slot has another drive now than before, with the slot."""
+    """Return the number and slot of each shard of a block whose drive was replaced since `before`."""
     now = _lives(drives)
     slots = {slot for slot, drive in before.items() if now.get(slot, drive) != drive}
     if not slots:

@@ -34,14 +34,14 @@ __all__ = ["BlockWrite", "Send"]
 
 
 class Send(msgspec.Struct, frozen=True):
-    """Write this shard to this drive, and tell what came of it."""
+    """The write of one shard to one drive."""
 
     shard: int
     drive: DriveId
 
 
 class BlockWrite:
-    """The write of one block; see the module for its states."""
+    """The state of one block write."""
 
     def __init__(
         self,
@@ -66,33 +66,29 @@ class BlockWrite:
         self._errors: list[ObjstoreError] = []
 
     def start(self) -> tuple[Send, ...]:
-        """Return the first sends.
-
-        Each shard to its home, to a spare where the ring names too few.
-        """
+        """Return the first writes: each shard to its primary drive, or to a handoff drive if the ring has too few."""
         sends = [Send(shard, drive) for shard, drive in enumerate(self._homes)]
         self._in_flight.update(dict.fromkeys(sends))
         for shard in range(len(self._homes), self._scheme.width):
-            sends.extend(self._send_to_spare(shard))
+            sends.extend(self._send_to_handoff(shard))
         return tuple(sends)
 
     def on_stored(self, send: Send) -> None:
-        """A shard is durable on a drive."""
         self._in_flight.pop(send)
         self._stored.setdefault(send.shard, []).append(send.drive)
 
     def on_failed(self, send: Send, error: ObjstoreError) -> tuple[Send, ...]:
-        """A drive did not take a shard; return where to send it instead."""
+        """Record a failed shard write, and return the writes that replace it."""
         self._in_flight.pop(send)
         self._errors.append(error)
         self._failed.append(send.drive)
         has_shard = send.shard in self._stored or self._is_in_flight(send.shard)
         if has_shard and not self.is_lost:
             return ()
-        return self._send_to_spare(send.shard)
+        return self._send_to_handoff(send.shard)
 
     def on_slow(self) -> tuple[Send, ...]:
-        """Drives keep the block from being durable; return second sends for what they owe."""
+        """Return writes to handoff drives for the shards in flight, unless the block is already durable."""
         if self.is_durable:
             return ()
         owed = dict.fromkeys(send.shard for send in self._in_flight)
@@ -100,7 +96,7 @@ class BlockWrite:
             send
             for shard in owed
             if shard not in self._stored
-            for send in self._send_to_spare(shard)
+            for send in self._send_to_handoff(shard)
         )
 
     @property
@@ -118,29 +114,19 @@ class BlockWrite:
 
     @property
     def is_settled(self) -> bool:
-        """Tell whether nothing is under way."""
         return not self._in_flight
 
     def misplaced(self, block: int) -> tuple[Misplaced, ...]:
-        """Return the shards that are not at home, as the extent records them."""
-        found = []
-        for shard in range(self._scheme.width):
-            drive = self._location(shard)
-            if drive is None or drive != self._home(shard):
-                found.append(Misplaced(block, shard, drive))
-        return tuple(found)
+        """Return the shards that are not on their primary drives, as the extent records them."""
+        drives = enumerate(map(self._location, range(self._scheme.width)))
+        return tuple(Misplaced(block, n, d) for n, d in drives if d is None or d != self._home(n))
 
     def strays(self) -> tuple[Send, ...]:
-        """Return the stored shards that the extent does not name: second copies on spares."""
-        return tuple(
-            Send(shard, drive)
-            for shard, drives in self._stored.items()
-            for drive in drives
-            if drive != self._location(shard)
-        )
+        """Return the stored shards that the extent does not refer to: duplicates on handoff drives."""
+        return tuple(send for send in self.stored() if send.drive != self._location(send.shard))
 
     def wanted(self) -> tuple[Send, ...]:
-        """Return every send whose shard the extent leads to, or whose home would find it late."""
+        """Return the writes to keep: the recorded location of each shard, or its primary drive if it is not stored yet."""
         return tuple(
             Send(shard, drive)
             for shard in range(self._scheme.width)
@@ -148,16 +134,13 @@ class BlockWrite:
         )
 
     def stored(self) -> tuple[Send, ...]:
-        """Return all that is stored, to be taken back when the write fails."""
+        """Return all stored shards, which a failed write must remove."""
         return tuple(
             Send(shard, drive) for shard, drives in self._stored.items() for drive in drives
         )
 
     def failure(self) -> ObjstoreError:
-        """Return the error of a write that did not become durable.
-
-        The cause where all drives say the same.
-        """
+        """Return the error of a write that did not become durable: the drives' own error if they agree on it."""
         if self._errors and all(isinstance(error, StorageFull) for error in self._errors):
             return self._errors[-1]
         if len(self._errors) == 1 and self._scheme.width == 1:
@@ -182,21 +165,21 @@ class BlockWrite:
     def _is_in_flight(self, shard: int) -> bool:
         return any(send.shard == shard for send in self._in_flight)
 
-    def _send_to_spare(self, shard: int) -> tuple[Send, ...]:
+    def _send_to_handoff(self, shard: int) -> tuple[Send, ...]:
         if not self._spares:
             return ()
-        send = Send(shard, self._take_spare())
+        send = Send(shard, self._take_handoff())
         self._in_flight[send] = None
         return (send,)
 
-    def _take_spare(self) -> DriveId:
+    def _take_handoff(self) -> DriveId:
         """Take a handoff drive, ranked by the shards on its node, the failures of its node, and the shards in its zone."""
         if not (self._nodes or self._zones):
             return self._spares.pop()
         stored = [drive for drives in self._stored.values() for drive in drives]
-        under_way = [send.drive for send in self._in_flight]
-        crowd = count_by_node((*stored, *under_way), self._nodes)
-        in_zone = count_by_zone((*stored, *under_way), self._zones)
+        in_flight = [send.drive for send in self._in_flight]
+        crowd = count_by_node((*stored, *in_flight), self._nodes)
+        in_zone = count_by_zone((*stored, *in_flight), self._zones)
         failures = count_by_node(self._failed, self._nodes)
 
         def burden(drive: DriveId) -> tuple[int, int, int]:
