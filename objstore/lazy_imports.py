@@ -113,7 +113,8 @@ if TYPE_CHECKING:
     import aiokafka
     import aiomqtt
     import jwt
-    import nats
+    import nats.aio.client
+    import nats.aio.msg
     import redis.asyncio
     import redis.asyncio.retry
     import redis.backoff

@@ -13,12 +13,12 @@ from typing import Any, Final
 import msgspec
 import structlog
 
-from objstore.cluster.etcd.http import Endpoint, HttpConnection
 from objstore.config.kms import is_header_value
 from objstore.config.settings import KmsSettings
 from objstore.config.sources import first_line
 from objstore.model.errors import KmsUnavailable
 from objstore.model.limits import MIB
+from objstore.outbound.http import Endpoint, HttpConnection
 
 __all__ = ["VaultClient", "VaultResponse"]
 

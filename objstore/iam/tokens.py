@@ -19,11 +19,13 @@ from objstore.iam.records import Kind, account_id_of
 from objstore.iam.resources import Resource
 from objstore.iam.roles import HOUR_S, duration_s
 from objstore.iam.sessions import Session, Sessions
-from objstore.iam.trust import trusts_caller, trusts_provider
 from objstore.iam.web_identity import WebIdentities
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.objects import Tags
-from objstore.policy.decision import decide
+from objstore.policy.decision import ApplicablePolicies, decide
+from objstore.policy.document import compile_trust_policy
+from objstore.policy.principals import bind_principals
+from objstore.policy.statement import AuthorizationRequest, Policy
 from objstore.s3.dates import iso_date
 
 __all__ = ["TokenActions"]
@@ -77,9 +79,9 @@ class TokenActions:
         if not arn or _PLACEHOLDER.fullmatch(arn) or await self._is_made_up(call, arn):
             return self._assume_own_permissions(call, name)
         role, tags = self._role(arn), call.parameters.tags()
-        if role is None or not trusts_caller(call, role, "sts:AssumeRole"):
+        if role is None or not _trusts_caller(call, role, "sts:AssumeRole"):
             raise _denied(call, "sts:AssumeRole", arn)
-        if tags and not trusts_caller(call, role, "sts:TagSession"):
+        if tags and not _trusts_caller(call, role, "sts:TagSession"):
             raise _denied(call, "sts:TagSession", arn)
         session = _tagged(call, self._role_session(call, role, name), tags)
         return self._role_credentials(session)
@@ -93,9 +95,9 @@ class TokenActions:
         call = replace(call, caller=identity.caller, parameters=identity.tagged(call.parameters))
         role, tags = self._role(arn), call.parameters.tags()
         action = "sts:AssumeRoleWithWebIdentity"
-        if role is None or not trusts_provider(call, role, action, identity.provider):
+        if role is None or not _trusts_provider(call, role, action, identity.provider):
             raise Denied(f"Not authorized to perform {action}")
-        if tags and not trusts_provider(call, role, "sts:TagSession", identity.provider):
+        if tags and not _trusts_provider(call, role, "sts:TagSession", identity.provider):
             raise Denied(
                 "Not authorized to perform sts:TagSession, which the tags in the token need"
             )
@@ -202,6 +204,42 @@ class TokenActions:
                 "Expiration": iso_date(session.expires),
             }
         }
+
+
+def _trusts_caller(call: IamCall, role: Role, action: str) -> bool:
+    """Tell whether a signed caller may perform an STS action on a role.
+
+    The trust policy must always allow it, except for root. The caller's own policies must allow it too, unless the role is in
+    the caller's account and the trust policy names more than just that account.
+    """
+    caller, trust = call.caller, _trust_of(role)
+    question = _question(call, role, action)
+    both = decide(question, caller.rights("", trust))
+    is_final = both.is_allowed or both.statement is not None
+    if is_final or caller.principal.is_account or role.account != call.account:
+        return both.is_allowed
+    return decide(question, caller.rights(call.account, trust)._replace(identity=())).is_allowed
+
+
+def _trusts_provider(call: IamCall, role: Role, action: str, provider: str) -> bool:
+    """Tell whether a web identity may perform an STS action on a role: an Allow has to name its OIDC provider."""
+    rights = ApplicablePolicies(owner_account=role.account, resource=_trust_of(role))
+    decision = decide(_question(call, role, action), rights)
+    statement = decision.statement
+    return (
+        statement is not None
+        and statement.is_allow
+        and not statement.excludes_principals
+        and provider in (statement.principals or ())
+    )
+
+
+def _question(call: IamCall, role: Role, action: str) -> AuthorizationRequest:
+    return question_of(call, action, Resource(role.arn, role.arn, role.record.tags))
+
+
+def _trust_of(role: Role) -> Policy:
+    return bind_principals(compile_trust_policy(role.record.trust.encode()), role.record.trust_ids)
 
 
 def _denied(call: IamCall, action: str, arn: str) -> Denied:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import hashlib
 import math
@@ -11,7 +12,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
-from objstore.importer.batches import BATCHED_BYTES_MAX, MergeBatcher
 from objstore.importer.journal import Journal
 from objstore.importer.listing import lock_of
 from objstore.importer.records import Attributes, Claim, Content, ItemError, Piece, Source, Version
@@ -28,7 +28,7 @@ from objstore.s3.merge import merge_headers
 from objstore.s3.merge_batch import EntryKind, MergeEntry
 from objstore.tasks import gather
 
-__all__ = ["PARTS_AT_ONCE", "Transfer", "metadata_of"]
+__all__ = ["PARTS_AT_ONCE", "MergeBatcher", "Transfer", "metadata_of"]
 
 PARTS_AT_ONCE: Final = 4
 _BUFFERED_MAX: Final = MIB
@@ -43,6 +43,8 @@ _CHECKSUMS: Final = tuple(
     f"x-amz-checksum-{name}" for name in ("crc32", "crc32c", "crc64nvme", "sha1", "sha256")
 )
 _MISMATCH: Final = "the body does not match its ETag or checksum; if the source's ETags are not MD5 digests, use --ignore-etags"
+_BATCHED_BYTES_MAX: Final = 64 * 1024
+_ENTRIES_MAX: Final = 64
 
 
 def metadata_of(headers: Mapping[str, str]) -> dict[str, str]:
@@ -52,6 +54,44 @@ def metadata_of(headers: Mapping[str, str]) -> dict[str, str]:
         for name, value in headers.items()
         if name in _METADATA or name.startswith("x-amz-meta-")
     }
+
+
+@dataclass(slots=True)
+class _Waiting:
+    entry: MergeEntry
+    is_sent: bool = False
+    error: OutboundError | None = None
+
+
+class MergeBatcher:
+    """Combines small versions into MergeVersions requests, which cost both sides much less than one PUT each.
+
+    It sends one request at a time, with the entries that arrived during the previous one.
+    """
+
+    def __init__(self, client: S3Client, bucket: str) -> None:
+        self._client, self._bucket = client, bucket
+        self._waiting: list[_Waiting] = []
+        self._sending = asyncio.Lock()
+
+    async def merge(self, entry: MergeEntry) -> None:
+        """Return when the destination has stored the entry. Raises `OutboundError`."""
+        own = _Waiting(entry)
+        self._waiting.append(own)
+        async with self._sending:
+            while not own.is_sent:
+                batch = self._waiting[:_ENTRIES_MAX]
+                for one, error in zip(batch, await self._send(batch), strict=True):
+                    one.is_sent, one.error = True, error
+                del self._waiting[: len(batch)]
+        if own.error is not None:
+            raise own.error
+
+    async def _send(self, batch: list[_Waiting]) -> list[OutboundError | None]:
+        try:
+            return await self._client.merge_versions(self._bucket, [one.entry for one in batch])
+        except OutboundError as error:
+            return [error] * len(batch)
 
 
 @dataclass(slots=True)
@@ -114,7 +154,7 @@ class Transfer:
             elif not (digests or is_md5):
                 return None
             headers, attributes = await self._headers(version, content.headers)
-            if isinstance(body, bytes) and len(body) <= BATCHED_BYTES_MAX and version.etag:
+            if isinstance(body, bytes) and len(body) <= _BATCHED_BYTES_MAX and version.etag:
                 if _md5(body).hexdigest() != etag:
                     raise OutboundError(_MISMATCH, retryable=True, status=400)
                 checksum = object_checksum(digests) if digests else None

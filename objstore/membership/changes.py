@@ -40,9 +40,8 @@ from objstore.model.names import DriveId, NodeId
 from objstore.model.objects import Scheme
 from objstore.placement import Ring, plan
 from objstore.replication.data_rings import open_rings, wanted_ring
-from objstore.replication.durability import describe
 from objstore.replication.placement_report import PlacementReport, placement_report
-from objstore.replication.scheme import scheme_for, scheme_of_class
+from objstore.replication.scheme import describe, scheme_for, scheme_of_class
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 

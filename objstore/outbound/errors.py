@@ -1,8 +1,12 @@
-"""The error that every outbound client raises."""
+"""The error that every outbound client raises, and readable causes for network failures."""
 
 from __future__ import annotations
 
-__all__ = ["OutboundError"]
+import os
+import socket
+import ssl
+
+__all__ = ["OutboundError", "transport_error"]
 
 
 class OutboundError(Exception):
@@ -17,3 +21,24 @@ class OutboundError(Exception):
         self.retryable = retryable
         self.status = status
         self.code = code
+
+
+def transport_error(error: Exception, host: str) -> OutboundError:
+    """Describe a failure to connect, send or receive."""
+    inner = getattr(error, "certificate_error", None) or getattr(error, "os_error", error)
+    if isinstance(inner, ssl.SSLCertVerificationError):
+        cause = f"the TLS certificate of {host} is not trusted ({inner.verify_message}); supply its CA certificate"
+        return OutboundError(cause, retryable=False)
+    if isinstance(inner, ssl.SSLError):
+        cause = f"the TLS handshake with {host} failed ({inner.reason}); check whether it expects http://"
+    elif isinstance(inner, TimeoutError):
+        cause = f"{host} did not respond in time"
+    elif isinstance(inner, socket.gaierror):
+        cause = f"the name of {host} cannot be resolved ({inner.strerror})"
+    elif isinstance(inner, OSError) and inner.errno:
+        cause = f"the connection to {host} failed ({os.strerror(inner.errno)})"
+    else:
+        cause = (
+            f"{host} closed the connection or sent an incomplete response ({type(error).__name__})"
+        )
+    return OutboundError(cause, retryable=True)

@@ -1,60 +1,179 @@
-"""HTTP sessions for outbound requests, and readable causes for their failures."""
+"""A minimal HTTP/1.1 client for etcd, Vault and OIDC issuers: one request at a time per connection, buffered or streamed.
+
+These calls are on the request path of every process, so they avoid the import time, memory and per-request cost of aiohttp.
+The client follows no redirects and uses no proxy.
+
+A failed or lost connection, and a malformed or oversized response, raise `OSError`. It means that no response will arrive; the
+request may or may not have been executed. The caller sets deadlines. A connection whose response was not read to the end must be
+closed, not reused.
+"""
 
 from __future__ import annotations
 
-import os
+import asyncio
 import socket
 import ssl
+from typing import Final
+from urllib.parse import urlsplit
 
-from objstore.lazy_imports import aiohttp
-from objstore.outbound.errors import OutboundError
+import httptools
+from msgspec import Struct
 
-__all__ = ["new_session", "transport_error"]
+from objstore.model.limits import MIB
+from objstore.rpc.tcp import connect, open_streams
 
+__all__ = ["Endpoint", "HttpAnswer", "HttpConnection"]
 
-def new_session(
-    *, ca_pem: str = "", connections: int = 64, timeout_s: float = 60.0
-) -> aiohttp.ClientSession:
-    """Return a session without cookies, proxies or decompression. Pass `allow_redirects=False` with each request.
-
-    `ca_pem` holds certificates to trust besides the system's. `timeout_s` limits connecting and each wait for response bytes.
-    """
-    context = None
-    if ca_pem:
-        context = ssl.create_default_context()
-        try:
-            context.load_verify_locations(cadata=ca_pem)
-        except (ssl.SSLError, TypeError, ValueError) as error:
-            raise OutboundError(
-                "the CA certificate is not in PEM format", retryable=False
-            ) from error
-    return aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(limit=connections, ssl=context or True),
-        timeout=aiohttp.ClientTimeout(sock_connect=timeout_s, sock_read=timeout_s),
-        cookie_jar=aiohttp.DummyCookieJar(),
-        auto_decompress=False,
-        skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type"),
-        read_bufsize=512 * 1024,
-        max_field_size=64 * 1024,
-    )
+_RESPONSE_BYTES_MAX: Final = 64 * MIB
+_READ_BYTES: Final = 64 * 1024
+_KEEP_ALIVE_PROBES: Final = (
+    (getattr(socket, "TCP_KEEPIDLE", socket.TCP_KEEPINTVL), 10),
+    (socket.TCP_KEEPINTVL, 5),
+    (socket.TCP_KEEPCNT, 3),
+)
+"""TCP keepalive settings that detect a dead host within 30 seconds on an idle connection."""
+_JSON: Final = {"Content-Type": "application/json"}
 
 
-def transport_error(error: Exception, host: str) -> OutboundError:
-    """Describe a failure to connect, send or receive."""
-    inner = getattr(error, "certificate_error", None) or getattr(error, "os_error", error)
-    if isinstance(inner, ssl.SSLCertVerificationError):
-        cause = f"the TLS certificate of {host} is not trusted ({inner.verify_message}); supply its CA certificate"
-        return OutboundError(cause, retryable=False)
-    if isinstance(inner, ssl.SSLError):
-        cause = f"the TLS handshake with {host} failed ({inner.reason}); check whether it expects http://"
-    elif isinstance(inner, TimeoutError):
-        cause = f"{host} did not respond in time"
-    elif isinstance(inner, socket.gaierror):
-        cause = f"the name of {host} cannot be resolved ({inner.strerror})"
-    elif isinstance(inner, OSError) and inner.errno:
-        cause = f"the connection to {host} failed ({os.strerror(inner.errno)})"
-    else:
-        cause = (
-            f"{host} closed the connection or sent an incomplete response ({type(error).__name__})"
-        )
-    return OutboundError(cause, retryable=True)
+class Endpoint(Struct, frozen=True):
+    """The address of a server."""
+
+    url: str
+    host: str
+    port: int
+    is_tls: bool
+
+    @classmethod
+    def of(cls, url: str, default_port: int = 0) -> Endpoint:
+        """Return the server of an `http` or `https` URL. The default port is that of the scheme, unless one is given."""
+        parts = urlsplit(url)
+        is_tls = parts.scheme == "https"
+        port = parts.port or default_port or (443 if is_tls else 80)
+        return cls(url, parts.hostname or "", port, is_tls)
+
+    @property
+    def authority(self) -> str:
+        """The value of the Host header, with an IPv6 address in brackets."""
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+class HttpAnswer(Struct, frozen=True):
+    """A complete response."""
+
+    status: int
+    body: bytes
+
+
+class _ResponseState:
+    """The parser's callbacks for one response."""
+
+    def __init__(self) -> None:
+        self.pieces: list[bytes] = []
+        self.is_complete = False
+        self.has_head = False
+        self.is_framed = False
+        """Whether the headers say where the body ends. Otherwise it ends when the server closes the connection."""
+
+    def on_header(self, name: bytes, _value: bytes) -> None:
+        self.is_framed |= name.lower() in {b"content-length", b"transfer-encoding"}
+
+    def on_headers_complete(self) -> None:
+        self.has_head = True
+
+    def on_body(self, data: bytes) -> None:
+        self.pieces.append(data)
+
+    def on_message_complete(self) -> None:
+        self.is_complete = True
+
+
+class HttpConnection:
+    """One connection. Not to be used by two tasks at once."""
+
+    def __init__(
+        self, endpoint: Endpoint, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        self.endpoint = endpoint
+        self._reader = reader
+        self._writer = writer
+        self._response = _ResponseState()
+        self._parser = httptools.HttpResponseParser(self._response)
+        self._is_idle = True
+
+    @classmethod
+    async def open(cls, endpoint: Endpoint, tls: ssl.SSLContext | None) -> HttpConnection:
+        connected = await connect(endpoint.host, endpoint.port)
+        connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for option, value in _KEEP_ALIVE_PROBES:
+            connected.setsockopt(socket.IPPROTO_TCP, option, value)
+        secured = tls if endpoint.is_tls else None
+        return cls(endpoint, *await open_streams(connected, secured, endpoint.host))
+
+    @property
+    def is_reusable(self) -> bool:
+        """Whether another request may be sent: the last response was read, and the connection is open."""
+        return self._is_idle and not self._reader.at_eof() and not self._writer.is_closing()
+
+    @property
+    def status(self) -> int:
+        """The status of the current response, or 0 until its headers have arrived."""
+        return int(self._parser.get_status_code()) if self._response.has_head else 0
+
+    def send(self, path: str, body: bytes, headers: dict[str, str], method: str = "POST") -> None:
+        """Write a request without waiting for the response."""
+        self._is_idle = False
+        self._response = _ResponseState()
+        self._parser = httptools.HttpResponseParser(self._response)
+        lines = [
+            f"{method} {path} HTTP/1.1",
+            f"Host: {self.endpoint.authority}",
+            f"Content-Length: {len(body)}",
+            *(f"{name}: {value}" for name, value in (_JSON | headers).items()),
+        ]
+        self._writer.write("\r\n".join(lines).encode("latin-1") + b"\r\n\r\n" + body)
+
+    async def receive(self) -> bytes:
+        """Return the next bytes of the response body, or no bytes at its end. Raises `OSError` if it is truncated."""
+        while not self._response.pieces and not self._response.is_complete:
+            data = await self._reader.read(_READ_BYTES)
+            if not data:
+                if self._response.is_framed or not self._response.has_head:
+                    raise ConnectionResetError("the server closed the connection")
+                self._response.is_complete = True
+                return b""
+            try:
+                self._parser.feed_data(data)
+            except httptools.HttpParserError as error:
+                raise ConnectionAbortedError(f"the response is not HTTP: {error}") from error
+        if self._response.is_complete:
+            self._is_idle = bool(self._parser.should_keep_alive())
+        pieces, self._response.pieces = self._response.pieces, []
+        return b"".join(pieces)
+
+    async def exchange(
+        self,
+        path: str,
+        body: bytes,
+        headers: dict[str, str],
+        method: str = "POST",
+        *,
+        limit_bytes: int = _RESPONSE_BYTES_MAX,
+    ) -> HttpAnswer:
+        """Send a request and return its whole response."""
+        self.send(path, body, headers, method)
+        await self._writer.drain()
+        pieces: list[bytes] = []
+        size_bytes = 0
+        while not self._is_idle:
+            piece = await self.receive()
+            pieces.append(piece)
+            size_bytes += len(piece)
+            if size_bytes > limit_bytes:
+                raise ConnectionAbortedError("the response is too large")
+            if self._response.is_complete:
+                break
+        return HttpAnswer(self.status, b"".join(pieces))
+
+    def close(self) -> None:
+        """Abort the connection and any request in flight."""
+        self._writer.transport.abort()

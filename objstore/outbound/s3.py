@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
+import ssl
 from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final, Self, TypeAlias
@@ -19,8 +20,7 @@ import msgspec
 from objstore.lazy_imports import aiohttp, yarl
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock, Instant
-from objstore.outbound.errors import OutboundError
-from objstore.outbound.http import new_session, transport_error
+from objstore.outbound.errors import OutboundError, transport_error
 from objstore.s3 import xml
 from objstore.s3.merge_batch import BATCH_BYTES_MAX, SUBRESOURCE, MergeEntry, MergeOutcome
 from objstore.s3.signature.canonical import canonical_query, encode_component
@@ -267,13 +267,7 @@ class S3Client:
         self, method: str, target: tuple[str, str], headers: Mapping[str, str], body: Body
     ) -> aiohttp.ClientResponse:
         if self._session is None:
-            self._session = new_session(
-                ca_pem=self.endpoint.ca_pem,
-                connections=self._connections,
-                timeout_s=self._timeout_s,
-            )
-            # aiohttp would repeat a PUT on a new connection, with what is left of a streamed body.
-            self._session._retry_connection = False  # noqa: SLF001 - there is no public switch
+            self._session = _new_session(self.endpoint.ca_pem, self._connections, self._timeout_s)
         path, query = target
         url = yarl.URL.build(
             scheme=self._scheme, authority=self.host, path=path, query_string=query, encoded=True
@@ -368,6 +362,34 @@ class _Upload:
         if self.deadline is not None and not self.deadline.expired():
             now = asyncio.get_running_loop().time()
             self.deadline.reschedule(None if seconds is None else now + seconds)
+
+
+def _new_session(ca_pem: str, connections: int, timeout_s: float) -> aiohttp.ClientSession:
+    """Return a session without cookies, proxies or decompression. Pass `allow_redirects=False` with each request.
+
+    `ca_pem` holds certificates to trust besides the system's. `timeout_s` limits connecting and each wait for response bytes.
+    """
+    context = None
+    if ca_pem:
+        context = ssl.create_default_context()
+        try:
+            context.load_verify_locations(cadata=ca_pem)
+        except (ssl.SSLError, TypeError, ValueError) as error:
+            raise OutboundError(
+                "the CA certificate is not in PEM format", retryable=False
+            ) from error
+    session = aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(limit=connections, ssl=context or True),
+        timeout=aiohttp.ClientTimeout(sock_connect=timeout_s, sock_read=timeout_s),
+        cookie_jar=aiohttp.DummyCookieJar(),
+        auto_decompress=False,
+        skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type"),
+        read_bufsize=512 * 1024,
+        max_field_size=64 * 1024,
+    )
+    # aiohttp would repeat a PUT on a new connection, with what is left of a streamed body.
+    session._retry_connection = False  # noqa: SLF001 - there is no public switch
+    return session
 
 
 def _split_address(url: str) -> tuple[str, str]:

@@ -2,8 +2,8 @@
 
 A replicated block is read from one drive, preferably a local one, and from another if that fails. A range of an erasure-coded
 block is read from the data shards that hold it. A shard that fails is reconstructed from the same range of k others. A slow
-remote read is hedged with a request to a second source (`read_times`). A reader reports a damaged shard once and does not read it
-again.
+remote read is hedged with a request to a second source (`hedged_read`). A reader reports a damaged shard once and does not read
+it again.
 
 A failed read raises `UnreadableData` if the remaining shards can never reconstruct the bytes, and `DriveUnavailable` if an
 offline drive may bring them back.

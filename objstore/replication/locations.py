@@ -14,7 +14,7 @@ from objstore.model.errors import ObjstoreError
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent, Scheme
 from objstore.replication.domains import Nodes, Zones
-from objstore.replication.read_times import ReadTimes
+from objstore.replication.hedged_read import ReadTimes
 from objstore.storage import Drive, ShardId
 
 __all__ = [

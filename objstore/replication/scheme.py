@@ -19,6 +19,7 @@ from objstore.model.objects import Scheme
 
 __all__ = [
     "SMALL_BYTES_MAX",
+    "describe",
     "scheme_for",
     "scheme_for_nodes",
     "scheme_of_class",
@@ -70,3 +71,16 @@ def scheme_of_class(usual: Scheme, *, is_reduced: bool) -> Scheme:
 def scheme_of_small(scheme: Scheme) -> Scheme:
     """Return the copies that survive as many losses as a scheme."""
     return Scheme(1, scheme.m)
+
+
+def describe(usual: Scheme, domain: str = "directories", *, is_reduced: bool = False) -> str:
+    """Describe the scheme of new data and the losses that it survives. `domain` names the failure domains."""
+    scheme = scheme_of_class(usual, is_reduced=is_reduced)
+    if scheme.k > 1:
+        return (
+            f"{scheme.k}+{scheme.m} erasure coding, acknowledged on {scheme.durable_shards_min} "
+            f"{domain}, survives the loss of any {scheme.m}"
+        )
+    if scheme.m:
+        return f"{scheme.width} copies, acknowledged on {scheme.durable_shards_min} {domain}"
+    return "one copy, synced before every acknowledgement"

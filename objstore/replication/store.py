@@ -45,6 +45,7 @@ from objstore.replication.coding import (
     shard_bytes,
 )
 from objstore.replication.domains import is_safe
+from objstore.replication.hedged_read import ReadTimes
 from objstore.replication.locations import (
     DamageReport,
     Drives,
@@ -62,7 +63,6 @@ from objstore.replication.migration import (
     left_behind,
     standing_of,
 )
-from objstore.replication.read_times import ReadTimes
 from objstore.replication.reduced import ReducedWay, is_reduced, other_name
 from objstore.replication.repair import BlockRepair
 from objstore.replication.scheme import (

@@ -15,7 +15,6 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any, Final, TypeVar
 
-from objstore.cluster.etcd.http import Endpoint, HttpAnswer, HttpConnection
 from objstore.cluster.etcd.members import EtcdSettings, Members
 from objstore.cluster.etcd.messages import (
     Authenticated,
@@ -32,6 +31,7 @@ from objstore.model.errors import (
     StorageFull,
     Unavailable,
 )
+from objstore.outbound.http import Endpoint, HttpAnswer, HttpConnection
 
 __all__ = ["EtcdClient", "WatchStream"]
 

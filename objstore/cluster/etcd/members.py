@@ -16,15 +16,16 @@ from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 from typing import Final, TypeVar
+from urllib.parse import urlsplit
 
 import structlog
 
-from objstore.cluster.etcd.http import Endpoint, HttpAnswer, HttpConnection, parse_endpoint
 from objstore.cluster.etcd.messages import MembersReply, VersionReply, decode_reply
 from objstore.cluster.etcd.versions import check_server_version, known_fault
 from objstore.model.errors import ControlStoreUnfit, CorruptRecord, check
+from objstore.outbound.http import Endpoint, HttpAnswer, HttpConnection
 
-__all__ = ["EtcdSettings", "EtcdTls", "Members"]
+__all__ = ["EtcdSettings", "EtcdTls", "Members", "parse_endpoint"]
 
 T = TypeVar("T")
 
@@ -178,6 +179,14 @@ def _warn_if_old(url: str, version: str) -> None:
     """Log a known fault once per process, because some clients live for a single call."""
     if fault := known_fault(version):
         _log.warning("etcd_is_old", endpoint=url, version=version, cause=fault)
+
+
+def parse_endpoint(url: str) -> Endpoint:
+    """Parse an etcd URL, `http://host:port` or `https://host:port`. Raises `ValueError` for anything else."""
+    parts = urlsplit(url)
+    if parts.scheme not in {"http", "https"} or not parts.hostname or parts.path not in {"", "/"}:
+        raise ValueError(f"not a valid etcd URL: {url}")
+    return Endpoint.of(url, 2379)
 
 
 def _decoded(answer: HttpAnswer, kind: type[T], url: str) -> T:

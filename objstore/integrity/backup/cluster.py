@@ -42,8 +42,8 @@ from objstore.model.instant import Instant
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.startup import StartupError
 from objstore.replication.block_reader import BlockReader
+from objstore.replication.hedged_read import ReadTimes
 from objstore.replication.locations import Ways
-from objstore.replication.read_times import ReadTimes
 from objstore.storage.publish import create_file
 
 __all__ = ["ClusterSource", "create_cluster_backup"]

@@ -38,7 +38,7 @@ class NatsSender(Sender):
         super().__init__(target)
         self.is_ordered = not target.flag("jetstream")
         self._subject = target.option("subject")
-        self._client = nats.NATS()
+        self._client = nats.aio.client.Client()
         self._error: Exception | None = None
         self._numbers = count()
         self._pending: dict[str, _Acknowledgements] = {}

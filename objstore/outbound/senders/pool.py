@@ -11,8 +11,7 @@ from urllib.parse import urlsplit
 
 from objstore.lazy_imports import load
 from objstore.model.targets import KINDS, Target
-from objstore.outbound.errors import OutboundError
-from objstore.outbound.http import transport_error
+from objstore.outbound.errors import OutboundError, transport_error
 from objstore.outbound.senders.sender import Message, Sender
 
 __all__ = ["SenderPool", "send_once"]

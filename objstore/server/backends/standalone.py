@@ -22,8 +22,8 @@ from objstore.drives.store_key import RESET_FILE, find_store_key, is_reset_reque
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
-from objstore.replication import durability
 from objstore.replication.data_rings import DataRings
+from objstore.replication.scheme import describe
 from objstore.server.backends.interface import Backend, in_service
 from objstore.server.request_path import Mode, Process
 from objstore.storage.timed_system import TimedSystem
@@ -109,7 +109,7 @@ async def startup_notices(
     before = rings.first_scheme
     if before.width < rings.scheme.width and not await is_balanced(control, rings.version):
         notices.append(
-            f"              Existing data is being converted in the background from: {durability.describe(before)}"
+            f"              Existing data is being converted in the background from: {describe(before)}"
         )
     if directories.is_live_copy:
         notices.append(await _repair_live_copy(directories))

@@ -13,8 +13,8 @@ from typing import Final
 from urllib.parse import urlencode, urlsplit
 
 from objstore import __version__
-from objstore.cluster.etcd.http import Endpoint, HttpConnection
 from objstore.model.limits import KIB
+from objstore.outbound.http import Endpoint, HttpConnection
 
 __all__ = ["fetch_document"]
 

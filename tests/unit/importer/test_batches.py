@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from objstore.clock import SystemClock
-from objstore.importer.batches import MergeBatcher
+from objstore.importer.transfer import MergeBatcher
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client, S3Endpoint
 from objstore.s3.merge_batch import EntryKind, MergeEntry, MergeOutcome

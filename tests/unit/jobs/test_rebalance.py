@@ -13,9 +13,9 @@ from objstore.jobs.repair import MoveGuard
 from objstore.model.errors import DriveUnavailable, NoSuchKey
 from objstore.model.names import DataId
 from objstore.model.objects import Extent, Scheme, Versioning
+from objstore.replication.hedged_read import ReadTimes
 from objstore.replication.locations import Ways
 from objstore.replication.migration import ExtentPlacement
-from objstore.replication.read_times import ReadTimes
 from objstore.s3.storage_class import REDUCED
 
 OLD, NEW = Scheme(1, 0), Scheme(1, 2)

@@ -24,8 +24,8 @@ from objstore.model.names import NodeId
 from objstore.model.objects import Scheme
 from objstore.replication import migration as rehoming
 from objstore.replication import store
+from objstore.replication.hedged_read import ReadTimes
 from objstore.replication.locations import Ways, located, shard_ids
-from objstore.replication.read_times import ReadTimes
 from objstore.s3.storage_class import REDUCED
 from tests.unit.service.conftest import PowerCut, Powered
 

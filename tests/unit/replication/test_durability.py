@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from objstore.model.objects import Scheme
-from objstore.replication.durability import describe
+from objstore.replication.scheme import describe
 
 
 @pytest.mark.parametrize(

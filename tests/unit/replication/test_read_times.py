@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.replication.read_times import PATIENCE_S_MIN, WINDOW_S, ReadTimes
+from objstore.replication.hedged_read import DELAY_S_MIN, WINDOW_S, ReadTimes
 
 
 def after(times, now_s=0.0):
@@ -18,7 +18,7 @@ def after(times, now_s=0.0):
 @pytest.mark.parametrize(
     ("times", "retry_timeout_s"),
     [
-        ([0.001] * 100, PATIENCE_S_MIN),
+        ([0.001] * 100, DELAY_S_MIN),
         ([0.1] * 90 + [3.0] * 10, 3.0),
         ([0.1] * 98 + [3.0] * 2, 0.1),
     ],

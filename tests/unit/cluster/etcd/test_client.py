@@ -10,8 +10,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
-from objstore.cluster.etcd.http import parse_endpoint
-from objstore.cluster.etcd.members import EtcdSettings
+from objstore.cluster.etcd.members import EtcdSettings, parse_endpoint
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.model.errors import ControlStoreUnfit, HistoryForgotten, StorageFull, Unavailable
 
