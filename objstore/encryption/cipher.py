@@ -42,7 +42,6 @@ _CUSTOMER: Final = b"objstore customer key 1"
 
 
 def new_secret() -> bytes:
-    """Return the secret of a new data key."""
     return os.urandom(_KEY_BYTES)
 
 

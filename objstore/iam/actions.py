@@ -124,7 +124,6 @@ def actions_of_sts(
 
 
 def account_summary(directory: Directory) -> Handler:
-    """Return the handler of GetAccountSummary."""
 
     async def answer(call: IamCall) -> Answer:
         found = {"Policies": len(await directory.list_policies(call.account))}

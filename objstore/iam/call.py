@@ -110,7 +110,6 @@ def tag_elements(tags: Tags) -> list[Answer]:
 
 
 def entity_element(call: IamCall, kind: Kind, entity: Entity) -> Answer:
-    """Return the response element of a user, group or role."""
     word = kind.value.capitalize()
     element: dict[str, Any] = {
         "Path": entity.path,

@@ -251,7 +251,6 @@ class Directory:
         return self._by_id.get(entity_id)
 
     def role(self, account_id: str, name: str) -> Role | None:
-        """Return a role by account ID and name, or None."""
         account = self.account_numbered(account_id)
         record = None if account is None else self._records.get(item_key(account, Kind.ROLE, name))
         if account is None or not isinstance(record, Entity):
@@ -317,7 +316,6 @@ class Directory:
         return account, record
 
     def providers(self, account: CanonicalId) -> Sequence[Provider]:
-        """Return the OIDC providers of an account."""
         begin = item_key(account, Kind.PROVIDER)
         return [
             record
@@ -538,7 +536,6 @@ class Directory:
         return [ENTITIES.decode(item.value) for item in await self._items(account, kind)]
 
     async def list_policies(self, account: CanonicalId) -> Sequence[ManagedPolicy]:
-        """Return all managed policies of an account, in order of name."""
         return [POLICIES.decode(item.value) for item in await self._items(account, Kind.POLICY)]
 
     async def list_providers(self, account: CanonicalId) -> Sequence[Provider]:

@@ -64,7 +64,6 @@ class PolicyActions:
         return {"Policy": self._element(call, (await find_policy(self._directory, call)).record)}
 
     async def list_policies(self, call: IamCall) -> Answer:
-        """List built-in policies, the account's own, or both."""
         parameters = call.parameters
         scope = parameters.choice("Scope", ("All", "AWS", "Local"))
         usage = parameters.choice("PolicyUsageFilter", tuple(_USAGE_COUNTS))
@@ -73,7 +72,7 @@ class PolicyActions:
         found = [] if scope == "Local" else [_ready_made(arn, uses) for arn in READY_MADE]
         if scope != "AWS":
             own = await self._directory.list_policies(call.account)
-            found += [_shown(call, policy, uses) for policy in own]
+            found += [_policy_element(call.arn(Kind.POLICY, p.path, p.name), p, uses) for p in own]
         if usage or only_attached:
             counts = [count for name, count in _USAGE_COUNTS.items() if usage in (None, name)]
             found = [one for one in found if any(one[count] for count in counts)]
@@ -179,18 +178,18 @@ class PolicyActions:
 
     async def _any_policy(self, call: IamCall) -> ManagedPolicy:
         """Return the built-in or own policy that the request names. Raises `NoSuchEntity`."""
-        text = READY_MADE.get(call.parameters.text("PolicyArn"))
-        if text is None:
-            return (await find_policy(self._directory, call)).record
-        return ManagedPolicy("", "", Instant(0), (PolicyVersion(1, text, Instant(0)),))
+        arn = call.parameters.text("PolicyArn")
+        if arn in READY_MADE:
+            return _built_in(arn)
+        return (await find_policy(self._directory, call)).record
 
     async def _holders(self, call: IamCall) -> list[Sequence[Entity]]:
-        """Return users, groups and roles of the account."""
         kinds = (Kind.USER, Kind.GROUP, Kind.ROLE)
         return [await self._directory.list(call.account, kind) for kind in kinds]
 
     def _element(self, call: IamCall, policy: ManagedPolicy) -> Answer:
-        return _shown(call, policy, self._directory.uses_of_policies(call.account))
+        arn = call.arn(Kind.POLICY, policy.path, policy.name)
+        return _policy_element(arn, policy, self._directory.uses_of_policies(call.account))
 
 
 def _uses(holder: Entity, arn: str, usage: str | None) -> bool:
@@ -198,8 +197,7 @@ def _uses(holder: Entity, arn: str, usage: str | None) -> bool:
     return is_attached or (usage != "PermissionsPolicy" and arn == holder.boundary)
 
 
-def _shown(call: IamCall, policy: ManagedPolicy, uses: PolicyUses) -> Answer:
-    arn = call.arn(Kind.POLICY, policy.path, policy.name)
+def _policy_element(arn: str, policy: ManagedPolicy, uses: PolicyUses) -> Answer:
     return {
         "PolicyName": policy.name,
         "PolicyId": policy.policy_id,
@@ -242,16 +240,10 @@ def _version_element(policy: ManagedPolicy, version: PolicyVersion, *, with_text
 
 
 def _ready_made(arn: str, uses: PolicyUses) -> Answer:
-    name = arn.rpartition("/")[2]
-    return {
-        "PolicyName": name,
-        "PolicyId": f"ANPA{name.upper()}"[:21],
-        "Arn": arn,
-        "Path": "/",
-        "DefaultVersionId": "v1",
-        "AttachmentCount": uses.attached[arn],
-        "PermissionsBoundaryUsageCount": uses.boundaries[arn],
-        "IsAttachable": True,
-        "CreateDate": iso_date(Instant(0)),
-        "UpdateDate": iso_date(Instant(0)),
-    }
+    element = _policy_element(arn, _built_in(arn), uses)
+    return {name: value for name, value in element.items() if name not in {"Description", "Tags"}}
+
+
+def _built_in(arn: str) -> ManagedPolicy:
+    name, version = arn.rpartition("/")[2], PolicyVersion(1, READY_MADE[arn], Instant(0))
+    return ManagedPolicy(name, f"ANPA{name.upper()}"[:21], Instant(0), (version,))

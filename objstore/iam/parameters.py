@@ -96,7 +96,6 @@ class Parameters:
         return value == "true"
 
     def path_prefix(self) -> str:
-        """Return the `PathPrefix` filter of a list action."""
         prefix = self._values.get("PathPrefix") or "/"
         if not prefix.startswith("/"):
             raise ValidationError("PathPrefix must begin with /.")

@@ -249,7 +249,6 @@ def _denied(call: IamCall, action: str, arn: str) -> Denied:
 
 
 def _parse_role(arn: str) -> tuple[str, str]:
-    """Return account ID and name of a role ARN."""
     found = _ROLE.fullmatch(arn)
     if found is None:
         raise ValidationError(

@@ -88,7 +88,6 @@ def with_secret(directory: Directory, key: AccessKey, secret: str) -> AccessKey:
 
 
 def with_status(directory: Directory, key: AccessKey, *, is_active: bool) -> AccessKey:
-    """Return a key that is activated or deactivated."""
     secret = directory.unsealed(key)
     if is_active and secret is None:
         raise ValidationError(

@@ -78,7 +78,6 @@ Body: TypeAlias = bytes | Stream
 
 
 def content_md5(body: bytes) -> dict[str, str]:
-    """Return the Content-MD5 header of a body."""
     digest = hashlib.md5(body, usedforsecurity=False).digest()
     return {"content-md5": base64.b64encode(digest).decode()}
 

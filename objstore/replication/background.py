@@ -71,7 +71,6 @@ class Background:
             self._is_open = False
 
     def start(self, work: Callable[[], Coroutine[Any, Any, T]]) -> Pending[T]:
-        """Start a task and return its handle."""
         if not self._is_open:
             raise InvariantError("the data store is not open")
         task = asyncio.get_running_loop().create_task(work())

@@ -51,7 +51,6 @@ def require_code(scheme: Scheme) -> None:
 
 @functools.cache
 def has_code() -> bool:
-    """Return whether erasure coding is available on this machine."""
     try:
         isal.require()
     except ImportError:
@@ -60,7 +59,6 @@ def has_code() -> bool:
 
 
 def shard_bytes(scheme: Scheme, block_bytes: int) -> int:
-    """Return the length of each shard of a block."""
     return -(-block_bytes // scheme.k)
 
 

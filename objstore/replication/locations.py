@@ -96,7 +96,6 @@ def located(homes: ShardLocations, extent: Extent, block: int) -> list[DriveId |
 
 
 def shard_ids(extent: Extent, block: int) -> list[ShardId]:
-    """Return the ids of all shards of a block, in order."""
     return [
         ShardId(extent.data_id, extent.part, block, shard) for shard in range(extent.scheme.width)
     ]

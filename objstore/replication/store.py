@@ -173,7 +173,6 @@ class DataStore:
         return scheme_of_small(scheme) if size <= self.copied_bytes_max else scheme
 
     def is_reduced(self, extent: Extent) -> bool:
-        """Return whether an extent was written with reduced redundancy."""
         return is_reduced(extent, self._homes)
 
     async def write(
