@@ -14,8 +14,7 @@ from objstore.admin.api import AdminApi
 from objstore.admin.connection import host_name, last_header
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.routing import MethodRoute, strict_router
-from objstore.console.assets import Assets
-from objstore.console.compression import compressed
+from objstore.console.assets import Assets, compressed
 from objstore.console.middleware import ConsoleMiddleware
 from objstore.console.origin_checks import require_known_host, require_own_origin, require_page
 from objstore.console.preview import ViewRoute

@@ -14,13 +14,14 @@ from typing import Final, NamedTuple
 
 from starlette.datastructures import Headers
 from starlette.exceptions import HTTPException
+from starlette.middleware.gzip import GZipMiddleware
 from starlette.responses import Response
 from starlette.staticfiles import PathLike, StaticFiles
-from starlette.types import Scope
+from starlette.types import ASGIApp, Receive, Scope, Send
 
 from objstore.console import PAGE_NAME, WEB
 
-__all__ = ["Assets"]
+__all__ = ["Assets", "accepts_gzip", "compressed"]
 
 _ADD_SLASH: Final = (
     b'<script data-inline>if (!location.pathname.endsWith("/")) location.pathname += "/";</script>'
@@ -45,6 +46,7 @@ _POLICY: Final = (
     "font-src 'self'; manifest-src 'self'; frame-src 'self'; worker-src 'self'; form-action 'self'; base-uri 'none'; "
     "frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types objstore"
 )
+_ZERO_WEIGHT: Final = re.compile(r"q=0(?:\.0*)?")
 
 
 class _File(NamedTuple):
@@ -123,3 +125,24 @@ def _page_headers(content: bytes) -> dict[str, str]:
         "Cross-Origin-Opener-Policy": "same-origin",
         "ETag": f'"{hashlib.sha256(content).hexdigest()[:16]}"',
     }
+
+
+def accepts_gzip(header: str) -> bool:
+    """Return whether an Accept-Encoding header allows gzip (RFC 9110, section 12.5.3)."""
+    members = (member.partition(";") for member in header.lower().split(","))
+    weights = {coding.strip(): weight.strip() for coding, _, weight in members}
+    weight = weights.get("gzip", weights.get("*"))
+    return weight is not None and not _ZERO_WEIGHT.fullmatch(weight)
+
+
+def compressed(app: ASGIApp) -> ASGIApp:
+    """Compress responses for clients that accept gzip. Starlette's middleware alone would compress for `gzip;q=0` too."""
+    gzip = GZipMiddleware(app, minimum_size=200)
+
+    async def negotiate(scope: Scope, receive: Receive, send: Send) -> None:
+        header = ",".join(Headers(scope=scope).getlist("accept-encoding"))
+        coding = b"gzip" if accepts_gzip(header) else b"identity"
+        others = [pair for pair in scope["headers"] if pair[0] != b"accept-encoding"]
+        await gzip({**scope, "headers": [*others, (b"accept-encoding", coding)]}, receive, send)
+
+    return negotiate

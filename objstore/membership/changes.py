@@ -36,9 +36,9 @@ from objstore.membership.change_risks import (
 )
 from objstore.membership.diagnosis import Problem
 from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
-from objstore.model.names import DriveId, NodeId
+from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.model.objects import Scheme
-from objstore.placement import Ring, plan
+from objstore.placement import Ring
 from objstore.replication.data_rings import open_rings, wanted_ring
 from objstore.replication.placement_report import PlacementReport, placement_report
 from objstore.replication.scheme import describe, scheme_for, scheme_of_class
@@ -281,14 +281,18 @@ class RingChanges:
         return scheme_of_class(scheme_for(ring.width), is_reduced=self._is_reduced)
 
     def _moved_bytes(self, before: Ring, after: Ring, stored_bytes: int) -> int:
-        """Return how much is copied: whole objects where they are kept another way, else the shards that get another home."""
+        """Estimate the bytes to copy: all data if the scheme changes, or else the shards whose primary drive changes."""
         scheme = self._scheme(after)
         kept_bytes = stored_bytes * scheme.width // scheme.k
         if before.width != after.width:
             return kept_bytes
         slots = after.partitions_count * after.width
-        steps = plan(before, after, [1] * after.partitions_count).size_bytes
-        return kept_bytes * steps // slots
+        moved = sum(
+            old != new
+            for partition in map(PartitionId, range(after.partitions_count))
+            for old, new in zip(before.homes(partition), after.homes(partition), strict=True)
+        )
+        return kept_bytes * moved // slots
 
 
 def _shares(ring: Ring, nodes: Mapping[DriveId, NodeId]) -> Counter[NodeId]:

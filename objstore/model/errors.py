@@ -34,7 +34,6 @@ __all__ = [
     "Unsupported",
     "check",
     "error_from_parts",
-    "error_leaves",
 ]
 
 Detail = str | int
@@ -119,12 +118,6 @@ def error_from_parts(name: str, message: str, detail: dict[str, Detail]) -> Objs
     if kind is None:
         return InvariantError(f"unknown error {name}: {message}", **detail)
     return kind(message, **detail)
-
-
-def error_leaves() -> list[type[ObjstoreError]]:
-    """Return every error class that has no subclass, in order of name."""
-    kinds = sorted(ObjstoreError.registry.values(), key=lambda kind: kind.__name__)
-    return [kind for kind in kinds if not kind.__subclasses__()]
 
 
 # --- what a request can be wrong about ------------------------------------------------------------------------

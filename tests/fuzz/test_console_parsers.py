@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from objstore.admin.errors import ConsoleError
-from objstore.console.compression import accepts_gzip
+from objstore.console.assets import accepts_gzip
 from objstore.console.object_search import Best, SearchAsked
 from objstore.console.s3_route import s3_scope
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from objstore.cli.output import format_size
-from objstore.placement.plan import RebalancePlan, Step
 from objstore.placement.ring import Ring
 from objstore.placement.shares import find_domains, find_shares
+from tests.kit.ring_plan import RebalancePlan, Step
 
 __all__ = ["describe_plan", "describe_ring"]
 

@@ -8,8 +8,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from objstore.model.names import DriveId, NodeId, PartitionId, Zone
-from objstore.placement import Member, Ring, assign, plan, validate, validate_change
+from objstore.placement import Member, Ring, assign, validate, validate_change
 from objstore.placement.shares import find_domains, find_shares
+from tests.kit.ring_plan import plan
 
 COUNT = 256
 BALANCE_MAX = 1.02

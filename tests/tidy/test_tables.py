@@ -6,6 +6,7 @@ from objstore.config.settings import setting_rows
 from objstore.model import errors, limits
 from objstore.s3.errors import ERROR_CODES
 from objstore.s3.operations import OPERATIONS, check_table
+from tests.kit.error_classes import error_leaves
 from tools.pages.limits import kept_part, limits_page
 from tools.pages.operations import operations_page
 from tools.pages.settings import settings_page
@@ -15,7 +16,7 @@ def test_every_error_leaf_has_its_row() -> None:
     """An unmapped error reaches the client as its family's catch-all and hides what to do."""
     unmapped = [
         kind.__name__
-        for kind in errors.error_leaves()
+        for kind in error_leaves()
         if kind not in ERROR_CODES and kind.__module__ == errors.__name__
     ]
     assert not unmapped

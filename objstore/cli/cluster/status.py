@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from objstore.cli.cluster.connection import Given, call_node, dial_node
+from objstore.cli.cluster.connection import Given, dial_node
 from objstore.cluster.feature_level import FEATURE_LEVEL, LevelStatus
 from objstore.cluster.peers.handshake import CLOCK_ALARM_MS
 from objstore.cluster.peers.peer import NodeView
@@ -23,7 +23,6 @@ from objstore.service.policy_warnings import POLICY_WARNINGS, PolicyWarning
 
 __all__ = [
     "ClusterStatus",
-    "ask_for_nodes",
     "ask_for_status",
     "level_lines",
     "lines_of",
@@ -100,11 +99,6 @@ def _start(
             return None
 
     return group.create_task(call())
-
-
-def ask_for_nodes(given: Given, environ: Mapping[str, str], config: Path | None) -> list[NodeView]:
-    """Return only the table of nodes. Raises `StartupError`."""
-    return call_node(given, environ, config, VIEWS, None)
 
 
 def lines_of(views: Sequence[NodeView]) -> Iterator[str]:

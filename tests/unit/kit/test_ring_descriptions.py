@@ -1,8 +1,9 @@
 """Drawings of rings and plans show what an operator decides by."""
 
 from objstore.model.names import DriveId, NodeId, Zone
-from objstore.placement import Member, assign, plan
+from objstore.placement import Member, assign
 from tests.kit.ring_descriptions import describe_plan, describe_ring
+from tests.kit.ring_plan import plan
 
 
 def cluster(count: int, *, draining: int = -1) -> list[Member]:

@@ -4,8 +4,9 @@ import pytest
 
 from objstore.model.errors import InvalidArgument
 from objstore.model.names import DriveId, NodeId, Zone
-from objstore.placement import Member, Ring, assign, plan
+from objstore.placement import Member, Ring, assign
 from objstore.placement.ring import pack_table
+from tests.kit.ring_plan import plan
 
 MEMBERS = tuple(Member(DriveId(f"d{at}"), NodeId(f"n{at}"), Zone("z")) for at in range(6))
 

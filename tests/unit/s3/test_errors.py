@@ -7,9 +7,10 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from objstore.model import errors as model
-from objstore.model.errors import ObjstoreError, error_leaves
+from objstore.model.errors import ObjstoreError
 from objstore.s3.errors import ERROR_CODES, error_code, error_document, error_reply
 from objstore.s3.reply import Reply
+from tests.kit.error_classes import error_leaves
 
 LEAVES = [kind for kind in error_leaves() if kind.__module__ == model.__name__]
 FAMILIES = [

@@ -6,13 +6,15 @@ import json
 
 import pytest
 
-from objstore.cli.cluster.status import ClusterStatus, ask_for_nodes, lines_of
+from objstore.cli.cluster.connection import call_node
+from objstore.cli.cluster.status import ClusterStatus, lines_of
 from objstore.cluster.peers.peer import NodeView
+from objstore.cluster.peers.peers import VIEWS
 from objstore.cluster.peers.secret import new_secret
 from objstore.model.startup import StartupError
 from tests.kit.fakes.peer_nodes import silent_address
 
-VIEWS = [
+NODES = [
     NodeView(address="10.0.0.1:9002", state="self", node_id="a1", zone="cellar", version="1.0"),
     NodeView(
         address="10.0.0.2:9002", state="alive", node_id="b2", version="1.0", clock_ahead_ms=-61_040
@@ -23,7 +25,7 @@ VIEWS = [
 
 def test_the_table_fits_a_terminal_and_names_the_remedy() -> None:
     """It is read at night, on a small screen."""
-    assert list(lines_of(VIEWS)) == [
+    assert list(lines_of(NODES)) == [
         "STATE      ADDRESS        ZONE    VERSION  CLOCK    NODE",
         "self       10.0.0.1:9002  cellar  1.0      ok       a1",
         "alive      10.0.0.2:9002  -       1.0      -61.0 s  b2",
@@ -34,7 +36,7 @@ def test_the_table_fits_a_terminal_and_names_the_remedy() -> None:
 
 def test_programs_get_every_field() -> None:
     """A missing field breaks scripts on the day when a node is missing."""
-    nodes = json.loads(ClusterStatus(nodes=VIEWS).json())["nodes"]
+    nodes = json.loads(ClusterStatus(nodes=NODES).json())["nodes"]
     assert [node["state"] for node in nodes] == ["self", "alive", "unreached"]
     assert nodes[0].keys() == nodes[2].keys()
 
@@ -42,12 +44,12 @@ def test_programs_get_every_field() -> None:
 def test_nobody_to_ask_is_told_with_the_next_step(tmp_path) -> None:
     """Without settings, without the file, and where no server runs."""
     with pytest.raises(StartupError, match="no node is configured"):
-        ask_for_nodes({}, {}, None)
+        call_node({}, {}, None, VIEWS, None)
     file = tmp_path / "cluster.key"
     with silent_address() as address:
         given = {"peer_address": address, "cluster_secret_file": str(file)}
         with pytest.raises(StartupError, match="there is no file"):
-            ask_for_nodes(given, {}, None)
+            call_node(given, {}, None, VIEWS, None)
         file.write_text(new_secret(bytes(32)).text, encoding="ascii")
         with pytest.raises(StartupError, match="does not respond"):
-            ask_for_nodes(given, {}, None)
+            call_node(given, {}, None, VIEWS, None)

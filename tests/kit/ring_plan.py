@@ -1,4 +1,4 @@
-"""Rebalance plans: the moves that lead from one ring to the next, in a safe order.
+"""A reference model of the moves that lead from one ring to the next, in a safe order. Tests measure ring changes with it.
 
 This module moves nothing. For each round, a plan lists the slots to move with their partition, source drive, target drive and
 size in bytes, and the number of intact primary drives of the partition before and after.
