@@ -9,7 +9,8 @@ from typing import Final
 import apsw
 import msgspec
 
-from objstore.cluster.control import sqlite_store as sqlite_control_store
+from objstore.cluster.control import writer as control_file
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.metadata.sqlite import file as catalog_file
 from objstore.sqlite.file import forget_cached, open_reader
 from objstore.storage.layout import IDENTITY_NAME, MARK_NAME, NODE_NAME
@@ -18,7 +19,7 @@ __all__ = ["newer_file"]
 
 _JSON_FORMAT: Final = 1
 _SQLITE: Final = {
-    sqlite_control_store.CONTROL_FILE_NAME: sqlite_control_store.FORMAT.newest,
+    CONTROL_FILE_NAME: control_file.FORMAT.newest,
     catalog_file.CATALOG_FILE_NAME: catalog_file.FORMAT.newest,
 }
 CACHE_KIB: Final = 64

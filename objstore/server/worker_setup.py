@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from objstore.cluster.control.remote_store import register_control_writes
 from objstore.drives.published import published_directories
 from objstore.replication.locations import DamageReport
 from objstore.rpc.router import Router
@@ -29,7 +28,6 @@ def make_workers(
     process.stack.callback(page.close)
     router = Router()
     backend.share_with_workers(router, page)
-    register_control_writes(router, backend.control)
     register_damage_reports(router, on_damage)
     register_announcements(router, gateway.quotas.own_writes)
     assignment = Assignment(

@@ -11,15 +11,7 @@ from functools import partial
 import pytest
 
 from objstore.cluster.control.cache import ControlCache
-from objstore.cluster.control.proxy_store import (
-    ControlStoreProxy,
-    register_control_reads,
-)
-from objstore.cluster.control.remote_store import (
-    STATE_WORD,
-    RemoteControlStore,
-    register_control_writes,
-)
+from objstore.cluster.control.proxy_store import ControlStoreProxy, register_control_store
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import VALUE_BYTES_MAX, Change
@@ -42,15 +34,13 @@ async def open_sqlite(directory, _etcd):
 
 @asynccontextmanager
 async def open_remote(directory, _etcd):
-    """What another process of the machine has: the owner's file for reading, a connection for changes."""
+    """A worker's proxy of the store in a single file."""
     page = {}
     async with (
         open_sqlite(directory, None) as owned,
-        beside(directory, router_with(register_control_writes, owned)) as owner,
-        RemoteControlStore(directory / "control.sqlite", owner, page) as store,
+        beside(directory, router_with(register_control_store, page, owned)) as owner,
     ):
-        owned.publish_to(partial(page.__setitem__, STATE_WORD))
-        yield store
+        yield ControlStoreProxy(owner, page)
 
 
 @asynccontextmanager
@@ -85,9 +75,7 @@ async def open_asked(directory, etcd):
     async with (
         open_following(directory, etcd) if etcd else open_replicated(directory, None) as owned
     ):
-        owned.publish_to(partial(page.__setitem__, STATE_WORD))
-        router = router_with(register_control_writes, owned)
-        register_control_reads(router, owned)
+        router = router_with(register_control_store, page, owned)
         async with beside(directory, router) as owner:
             yield ControlStoreProxy(owner, reader)
     reader.close()

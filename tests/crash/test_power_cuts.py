@@ -40,8 +40,7 @@ ROOM_BYTES = 65_536
 SEEN = SMALL | {
     "objstore.server.backends.single.BALLAST_BYTES": ROOM_BYTES,
     "objstore.drives.replica_stores.BALLAST_BYTES": ROOM_BYTES,
-    "objstore.cluster.control.sqlite_store.BALLAST_BYTES": ROOM_BYTES,
-    "objstore.cluster.control.copy.BALLAST_BYTES": ROOM_BYTES,
+    "objstore.cluster.control.writer.BALLAST_BYTES": ROOM_BYTES,
 }
 """Nobody fills these drives, so that little has to be kept for when somebody does."""
 RECORDED = SEEN | {

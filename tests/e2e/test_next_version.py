@@ -18,7 +18,7 @@ pytestmark = pytest.mark.system
 
 NEXT_VERSION = """
 from msgspec.structs import replace
-from objstore.cluster.control import sqlite_store as sqlite_control_store
+from objstore.cluster.control import writer as control_file
 from objstore.metadata.sqlite import file as catalog_file
 
 def step(connection):
@@ -27,7 +27,7 @@ def step(connection):
 def extension(number):
     return lambda connection: connection.execute(catalog_file._schema(number)).fetchall()
 
-sqlite_control_store.FORMAT = replace(sqlite_control_store.FORMAT, version=2, steps={1: step})
+control_file.FORMAT = replace(control_file.FORMAT, version=2, steps={1: step})
 newest = catalog_file.FORMAT_VERSION
 steps = {number: extension(number + 1) for number in range(1, newest)} | {newest: step}
 catalog_file.FORMAT = replace(catalog_file.FORMAT, version=newest + 1, steps=steps)

@@ -42,8 +42,14 @@ from objstore.cluster.control.lineage import (
 from objstore.cluster.control.mirror_messages import Cursor, EtcdCall, Link, Position, Update
 from objstore.cluster.control.problems import BEHIND, ROLLED_BACK, explained, public_error
 from objstore.cluster.control.reader import WATCH_ROWS_MAX, ControlReader
-from objstore.cluster.control.remote_store import STATE_BEHIND
-from objstore.cluster.control.store import CLUSTER_KEY, Change, Item, Precondition, Stamp
+from objstore.cluster.control.store import (
+    CLUSTER_KEY,
+    STATE_BEHIND,
+    Change,
+    Item,
+    Precondition,
+    Stamp,
+)
 from objstore.model.errors import (
     ControlStoreUnfit,
     CorruptRecord,

@@ -1,39 +1,60 @@
-"""The control-store proxy: a worker's view of a replicated control store, served by the main process.
+"""The control store proxy, through which a worker process calls the control store of the main process.
 
-A worker must not read a copy on a drive, which can be stale or lost. It caches the items that it has read, so a repeated
-read needs no RPC until the store changes.
+The proxy caches the items that it has read until the store's generation changes. The main process publishes the generation in
+shared memory before it acknowledges a write, so a cached read is as current as an RPC.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
-from typing import Final
+from collections.abc import AsyncIterator, Callable, Sequence
+from functools import partial
+from typing import Final, Protocol
 
 import msgspec
 
 from objstore.cluster.control.cache import ControlCache
 from objstore.cluster.control.problems import BEHIND, public_error
-from objstore.cluster.control.remote_store import (
-    CALL_S,
-    STATE_BEHIND,
-    STATE_WORD,
-    WATCH_CALL_S,
-    RemoteChanges,
-)
-from objstore.cluster.control.store import Change, ControlStore, Item
+from objstore.cluster.control.store import STATE_BEHIND, Change, ControlStore, Item
 from objstore.rpc.client import Client
 from objstore.rpc.method import TEXT, Method
 from objstore.rpc.router import Router
-from objstore.rpc.shared_page import Words
+from objstore.rpc.shared_page import SharedPage, Words
 
-__all__ = ["ControlStoreProxy", "register_control_reads"]
+__all__ = ["ControlStoreProxy", "register_control_store"]
 
+STATE_WORD: Final = 0
+"""Index of the shared memory word that holds the store's generation, or `STATE_BEHIND`."""
+CALL_S: Final = 30.0
+WATCH_CALL_S: Final = 24 * 3_600.0
+"""Timeout of a long poll for the next change."""
 SLICE_COUNT: Final = 1_000
 SLICE_BYTES: Final = 4 * 1024 * 1024
 
 
+class PublishingStore(ControlStore, Protocol):
+    """A control store that reports every change of its generation to a callback."""
+
+    def publish_to(self, publish: Callable[[int], None]) -> None: ...
+
+
+class _Put(msgspec.Struct, frozen=True, array_like=True):
+    key: str
+    value: bytes
+    expected_revision: int | None
+
+
+class _Delete(msgspec.Struct, frozen=True, array_like=True):
+    key: str
+    expected_revision: int | None
+
+
+class _WatchFrom(msgspec.Struct, frozen=True, array_like=True):
+    prefix: str
+    after_revision: int
+
+
 class _After(msgspec.Struct, frozen=True, array_like=True):
-    """Where a listing goes on."""
+    """A request for one page of a listing, starting after `key`."""
 
     prefix: str
     key: str
@@ -43,28 +64,36 @@ class _After(msgspec.Struct, frozen=True, array_like=True):
 REVISION: Final = Method[None, int]("control.revision", CALL_S)
 GET: Final = Method[str, Item | None]("control.get", CALL_S, request=TEXT)
 SLICE: Final = Method[_After, list[Item]]("control.slice", CALL_S)
-NEXT_CHANGE: Final = Method[tuple[str, int], Change]("control.next-change", WATCH_CALL_S)
+NEXT_CHANGE: Final = Method[_WatchFrom, Change]("control.next-change", WATCH_CALL_S)
 """Returns the first change below a prefix after a revision."""
+AWAIT_CHANGE: Final = Method[_WatchFrom, int]("control.await-change", WATCH_CALL_S)
+"""Reserved: the workers of earlier releases called it."""
+PUT: Final = Method[_Put, int | None]("control.put", CALL_S)
+DELETE: Final = Method[_Delete, bool]("control.delete", CALL_S)
 
 
-class ControlStoreProxy(RemoteChanges):
+class ControlStoreProxy:
     """`ControlStore` that calls the main process."""
 
     def __init__(self, main: Client, page: Words) -> None:
-        super().__init__(main, page)
+        self._main = main
+        self._page = page
         self._items = ControlCache[Item](self)
 
+    @property
+    def generation(self) -> int:
+        """The generation that the main process has published. Raises `Unavailable` if that process has exited."""
+        state = self._page[STATE_WORD]
+        return 0 if state == STATE_BEHIND else state
+
     def require_current(self) -> None:
-        """See `EtcdMirror.require_current`."""
         if self._page[STATE_WORD] == STATE_BEHIND:
             raise public_error(BEHIND)
 
     async def revision(self) -> int:
-        """See `ControlStore`."""
         return await REVISION.call(self._main, None)
 
     async def get(self, key: str) -> Item | None:
-        """See `ControlStore`."""
         items = self._items.entries()
         item = items.get(key)
         if item is None and (item := await GET.call(self._main, key)) is not None:
@@ -72,7 +101,7 @@ class ControlStoreProxy(RemoteChanges):
         return item
 
     async def list(self, prefix: str, *, after: str = "", limit: int = 0) -> Sequence[Item]:
-        """See `ControlStore`; slice by slice, since all of them may be longer than a response."""
+        """List page by page, because the whole result may exceed the size limit of an RPC response."""
         found: list[Item] = []
         while not limit or len(found) < limit:
             request = _After(
@@ -85,17 +114,24 @@ class ControlStoreProxy(RemoteChanges):
             after = items[-1].key
         return found
 
+    async def put(
+        self, key: str, value: bytes, *, expected_revision: int | None = None
+    ) -> int | None:
+        return await PUT.call(self._main, _Put(key, value, expected_revision))
+
+    async def delete(self, key: str, *, expected_revision: int | None = None) -> bool:
+        return await DELETE.call(self._main, _Delete(key, expected_revision))
+
     async def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]:
-        """See `ControlStore`; raise `HistoryForgotten` where changes after the revision are gone."""
         revision = after_revision
         while True:
-            change = await NEXT_CHANGE.call(self._main, (prefix, revision))
+            change = await NEXT_CHANGE.call(self._main, _WatchFrom(prefix, revision))
             revision = change.revision
             yield change
 
 
-def register_control_reads(router: Router, store: ControlStore) -> None:
-    """Serve the reads of `ControlStoreProxy` from the store of the main process."""
+def register_control_store(router: Router, page: SharedPage, store: PublishingStore) -> None:
+    """Serve the workers' proxies from the store of the main process, and publish its generation in `page`."""
 
     async def list_slice(request: _After) -> list[Item]:
         found: list[Item] = []
@@ -107,10 +143,12 @@ def register_control_reads(router: Router, store: ControlStore) -> None:
             found.append(item)
         return found
 
-    async def next_change(request: tuple[str, int]) -> Change:
-        prefix, revision = request
-        return await anext(store.watch(prefix, after_revision=revision))
+    async def next_change(request: _WatchFrom) -> Change:
+        return await anext(store.watch(request.prefix, after_revision=request.after_revision))
 
+    store.publish_to(partial(page.__setitem__, STATE_WORD))
+    router.register(PUT, lambda r: store.put(r.key, r.value, expected_revision=r.expected_revision))
+    router.register(DELETE, lambda r: store.delete(r.key, expected_revision=r.expected_revision))
     router.register(REVISION, lambda _: store.revision())
     router.register(GET, store.get)
     router.register(SLICE, list_slice)

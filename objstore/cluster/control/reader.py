@@ -15,7 +15,15 @@ from objstore.cluster.control.store import Change, Item
 from objstore.model.errors import CorruptRecord, HistoryForgotten
 from objstore.sqlite.file import open_reader
 
-__all__ = ["CACHE_KIB", "TAKEN_OVER_KEY", "WATCH_ROWS_MAX", "ControlReader", "digest_of"]
+__all__ = [
+    "CACHE_KIB",
+    "TAKEN_OVER_KEY",
+    "WATCH_ROWS_MAX",
+    "ControlReader",
+    "digest_of",
+    "verified_change",
+    "verified_item",
+]
 
 CACHE_KIB: Final = 2 * 1024
 WATCH_ROWS_MAX: Final = 1_000
@@ -46,7 +54,7 @@ class ControlReader:
         row: Any = self._connection.execute(
             "SELECT key, value, revision, digest FROM items WHERE key=?", (key,)
         ).fetchone()
-        return None if row is None else _item(*row)
+        return None if row is None else verified_item(*row)
 
     def list(self, prefix: str, *, after: str, limit: int) -> Sequence[Item]:
         """Return items in order of key, strictly after `after`; limit 0 = all."""
@@ -55,7 +63,7 @@ class ControlReader:
             "WHERE key>=? AND key>? AND key<? ORDER BY key LIMIT ?",
             (prefix, after, prefix + _KEY_END, limit or -1),
         ).fetchall()
-        return [_item(*row) for row in rows]
+        return [verified_item(*row) for row in rows]
 
     def changes(self, prefix: str, *, after_revision: int) -> Sequence[Change]:
         """Return the next changes below a prefix; raise `HistoryForgotten` where some are not kept any more."""
@@ -69,7 +77,7 @@ class ControlReader:
             "WHERE revision>? AND key>=? AND key<? ORDER BY revision LIMIT ?",
             (after_revision, prefix, prefix + _KEY_END, WATCH_ROWS_MAX),
         ).fetchall()
-        return [_change(*row) for row in rows]
+        return [verified_change(*row) for row in rows]
 
 
 def digest_of(key: str, value: bytes | None) -> bytes:
@@ -78,12 +86,12 @@ def digest_of(key: str, value: bytes | None) -> bytes:
     return xxhash.xxh3_64_digest(key.encode("ascii") + b"\x00" + marked)
 
 
-def _item(key: str, value: bytes, revision: int, digest: bytes) -> Item:
+def verified_item(key: str, value: bytes, revision: int, digest: bytes) -> Item:
     _verify(key, value, digest)
     return Item(key, value, revision)
 
 
-def _change(revision: int, key: str, value: bytes | None, digest: bytes) -> Change:
+def verified_change(revision: int, key: str, value: bytes | None, digest: bytes) -> Change:
     _verify(key, value, digest)
     return Change(key, value, revision)
 

@@ -94,11 +94,6 @@ class ReplicatedControlStore:
         return all(key.startswith(_INTERNAL) for key in self._state.items)
 
     @property
-    def copies_in_service(self) -> int:
-        """How many copies follow."""
-        return sum(copy.failure is None for copy in self._copies.values())
-
-    @property
     def has_majority(self) -> bool:
         """Whether enough copies are in service for a change to count."""
         return self._counts({*filter(self._follows, self._copies)})

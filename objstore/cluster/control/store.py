@@ -16,6 +16,7 @@ from objstore.model.errors import check
 
 __all__ = [
     "CLUSTER_KEY",
+    "STATE_BEHIND",
     "VALUE_BYTES_MAX",
     "Change",
     "ControlStore",
@@ -30,6 +31,8 @@ CLUSTER_KEY: Final = "cluster/id"
 """Written once, by whoever founds a cluster. In the control store of one machine: what it has become a part of."""
 VALUE_BYTES_MAX: Final = 1024 * 1024
 """Larger values are a bug of the caller; etcd takes requests of 1.5 MiB."""
+STATE_BEHIND: Final = 2**63
+"""Published instead of a generation while a node's mirror is known to be stale. No process may serve requests then."""
 
 
 class Item(Struct, frozen=True):

@@ -10,7 +10,8 @@ from typing import Final, NamedTuple
 import msgspec
 
 from objstore.cluster.control.reader import digest_of
-from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, open_control_writer
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.cluster.control.writer import open_control_writer
 from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.feature_level import LEVEL_KEY
 from objstore.cluster.rings import DATA_RINGS, ring_key

@@ -14,8 +14,7 @@ from typing import TYPE_CHECKING, ClassVar
 import structlog
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror
-from objstore.cluster.control.proxy_store import register_control_reads
-from objstore.cluster.control.remote_store import STATE_WORD
+from objstore.cluster.control.proxy_store import register_control_store
 from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import register_feature_level
@@ -114,8 +113,7 @@ class ClusterBackend(Backend):
         return super().health() | {"partitions_led": self.replica_statistics().states["leader"]}
 
     def share_with_workers(self, router: Router, page: SharedPage) -> None:
-        self.control.publish_to(partial(page.__setitem__, STATE_WORD))
-        register_control_reads(router, self.control)
+        register_control_store(router, page, self.control)
         register_drive_failures(router, self.directories)
         self.node.register(router)
 

@@ -6,11 +6,9 @@ import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from typing import Final
 
-from objstore.cluster.control.proxy_store import register_control_reads
-from objstore.cluster.control.remote_store import STATE_WORD
+from objstore.cluster.control.proxy_store import register_control_store
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.config.root_keys import copy_root_keys
@@ -59,9 +57,8 @@ class MultidriveBackend(Backend):
     def share_with_workers(self, router: Router, page: SharedPage) -> None:
         board = ServingBoard(page, self.host.suspect)
         self.host.publish_to(board.show, board.show_full)
-        self.control.publish_to(partial(page.__setitem__, STATE_WORD))
         board.register(router)
-        register_control_reads(router, self.control)
+        register_control_store(router, page, self.control)
         register_replica_writer(router, self.host)
         register_drive_failures(router, self.directories)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -50,10 +49,10 @@ class SingleBackend(Backend):
         return [self.store.stats]
 
     def share_with_workers(self, router: Router, page: SharedPage) -> None:
-        from objstore.cluster.control.remote_store import STATE_WORD  # noqa: PLC0415 - only workers need it
+        from objstore.cluster.control.proxy_store import register_control_store  # noqa: PLC0415 - only workers need it
         from objstore.metadata.workers.writer import register_writer  # noqa: PLC0415 - likewise
 
-        self.control.publish_to(partial(page.__setitem__, STATE_WORD))
+        register_control_store(router, page, self.control)
         register_writer(router, self.store.writer.submit)
 
     def availability(self) -> Availability:

@@ -1,6 +1,6 @@
 """The stores of a worker process, opened next to the main process that owns them.
 
-A worker reads an unreplicated catalog and control store directly from their files. If they are replicated, a shared memory page
+A worker reads an unreplicated catalog directly from its file. If the catalog is replicated, a shared memory page
 says which file it may read. In a cluster it uses `cluster_stores`. The main process reports which drives are in service.
 """
 
@@ -12,9 +12,6 @@ from functools import partial
 from pathlib import Path
 
 from objstore.cluster.control.proxy_store import ControlStoreProxy
-from objstore.cluster.control.remote_store import RemoteControlStore
-from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
-from objstore.cluster.control.store import ControlStore
 from objstore.drives.file_limit import drive_settings
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.lookups import SqlCatalog
@@ -56,11 +53,10 @@ async def open_worker_stores(
 ) -> WorkerStores:
     directories = await open_directories(process, assignment, context)
     if assignment.is_replicated:
-        control, catalog = await _open_replicated(process.stack, context)
+        catalog = await _open_replicated(process.stack, context)
     else:
-        control, catalog = await _open_single(
-            process.stack, assignment.settings.storage.dirs[0], context
-        )
+        catalog = _open_single(process.stack, assignment.settings.storage.dirs[0], context)
+    control = ControlStoreProxy(context.main, context.page)
     return WorkerStores(
         settings=assignment.settings,
         control=control,
@@ -89,23 +85,16 @@ async def open_directories(
     return directories
 
 
-async def _open_single(
-    stack: AsyncExitStack, home: Path, context: WorkerContext
-) -> tuple[ControlStore, Catalog]:
-    control = await stack.enter_async_context(
-        RemoteControlStore(home / CONTROL_FILE_NAME, context.main, context.page)
-    )
+def _open_single(stack: AsyncExitStack, home: Path, context: WorkerContext) -> Catalog:
     store = RemoteStore(home / CATALOG_FILE_NAME, context.main)
     stack.callback(store.close)
-    return control, SqlCatalog([store])
+    return SqlCatalog([store])
 
 
-async def _open_replicated(
-    stack: AsyncExitStack, context: WorkerContext
-) -> tuple[ControlStore, Catalog]:
+async def _open_replicated(stack: AsyncExitStack, context: WorkerContext) -> Catalog:
     replicas = WorkerReplicas(context.page, context.main)
     stack.callback(replicas.close)
     await replicas.open()
     catalog = ReplicatedCatalog(replicas)
     stack.callback(catalog.close)
-    return ControlStoreProxy(context.main, context.page), catalog
+    return catalog

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from objstore.cluster.control.sqlite_store import open_control_writer
+from objstore.cluster.control.writer import open_control_writer
 from objstore.drives.newer_files import newer_file
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.model.instant import Instant

@@ -8,8 +8,7 @@ from functools import partial
 import pytest
 
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
-from objstore.cluster.control.proxy_store import ControlStoreProxy
-from objstore.cluster.control.remote_store import STATE_WORD
+from objstore.cluster.control.proxy_store import STATE_WORD, ControlStoreProxy
 from objstore.model.errors import StorageFull, Unavailable
 from objstore.s3.errors import error_reply
 from tests.kit.fakes.mirror_cluster import mirror_cluster

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 
-from objstore.cluster.control import proxy_store as asked_store
+from objstore.cluster.control import proxy_store
 from objstore.cluster.control.proxy_store import (
+    STATE_WORD,
     ControlStoreProxy,
-    register_control_reads,
+    register_control_store,
 )
-from objstore.cluster.control.remote_store import STATE_WORD
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from tests.kit.fakes.router_client import RouterClient, router_with
 
@@ -18,7 +18,7 @@ def run(tmp_path, scenario):
     async def play():
         words = {STATE_WORD: 1}
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as owned:
-            main = RouterClient(router_with(register_control_reads, owned))
+            main = RouterClient(router_with(register_control_store, {}, owned))
             await scenario(ControlStoreProxy(main, words), owned, words, main.transports)
 
     asyncio.run(play())
@@ -58,8 +58,8 @@ def test_nothing_is_remembered_while_the_owner_writes(tmp_path):
 
 def test_a_listing_is_whole_however_long_it_is(tmp_path, monkeypatch):
     """Names of many buckets are more than one answer takes."""
-    monkeypatch.setattr(asked_store, "SLICE_COUNT", 3)
-    monkeypatch.setattr(asked_store, "SLICE_BYTES", 5)
+    monkeypatch.setattr(proxy_store, "SLICE_COUNT", 3)
+    monkeypatch.setattr(proxy_store, "SLICE_BYTES", 5)
 
     async def scenario(store, owned, _words, asked):
         for number in range(8):

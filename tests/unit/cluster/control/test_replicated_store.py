@@ -182,18 +182,16 @@ class Room:
 
     def __init__(self, monkeypatch):
         self.full = set()
-        append, replace = ControlCopy._append, ControlCopy._replace
+        transact = ControlCopy._transact
 
-        def checked_append(copy, change):
-            self.meet(copy)
-            append(copy, change)
+        def checked_transact(copy, write):
+            def checked_write():
+                self.meet(copy)
+                write()
 
-        def checked_replace(copy, items, changes):
-            self.meet(copy)
-            replace(copy, items, changes)
+            transact(copy, checked_write)
 
-        monkeypatch.setattr(ControlCopy, "_append", checked_append)
-        monkeypatch.setattr(ControlCopy, "_replace", checked_replace)
+        monkeypatch.setattr(ControlCopy, "_transact", checked_transact)
 
     def meet(self, copy):
         if copy.name in self.full:
@@ -279,7 +277,7 @@ def test_a_full_drive_is_full_whatever_sqlite_calls_it(tmp_path, monkeypatch, ki
                 if kind == "index":
                     patch.setattr(room, "meet", lambda _copy: without_blocks("append"))
                 room.full = set(NAMES)
-                patch.setattr("objstore.cluster.control.copy.open_control_writer", opened.append)
+                patch.setattr("objstore.cluster.control.writer.open_control_writer", opened.append)
                 for _ in range(3):
                     with pytest.raises(StorageFull):
                         await store.put("bucket", b"refused")
@@ -287,7 +285,7 @@ def test_a_full_drive_is_full_whatever_sqlite_calls_it(tmp_path, monkeypatch, ki
             assert (await store.get("bucket")).value == b"1"
             await adopt_what_was_full(store, tmp_path)
             await store.put("bucket", b"2")
-            assert store.copies_in_service == len(NAMES)
+            assert not any(map(store.was_full, NAMES))
         assert (fatal, opened) == ([], [])
         async with store_over(tmp_path) as store:
             assert (await store.get("bucket")).value == b"2"

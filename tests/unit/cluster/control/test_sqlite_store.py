@@ -8,10 +8,11 @@ from contextlib import closing
 import apsw
 import pytest
 
-from objstore.cluster.control import sqlite_store as sqlite_control_store
+from objstore.cluster.control import sqlite_store, writer
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import SqliteControlStore
-from objstore.model.errors import CorruptRecord, HistoryForgotten
+from objstore.cluster.control.store import VALUE_BYTES_MAX
+from objstore.model.errors import CorruptRecord, DriveUnavailable, HistoryForgotten
 
 
 def test_a_damaged_item_is_reported_not_served(tmp_path):
@@ -38,8 +39,8 @@ def test_a_damaged_item_is_reported_not_served(tmp_path):
 
 def test_a_watch_that_comes_too_late_is_told_so(tmp_path, monkeypatch):
     """History is bounded; a gap must be an error, never silence."""
-    monkeypatch.setattr(sqlite_control_store, "HISTORY_COUNT", 5)
-    monkeypatch.setattr(sqlite_control_store, "PRUNE_EVERY", 10)
+    monkeypatch.setattr(sqlite_store, "HISTORY_COUNT", 5)
+    monkeypatch.setattr(writer, "PRUNE_EVERY", 10)
 
     async def scenario():
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as store:
@@ -55,8 +56,8 @@ def test_a_watch_that_comes_too_late_is_told_so(tmp_path, monkeypatch):
 
 def test_large_values_do_not_fill_the_history(tmp_path, monkeypatch):
     """What is charted is written every hour: with all its old values a store at rest would fill drive and memory."""
-    monkeypatch.setattr(sqlite_control_store, "LARGE_BYTES", 10)
-    monkeypatch.setattr(sqlite_control_store, "HISTORY_BYTES", 50)
+    monkeypatch.setattr(writer, "LARGE_BYTES", 10)
+    monkeypatch.setattr(writer, "HISTORY_BYTES", 50)
 
     async def scenario(store):
         async with store:
@@ -76,3 +77,24 @@ def test_large_values_do_not_fill_the_history(tmp_path, monkeypatch):
     for path in paths.values():
         with closing(apsw.Connection(str(path))) as connection:
             assert connection.execute("SELECT sum(length(value)) FROM changes").get <= 50
+
+
+def test_checkpoint_with_an_io_error_takes_the_store_out_of_service(tmp_path, monkeypatch):
+    class FailingCheckpoint(apsw.Connection):
+        def wal_checkpoint(self, *_arguments, **_options):
+            raise apsw.IOError("injected")
+
+    monkeypatch.setattr(apsw, "Connection", FailingCheckpoint)
+
+    async def scenario():
+        fatal = []
+        store = SqliteControlStore.open(tmp_path / "control.sqlite", on_fatal=fatal.append)
+        async with store:
+            with pytest.raises(DriveUnavailable):
+                await store.put("fills-the-wal", bytes(VALUE_BYTES_MAX))
+            assert [type(error) for error in fatal] == [apsw.IOError]
+            assert store.generation == 0
+            with pytest.raises(DriveUnavailable):
+                await store.get("fills-the-wal")
+
+    asyncio.run(scenario())

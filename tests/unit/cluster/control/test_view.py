@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from objstore.cluster.control import sqlite_store as sqlite_control_store
+from objstore.cluster.control import sqlite_store, writer
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import Change
 from objstore.cluster.control.view import ControlView, Write
@@ -130,8 +130,8 @@ def test_what_is_known_stays_while_the_store_is_away(tmp_path):
 
 def test_forgotten_history_is_read_again(tmp_path, monkeypatch):
     """A view that was away for longer than history is kept must not stay behind for ever."""
-    monkeypatch.setattr(sqlite_control_store, "HISTORY_COUNT", 5)
-    monkeypatch.setattr(sqlite_control_store, "PRUNE_EVERY", 10)
+    monkeypatch.setattr(sqlite_store, "HISTORY_COUNT", 5)
+    monkeypatch.setattr(writer, "PRUNE_EVERY", 10)
 
     async def scenario():
         async with following(tmp_path) as (store, faulty, view, told):

@@ -1,0 +1,217 @@
+"""Write access to a control store's SQLite file: the schema, transactions, history pruning and checkpoints.
+
+The standalone store, the replicas of a replicated store and the etcd mirror all write their files through `ControlWriter`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import apsw
+
+from objstore.cluster.control.reader import CACHE_KIB, digest_of, verified_change, verified_item
+from objstore.cluster.control.store import Change, Item
+from objstore.model.limits import MIB
+from objstore.sqlite.ballast import BallastFile, open_with_ballast
+from objstore.sqlite.file import PAGE_BYTES, FullErrorTranslator, open_writer
+from objstore.sqlite.format import FileFormat, migrate
+
+__all__ = [
+    "FORMAT",
+    "PRUNE_EVERY",
+    "ControlWriter",
+    "is_large",
+    "open_control_writer",
+    "prune_point",
+]
+
+T = TypeVar("T")
+
+APPLICATION_ID: Final = 0x6F626A74
+HISTORY_BYTES: Final = 16 * MIB
+"""Limit on the total size of the values in the change history. Without it, the hourly metrics records would fill the drive."""
+LARGE_BYTES: Final = 16 * 1024
+"""`HISTORY_BYTES` is enforced only after a write of a value above this size."""
+PRUNE_EVERY: Final = 1_000
+"""The change history is pruned once per this many revisions."""
+CHECKPOINT_BYTES: Final = MIB
+TRUNCATE_BYTES: Final = 4 * MIB
+"""A checkpoint truncates a WAL above this size. A smaller one keeps its blocks, so that it can reuse them on a full drive."""
+BALLAST_BYTES: Final = MIB
+"""Reserved space that lets the server start and delete buckets after another program has filled the drive."""
+
+_SCHEMA: Final = """
+CREATE TABLE items (
+    key TEXT NOT NULL PRIMARY KEY, value BLOB NOT NULL, revision INTEGER NOT NULL, digest BLOB NOT NULL
+) WITHOUT ROWID, STRICT;
+CREATE TABLE changes (
+    revision INTEGER NOT NULL PRIMARY KEY, key TEXT NOT NULL, value BLOB, digest BLOB NOT NULL
+) STRICT;
+"""
+FORMAT: Final = FileFormat("the control store", 1, create=lambda: _SCHEMA)
+
+
+class ControlWriter:
+    """The only write connection of a file. Its methods block; call them from one thread at a time."""
+
+    def __init__(self, path: Path, *, history_count: int) -> None:
+        self._history_count = history_count
+        self._ballast = BallastFile(path, BALLAST_BYTES)
+        try:
+            self._connection = open_with_ballast(self._ballast, lambda: open_control_writer(path))
+        except BaseException:
+            self._ballast.close()
+            raise
+        self._full_errors = FullErrorTranslator(self._connection)
+        self._wal_bytes = 0
+        self._pruned_at = 0
+        self._connection.set_wal_hook(self._on_wal)
+
+    def close(self, *, checkpoint: bool) -> None:
+        """Close the file. After an I/O error, pass `checkpoint=False` so that nothing more is written to it."""
+        with suppress(apsw.Error):
+            if checkpoint:
+                self._checkpoint(truncate=True)
+        with suppress(apsw.Error):
+            self._connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, int(not checkpoint))
+            self._connection.close()
+        self._ballast.close()
+
+    def transact(self, write: Callable[[], T]) -> T:
+        """Run `write` in a transaction, and return its result after the fsync.
+
+        On a full drive, this releases the ballast file, checkpoints the WAL and retries once. If it raises `apsw.FullError`,
+        nothing was written and the file is still usable. After any other error the outcome is unknown.
+        """
+        try:
+            result = self._commit(write)
+        except apsw.FullError:
+            if not (self._ballast.release() or self._wal_bytes):
+                raise
+            self._checkpoint()
+            result = self._commit(write)
+        if self._wal_bytes > CHECKPOINT_BYTES:
+            self._checkpoint(truncate=self._wal_bytes > TRUNCATE_BYTES)
+        self._ballast.allocate_if_due()
+        return result
+
+    def revision(self) -> int:
+        """Return the revision of the last change, or 0. Pruning always keeps the newest history row for this purpose."""
+        last: int = self._connection.execute("SELECT coalesce(max(revision), 0) FROM changes").get
+        return last
+
+    def revision_of(self, key: str) -> int:
+        """Return the revision of an item, or 0 if it does not exist."""
+        query = "SELECT revision FROM items WHERE key=?"
+        return self._connection.execute(query, (key,)).get or 0
+
+    def items(self) -> dict[str, Item]:
+        """Return all items. Raises `CorruptRecord`."""
+        query = "SELECT key, value, revision, digest FROM items"
+        rows: Sequence[Any] = self._connection.execute(query).fetchall()
+        return {row[0]: verified_item(*row) for row in rows}
+
+    def history(self) -> list[Change]:
+        """Return the most recent changes, oldest first. Raises `CorruptRecord`."""
+        query = "SELECT revision, key, value, digest FROM changes ORDER BY revision DESC LIMIT ?"
+        rows: Sequence[Any] = self._connection.execute(query, (self._history_count,)).fetchall()
+        return [verified_change(*row) for row in reversed(rows)]
+
+    def append(self, changes: Sequence[Change]) -> None:
+        """Apply changes and add them to the history. Call it inside `transact`."""
+        previous = None
+        for change in changes:
+            # The history has one row per revision. Further changes of that revision are its lineage stamp.
+            if change.revision != previous:
+                self._record(change)
+            if change.value is None:
+                self._connection.execute("DELETE FROM items WHERE key=?", (change.key,))
+            else:
+                self._put(Item(change.key, change.value, change.revision))
+            previous = change.revision
+        # A mirror's revisions can have gaps, because keys outside our prefix also advance etcd's revision.
+        last = changes[-1].revision
+        if last - self._pruned_at >= PRUNE_EVERY:
+            self._prune(last - self._history_count)
+            self._pruned_at = last
+        if any(is_large(change.value) for change in changes):
+            sizes: Sequence[Any] = self._connection.execute(
+                "SELECT revision, coalesce(length(value), 0) FROM changes ORDER BY revision DESC"
+            ).fetchall()
+            self._prune(prune_point(sizes))
+
+    def replace(self, items: Mapping[str, Item], changes: Sequence[Change]) -> None:
+        """Replace all items and the history. Call it inside `transact`."""
+        self._connection.execute("DELETE FROM items")
+        self._connection.execute("DELETE FROM changes")
+        for item in items.values():
+            self._put(item)
+        for change in changes:
+            self._record(change)
+
+    def _put(self, item: Item) -> None:
+        row = (item.key, item.value, item.revision, digest_of(item.key, item.value))
+        self._connection.execute("INSERT OR REPLACE INTO items VALUES (?,?,?,?)", row)
+
+    def _record(self, change: Change) -> None:
+        row = (change.revision, change.key, change.value, digest_of(change.key, change.value))
+        self._connection.execute("INSERT INTO changes VALUES (?,?,?,?)", row)
+
+    def _prune(self, revision: int) -> None:
+        self._connection.execute("DELETE FROM changes WHERE revision<=?", (revision,))
+
+    def _commit(self, write: Callable[[], T]) -> T:
+        try:
+            with self._full_errors:
+                self._connection.execute("BEGIN IMMEDIATE")
+                result = write()
+                self._connection.execute("COMMIT")
+        except Exception:
+            # Release the write lock, because the file may be opened again.
+            with suppress(apsw.Error):
+                self._connection.execute("ROLLBACK")
+            raise
+        return result
+
+    def _checkpoint(self, *, truncate: bool = False) -> None:
+        """Checkpoint the WAL, unless a reader blocks that or the drive is full."""
+        mode = apsw.SQLITE_CHECKPOINT_TRUNCATE if truncate else apsw.SQLITE_CHECKPOINT_RESTART
+        with suppress(apsw.BusyError, apsw.FullError), self._full_errors:
+            self._connection.wal_checkpoint(mode=mode)
+            self._wal_bytes = 0
+
+    def _on_wal(self, _connection: apsw.Connection, _database: str, pages_count: int) -> int:
+        self._wal_bytes = pages_count * PAGE_BYTES
+        return apsw.SQLITE_OK
+
+
+def open_control_writer(path: Path) -> apsw.Connection:
+    """Open or create a control store file for writing. Raises `UnknownFormat` if a newer release wrote it."""
+    connection = open_writer(path, application_id=APPLICATION_ID, cache_kib=CACHE_KIB)
+    try:
+        migrate(connection, path, FORMAT)
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+def is_large(value: bytes | None) -> bool:
+    """Return whether the size of the history must be checked after this value is written."""
+    return value is not None and len(value) > LARGE_BYTES
+
+
+def prune_point(sizes: Iterable[tuple[int, int]]) -> int:
+    """Return the revision up to which the history must be pruned to fit `HISTORY_BYTES`, or 0.
+
+    `sizes` has the revision and value size of each change, newest first.
+    """
+    left = HISTORY_BYTES
+    for revision, size in sizes:
+        left -= size
+        if left < 0:
+            return revision
+    return 0
