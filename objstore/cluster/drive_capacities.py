@@ -45,18 +45,18 @@ async def _read(control: ControlStore) -> dict[DriveId, DriveCapacity]:
 
 
 async def read_capacities(control: ControlStore) -> dict[DriveId, int]:
-    """Return the capacity in bytes of every slot that has reported one."""
+    """Return the capacity in bytes of each drive that has reported one, by its slot (its name in the data ring)."""
     records = await _read(control)
     return {slot: one.filesystem_bytes // one.drives_count for slot, one in records.items()}
 
 
 async def read_drive_counts(control: ControlStore) -> dict[str, int]:
-    """Return the number of drives on the filesystem of every slot that has reported it."""
+    """Return, by slot, the number of drives that share each drive's filesystem."""
     return {slot: record.drives_count for slot, record in (await _read(control)).items()}
 
 
 def sum_filesystems(bytes_by_slot: Mapping[str, float], drive_counts: Mapping[str, int]) -> int:
-    """Add up a filesystem figure that every drive reports, so that a shared filesystem counts once."""
+    """Sum a per-filesystem value that every drive reports, counting each shared filesystem once."""
     return round(sum(value / drive_counts.get(slot, 1) for slot, value in bytes_by_slot.items()))
 
 

@@ -23,44 +23,44 @@ __all__ = [
 ]
 
 DRIVES: Final = "drives/"
-"""Prefix of the records, by the id of the drive."""
+"""Key prefix of the drive records. The drive ID follows it."""
 RUNS: Final = "runs"
-"""Key of the starts."""
+"""Key of the `Runs` record."""
 
 
 class DriveRecord(msgspec.Struct, frozen=True):
-    """What the control store remembers of a drive."""
+    """The control store's record of one drive."""
 
     drive_id: DriveId
     path: str
     slot: str = ""
-    """Name in the data rings, where it is not the drive's id."""
+    """The drive's name in the data rings, if that differs from its ID. A replacement drive inherits the slot."""
     device: int = 0
     inode: int = 0
-    """Of the directory when it was last opened."""
+    """With `device`, identifies the data directory as it was when last opened."""
     is_doubted: bool = False
     node: NodeId = NodeId("")
-    """Which one serves it; empty in records of before, when there was one only."""
+    """The node that serves the drive. Empty in records written before clusters were supported."""
 
 
 class Runs(msgspec.Struct, frozen=True):
-    """Which starts there were: numbers that only grow."""
+    """Startup counters. Each start of the server gets a higher run number, which reveals outdated copies of a drive."""
 
     last: int = 0
     of_drives: dict[DriveId, int] = {}
-    """The last one that each drive took part in."""
+    """The last run in which each drive was in service."""
 
 
 async def nodes_of(
     control: ControlStore, name_of: Callable[[DriveRecord], DriveId]
 ) -> dict[DriveId, NodeId]:
-    """Return the node of each drive, by the name that a ring has for it."""
+    """Return the node of each drive, keyed by `name_of(record)`: the drive's name in a ring."""
     records = records_in(await control.list(DRIVES)).values()
     return {name_of(record): record.node for record in records}
 
 
 def records_in(items: Iterable[Item]) -> dict[DriveId, DriveRecord]:
-    """Return the records of drives, what was noted last at the end."""
+    """Decode drive records, in the order in which they were last written."""
     ordered = sorted(items, key=lambda item: item.revision)
     records = [msgspec.json.decode(item.value, type=DriveRecord) for item in ordered]
     return {record.drive_id: record for record in records}
@@ -72,7 +72,7 @@ def slot_of(record: DriveRecord) -> DriveId:
 
 
 def same_directory(directory: Path, device: int, inode: int) -> bool:
-    """Tell whether a path still leads to the directory that was opened."""
+    """Return whether a path still refers to the directory with this device and inode number."""
     try:
         status = directory.stat()
     except OSError:

@@ -25,7 +25,7 @@ Guarantees
     * A silent peer is SUSPECT within `suspect_ms * stretch_max`, DOWN within `down_ms * stretch_max`, and OUT after `out_ms`,
       except during a grace period.
     * Without a heartbeat, a state only gets worse and phi only grows.
-    * No state gets worse during a grace period. One lasts `doubt_ms` and starts when the detector is told that its event loop
+    * No state gets worse during a grace period. One lasts `doubt_ms` and starts when the detector learns that its event loop
       lagged, or is called after its own deadline. It gives the node time to read what peers sent meanwhile.
     * Intervals observed during a grace period, and those that end a DOWN state, do not update the estimates.
 
@@ -48,19 +48,19 @@ __all__ = ["DetectorSettings", "FailureDetector", "Health", "Reason", "Transitio
 
 
 class Health(IntEnum):
-    """What is thought of a peer, from best to worst."""
+    """The detector's verdict on a peer, from best to worst."""
 
     ALIVE = 0
     SUSPECT = 1
-    """Ask others first."""
+    """Requests should prefer other peers."""
     DOWN = 2
-    """Name other leaders."""
+    """The partitions that it leads should get new leaders."""
     OUT = 3
-    """Make new copies of what it holds."""
+    """Its data should be rebuilt on other nodes."""
 
 
 class Reason(IntEnum):
-    """What a transition was made for."""
+    """The cause of a health transition."""
 
     HEARTBEAT = 0
     SILENCE = 1
@@ -69,27 +69,30 @@ class Reason(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class DetectorSettings:
-    """Limits, in milliseconds unless the name says otherwise."""
+    """Timeouts and thresholds of the failure detector."""
 
     heartbeat_ms: int = 500
-    """How often peers are meant to be heard."""
+    """The expected interval between heartbeats."""
     suspect_ms: int = 1_500
     down_ms: int = 3_000
-    """Below about four heartbeats, single lost ones move leaders."""
+    """With fewer than about four heartbeat intervals, isolated packet losses cause leader changes."""
     out_ms: int = 15 * 60 * 1_000
-    """Shorter than a restart of a machine, this copies its data for nothing."""
+    """Must exceed the reboot time of a machine, or its data is rebuilt needlessly."""
     stretch_max: float = 2.0
-    """An unsteady peer gets at most so many times `suspect_ms` and `down_ms`."""
+    """For a peer with irregular heartbeats, `suspect_ms` and `down_ms` are extended by at most this factor."""
     phi_suspect: float = 8.0
     phi_down: float = 30.0
-    """Not a claim of one error in 10^30: lost heartbeats make longer intervals than a normal distribution knows."""
+    """The phi threshold for DOWN.
+
+    It is this high because lost heartbeats give longer gaps than a normal distribution predicts.
+    """
     refused_down_ms: int = 500
-    """A peer that refuses connections, and still does so after this time, is down: its process is gone."""
+    """A peer that refuses connections for this long is DOWN, because its process has exited."""
     lag_max_ms: int = 500
-    """Later than this, the own loop's view of others is worth nothing."""
+    """If the local event loop lags by more than this, its observations are unreliable and a grace period starts."""
     doubt_ms: int = 1_000
     weight: float = 0.1
-    """Of the newest interval in the averages."""
+    """The weight of the newest sample in the moving averages."""
 
     def __post_init__(self) -> None:
         check(0 < self.heartbeat_ms < self.suspect_ms, "suspicion needs a missed heartbeat")
@@ -102,14 +105,14 @@ class DetectorSettings:
 
 @dataclass(frozen=True, slots=True)
 class Transition:
-    """A change of what is thought of a peer."""
+    """A change in a peer's health."""
 
     peer: NodeId
     before: Health
     after: Health
     reason: Reason
     silence_ms: int
-    """Since the last heartbeat, or since the peer was added."""
+    """Time since the last heartbeat, or since the peer was added."""
 
 
 class _Average:
@@ -132,20 +135,20 @@ class _Average:
 
 
 class _Peer:
-    """What is known of one peer."""
+    """The health and heartbeat statistics of one peer."""
 
     __slots__ = (
         "first_refused_at",
         "health",
-        "heard_at",
         "interval",
         "last_refused_at",
+        "last_seen_at",
         "round_trip",
     )
 
     def __init__(self, now: Instant, heartbeat_ms: int) -> None:
         self.health = Health.ALIVE
-        self.heard_at = now
+        self.last_seen_at = now
         self.interval = _Average(heartbeat_ms, heartbeat_ms / 4)
         self.round_trip: _Average | None = None
         self.first_refused_at: Instant | None = None
@@ -153,54 +156,53 @@ class _Peer:
 
     @property
     def slack_ms(self) -> float:
-        """How much later than the rhythm says a heartbeat may come: what the network is known to need."""
+        """The allowance for network delay that is added to the expected heartbeat interval."""
         if self.round_trip is None:
             return 0.0
         return self.round_trip.mean + 4 * self.round_trip.deviation
 
 
 class FailureDetector:
-    """Watches peers. After every call ask `next_deadline` again, and call `handle_timer` then."""
+    """Tracks the health of peers. After each call, read `next_deadline` again and call `handle_timer` at that time."""
 
     def __init__(self, settings: DetectorSettings) -> None:
         self._settings = settings
         self._peers: dict[NodeId, _Peer] = {}
         self._now = Instant(0)
-        self._doubt_until = Instant(0)
+        self._grace_until = Instant(0)
         self._z_suspect = _deviations(settings.phi_suspect)
         self._z_down = _deviations(settings.phi_down)
-        # No peer is so regular that a tenth of a heartbeat would be news.
+        # A floor for the deviation, so that a very regular peer is not suspected after a tiny delay.
         self._deviation_min_ms = settings.heartbeat_ms / 10
 
-    # --- in
+    # --- inputs
 
     def add(self, peer: NodeId, now: Instant) -> None:
-        """Begin to watch a peer, as if it had just been heard; nothing if it is watched."""
+        """Start monitoring a peer, as if it had just sent a heartbeat. Does nothing if it is already monitored."""
         self._advance(now)
         if peer not in self._peers:
             self._peers[peer] = _Peer(self._now, self._settings.heartbeat_ms)
 
     def remove(self, peer: NodeId) -> None:
-        """Stop watching a peer."""
         self._peers.pop(peer, None)
 
     def heartbeat(
         self, peer: NodeId, now: Instant, rtt_ms: float | None = None
     ) -> Sequence[Transition]:
-        """Take note that a peer was heard, and how long its answer took where that is known.
+        """Record a heartbeat, with its round-trip time if known. Return the transition to ALIVE, if there is one.
 
-        Returns the recovery, if it is one. Peers that are not watched are ignored.
+        Peers that are not monitored are ignored.
         """
         self._advance(now)
         known = self._peers.get(peer)
         if known is None:
             return ()
-        silence_ms = self._now - known.heard_at
+        silence_ms = self._now - known.last_seen_at
         if known.health < Health.DOWN and not self.is_doubting(self._now):
             known.interval.learn(silence_ms, self._settings.weight)
             if rtt_ms is not None:
                 self._learn_round_trip(known, rtt_ms)
-        known.heard_at = self._now
+        known.last_seen_at = self._now
         known.first_refused_at = known.last_refused_at = None
         before, known.health = known.health, Health.ALIVE
         if before is Health.ALIVE:
@@ -208,7 +210,7 @@ class FailureDetector:
         return (Transition(peer, before, Health.ALIVE, Reason.HEARTBEAT, silence_ms),)
 
     def connection_refused(self, peer: NodeId, now: Instant) -> None:
-        """Take note that the peer's machine says that nobody listens there: better evidence than silence."""
+        """Record a refused connection, which is stronger evidence of a failure than silence."""
         self._advance(now)
         known = self._peers.get(peer)
         if known is None:
@@ -218,20 +220,20 @@ class FailureDetector:
         known.last_refused_at = self._now
 
     def loop_lag(self, now: Instant, lag_ms: float) -> None:
-        """Take note that something in the own loop ran so much later than planned."""
+        """Record the scheduling lag of the local event loop. A long lag starts a grace period."""
         self._advance(now)
         if lag_ms > self._settings.lag_max_ms:
-            self._doubt_until = Instant(self._now + self._settings.doubt_ms)
+            self._grace_until = Instant(self._now + self._settings.doubt_ms)
 
     # --- time
 
     def next_deadline(self) -> Instant | None:
-        """Return when `handle_timer` has something to decide; None = never, as things are."""
+        """Return when `handle_timer` must be called next, or None if no timeout is pending."""
         due = [when for peer in self._peers.values() if (when := self._due(peer)) is not None]
         return min(due, default=None)
 
     def handle_timer(self, now: Instant) -> Sequence[Transition]:
-        """Return what has become worse by now, peer by peer, step by step."""
+        """Downgrade the peers whose timeouts have expired, and return one transition for each step."""
         self._advance(now)
         planned = self.next_deadline()
         if planned is not None:
@@ -239,13 +241,13 @@ class FailureDetector:
         found: list[Transition] = []
         for name, peer in self._peers.items():
             while (when := self._due(peer)) is not None and when <= self._now:
-                found.append(self._worsen(name, peer))
+                found.append(self._downgrade(name, peer))
         return found
 
-    # --- questions
+    # --- queries
 
     def health(self, peer: NodeId) -> Health:
-        """Return what is thought of a peer; one that is not watched is OUT."""
+        """Return a peer's health. A peer that is not monitored is OUT."""
         known = self._peers.get(peer)
         return Health.OUT if known is None else known.health
 
@@ -254,20 +256,20 @@ class FailureDetector:
         return {name: peer.health for name, peer in self._peers.items()}
 
     def phi(self, peer: NodeId, now: Instant) -> float:
-        """Return the level of suspicion of a watched peer."""
+        """Return the suspicion level of a monitored peer."""
         known = self._peers[peer]
         deviation_ms = max(known.interval.deviation, self._deviation_min_ms)
-        silence_ms = max(now, self._now) - known.heard_at
+        silence_ms = max(now, self._now) - known.last_seen_at
         return _phi((silence_ms - known.interval.mean - known.slack_ms) / deviation_ms)
 
     def is_doubting(self, now: Instant) -> bool:
-        """Tell whether the detector makes nothing worse now, because it was late itself."""
-        return max(now, self._now) < self._doubt_until
+        """Return whether downgrades are suspended because the local event loop lagged."""
+        return max(now, self._now) < self._grace_until
 
-    # --- beneath
+    # --- internals
 
     def _advance(self, now: Instant) -> None:
-        # Time only grows here, whatever the caller's clock does.
+        # Keep time monotonic, even if the caller's clock is not.
         self._now = max(now, self._now)
 
     def _learn_round_trip(self, peer: _Peer, rtt_ms: float) -> None:
@@ -277,7 +279,7 @@ class FailureDetector:
             peer.round_trip.learn(rtt_ms, self._settings.weight)
 
     def _due(self, peer: _Peer) -> Instant | None:
-        """Return when the peer's state gets worse, if nothing is heard."""
+        """Return when the peer will be downgraded unless a heartbeat arrives."""
         match peer.health:
             case Health.ALIVE:
                 limit_ms, refused_at = self._suspect_after_ms(peer), peer.first_refused_at
@@ -287,13 +289,13 @@ class FailureDetector:
                 limit_ms, refused_at = self._settings.out_ms, None
             case Health.OUT:
                 return None
-        when = peer.heard_at + limit_ms
+        when = peer.last_seen_at + limit_ms
         if refused_at is not None:
             when = min(when, refused_at)
-        return Instant(max(when, self._doubt_until))
+        return Instant(max(when, self._grace_until))
 
-    def _worsen(self, name: NodeId, peer: _Peer) -> Transition:
-        silence_ms = self._now - peer.heard_at
+    def _downgrade(self, name: NodeId, peer: _Peer) -> Transition:
+        silence_ms = self._now - peer.last_seen_at
         before, peer.health = peer.health, Health(peer.health + 1)
         limits_ms = {
             Health.SUSPECT: self._suspect_after_ms(peer),
@@ -304,22 +306,22 @@ class FailureDetector:
         return Transition(name, before, peer.health, reason, silence_ms)
 
     def _gone_at(self, peer: _Peer) -> Instant | None:
-        """Return when it became clear that the peer's process is gone, not just between two lives."""
+        """Return the time of the last refused connection, if refusals have lasted longer than a quick restart would."""
         if peer.first_refused_at is None or peer.last_refused_at is None:
             return None
         lasted_ms = peer.last_refused_at - peer.first_refused_at
         return peer.last_refused_at if lasted_ms >= self._settings.refused_down_ms else None
 
     def _suspect_after_ms(self, peer: _Peer) -> int:
-        return self._patience_ms(peer, self._z_suspect, self._settings.suspect_ms)
+        return self._timeout_ms(peer, self._z_suspect, self._settings.suspect_ms)
 
     def _down_after_ms(self, peer: _Peer) -> int:
-        return self._patience_ms(peer, self._z_down, self._settings.down_ms)
+        return self._timeout_ms(peer, self._z_down, self._settings.down_ms)
 
-    def _patience_ms(self, peer: _Peer, deviations: float, limit_ms: int) -> int:
+    def _timeout_ms(self, peer: _Peer, deviations: float, limit_ms: int) -> int:
         deviation_ms = max(peer.interval.deviation, self._deviation_min_ms)
-        wanted_ms = peer.interval.mean + deviations * deviation_ms + peer.slack_ms
-        return math.ceil(min(max(wanted_ms, limit_ms), limit_ms * self._settings.stretch_max))
+        estimate_ms = peer.interval.mean + deviations * deviation_ms + peer.slack_ms
+        return math.ceil(min(max(estimate_ms, limit_ms), limit_ms * self._settings.stretch_max))
 
 
 # --- the tail of the normal distribution: P(y or more deviations late) = 1 / (1 + exp(y * (A + B * y * y)))
@@ -336,7 +338,7 @@ def _phi(deviations: float) -> float:
 
 
 def _deviations(phi: float) -> float:
-    """Return how many deviations late somebody is at this level: the inverse of `_phi`, by bisection."""
+    """Return the delay, in standard deviations, at which suspicion reaches `phi`. Inverts `_phi` by bisection."""
     low, high = -10.0, 100.0
     for _ in range(60):
         middle = (low + high) / 2

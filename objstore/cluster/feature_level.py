@@ -43,23 +43,23 @@ __all__ = [
 
 LEVEL_KEY: Final = "level"
 NEW_CLUSTER_KEY: Final = "cluster/never-upgraded"
-"""An empty item that bootstrap writes into a new, empty cluster. The first node that is upgraded deletes it."""
+"""A marker item that bootstrap writes into a new, empty cluster. The first node that is upgraded deletes it."""
 
 _log = structlog.get_logger("objstore.cluster")
 
 
 class OutdatedNode(msgspec.Struct, frozen=True):
-    """A node that last started with a release that lacks a level."""
+    """A node whose release, as of its last start, does not support a given feature level."""
 
     node_id: NodeId
     address: str
     level: int
     is_removed: bool
-    """Removed nodes do not hold the level back."""
+    """A removed node does not prevent the level from being raised."""
 
 
 class LevelStatus(msgspec.Struct, frozen=True):
-    """The store's level, the highest level that the reporting node supports, and the nodes that lack the latter."""
+    """The store's feature level, the highest level that the reporting node supports, and the nodes that support less."""
 
     level: int
     supported: int
@@ -108,8 +108,8 @@ async def join_level(control: ControlStore, node_id: NodeId) -> None:
 class FeatureGate:
     """Admits writes that need a feature level, and raises the level on first use.
 
-    Any code with a `ControlStore` can create one, because every process reads the control store from a local copy.
-    The copy can lag, but a level that is too low only leads to a compare-and-set that finds the current one.
+    Any code with a `ControlStore` can create a gate. In a cluster it reads the local mirror, which can lag. That is safe: a stale
+    level only leads to a compare-and-set that finds the current one.
     """
 
     def __init__(self, control: ControlStore) -> None:
@@ -133,7 +133,7 @@ class FeatureGate:
             await self.require(feature)
 
     async def require(self, feature: Feature) -> None:
-        """Raise the level to that of a feature if necessary. Raises `UpgradeIncomplete` while a node lacks it."""
+        """Raise the store's level to the feature's level if necessary. Raises `UpgradeIncomplete` if a node is too old for it."""
         if feature.level <= self.known_level:
             return
         if blocking := await self._raise_to(feature.level, feature.name):
@@ -151,7 +151,7 @@ class FeatureGate:
         return await self.level() >= feature.level
 
     async def finalize(self) -> Finalized:
-        """Raise the level to the highest one supported. Raises `InvalidArgument` while a node lacks it."""
+        """Raise the level to the highest that this release supports. Raises `InvalidArgument` if a node is too old for it."""
         previous = await self.level()
         if blocking := await self._raise_to(SUPPORTED_LEVEL, "cluster finalize"):
             names = ", ".join(node.address or node.node_id for node in blocking)
@@ -162,30 +162,33 @@ class FeatureGate:
         return Finalized(max(previous, SUPPORTED_LEVEL), previous)
 
     async def _raise_to(
-        self, wanted: int, cause: str, *, only_if_new: bool = False
+        self, target: int, cause: str, *, only_if_new: bool = False
     ) -> list[OutdatedNode]:
-        """Raise the level if it is lower. Return the nodes that prevent it."""
+        """Raise the store's level to `target` if it is lower. Return the outdated nodes that prevent this, if any."""
         is_current = False
         while True:
             item = await self._control.get(LEVEL_KEY)
             level = _level_in(item)
-            if level >= wanted:
+            if level >= target:
                 return []
-            blocking = [node for node in await self._outdated(level, wanted) if not node.is_removed]
-            if blocking or (only_if_new and not await self._is_new_cluster(wanted)):
+            blocking = [node for node in await self._outdated(level, target) if not node.is_removed]
+            if blocking or (only_if_new and not await self._is_new_cluster(target)):
                 return blocking
             if not is_current:
-                # Any write brings the local copy up to date, so that the node records are checked again without lag.
+                # Any write brings the local mirror up to date, so the next pass checks current node records.
                 await _swap(self._control, item, level)
                 is_current = True
-            elif await _swap(self._control, item, wanted):
-                _log.info("feature_level_raised", feature_level=wanted, feature=cause)
+            elif await _swap(self._control, item, target):
+                _log.info("feature_level_raised", feature_level=target, feature=cause)
                 return []
 
-    async def _is_new_cluster(self, wanted: int) -> bool:
-        """An upgraded node deletes the item before it records its new level, so the records are read first."""
+    async def _is_new_cluster(self, target: int) -> bool:
+        """Return whether no older release has ever run this cluster.
+
+        An upgraded node deletes `NEW_CLUSTER_KEY` before it records its new level, so the node records must be read first.
+        """
         nodes = (await list_nodes(self._control)).values()
-        has_older_node = any(0 < node.level < wanted for node in nodes)
+        has_older_node = any(0 < node.level < target for node in nodes)
         return not has_older_node and await self._control.get(NEW_CLUSTER_KEY) is not None
 
     async def status(self) -> LevelStatus:
@@ -193,18 +196,18 @@ class FeatureGate:
         level = await self.level()
         return LevelStatus(level, SUPPORTED_LEVEL, await self._outdated(level, SUPPORTED_LEVEL))
 
-    async def _outdated(self, level: int, wanted: int) -> tuple[OutdatedNode, ...]:
-        """Return the nodes below the wanted level, whether they are online or not.
+    async def _outdated(self, level: int, target: int) -> tuple[OutdatedNode, ...]:
+        """Return the nodes below the target level, whether they are online or not.
 
-        A node that is recorded below the store's level was refused or has not finished its first start, and has to pass
-        `join_level` before it serves. A standalone store has only this node, whatever other records it has kept.
+        Nodes below the store's current level are ignored: they were rejected or have not finished their first start, and must
+        pass `join_level` before they serve. A standalone store has no other nodes, even if it still has records of some.
         """
         if await self._control.get(CLUSTER_KEY) is None:
             return ()
         return tuple(
             OutdatedNode(node.node_id, node.address, node.level, node.out == REMOVED)
             for node in (await list_nodes(self._control)).values()
-            if node.level < wanted and (node.level >= level or node.out == REMOVED)
+            if node.level < target and (node.level >= level or node.out == REMOVED)
         )
 
 

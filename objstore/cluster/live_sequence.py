@@ -11,7 +11,7 @@ T = TypeVar("T")
 
 
 class LiveSequence(Sequence[T]):
-    """Shows the current result of a function. An iterator keeps the result that it started with."""
+    """A view of a function's current result. An iterator keeps the result that it started with."""
 
     def __init__(self, current: Callable[[], Sequence[T]]) -> None:
         self._current = current

@@ -32,7 +32,7 @@ __all__ = [
 ]
 
 NODES: Final = "nodes/"
-"""Prefix of the records, by the id of the node."""
+"""Key prefix of the node records. The node ID follows it."""
 
 
 GATEWAY: Final = "gateway"
@@ -40,15 +40,15 @@ GATEWAY: Final = "gateway"
 STORAGE: Final = "storage"
 """The role of a node that has drives for data."""
 WITNESS: Final = "witness"
-"""The role of a node that has a part of the catalogue, and so a vote, and no data: the third place beside two machines."""
+"""The role of a node that holds catalog replicas but no object data. It is the tiebreaker for two storage nodes."""
 NEW: Final = "new"
-"""It came to a store that has data, and nobody has asked yet to bring some there."""
+"""The node joined a cluster that already has data, and no operator has requested a rebalance onto it yet."""
 DRAINED: Final = "drained"
-"""Somebody wants to take it away."""
+"""An operator has asked to move all data off the node."""
 REMOVED: Final = "removed"
-"""Somebody has said that it will not come back; its etcd counts no longer."""
+"""An operator has removed the node permanently, including its etcd member."""
 ABSENT: Final = "absent"
-"""It did not come back; when it does it holds data again."""
+"""The node was marked out after a long time offline. It receives data again when it returns."""
 
 
 class NodeRecord(msgspec.Struct, frozen=True, array_like=True):
@@ -56,21 +56,21 @@ class NodeRecord(msgspec.Struct, frozen=True, array_like=True):
 
     node_id: NodeId
     address: str = ""
-    """Where other nodes reach it, as HOST:PORT; empty for one that is alone."""
+    """The node's peer address, as HOST:PORT. Empty for a standalone node."""
     zone: Zone = Zone("zone-1")
-    """What it fails together with."""
+    """The node's failure domain."""
     roles: tuple[str, ...] = ()
-    """What it does: `gateway`, `STORAGE`, `witness`."""
+    """Any of `GATEWAY`, `STORAGE` and `WITNESS`."""
     level: int = 0
-    """The highest cluster feature level that the release it last started with supports; 0 before its first start."""
+    """The highest cluster feature level that the node's release supports, as of its last start. 0 before the first start."""
     out: str = ""
-    """Why it holds no data, or gives away what it has: one of the values above; empty for a node like all others."""
+    """Why the node receives no data: `NEW`, `DRAINED`, `REMOVED` or `ABSENT`. Empty for a node in normal service."""
     root_key: str = ""
-    """The access key of root that it takes: its settings may name one of their own."""
+    """The root access key that this node accepts. Its settings can override the cluster's key."""
 
     @property
     def has_drives(self) -> bool:
-        """Tell whether it may have a part of the catalogue."""
+        """Whether the node has drives, and so can hold catalog replicas."""
         return STORAGE in self.roles or WITNESS in self.roles
 
 
@@ -78,25 +78,24 @@ _CODEC = RecordCodec(NodeRecord, version=1)
 
 
 def decode_node(item: Item) -> NodeRecord:
-    """Return the record in an item; raise `CorruptRecord` for damage, `UnknownFormat` for a newer version."""
+    """Decode a node record. Raises `CorruptRecord`, or `UnknownFormat` if a newer release wrote it."""
     return _CODEC.decode(item.value)
 
 
 async def list_nodes(control: ControlStore) -> dict[NodeId, NodeRecord]:
-    """Return all nodes, in order of their ids."""
+    """Return all node records, sorted by node ID."""
     records = [decode_node(item) for item in await control.list(NODES)]
     return {record.node_id: record for record in records}
 
 
 async def zones_of(control: ControlStore) -> dict[NodeId, Zone]:
-    """Return the zone of each node."""
     return {node: record.zone for node, record in (await list_nodes(control)).items()}
 
 
 async def record_node(
     control: ControlStore, node_id: NodeId, change: Callable[[NodeRecord], NodeRecord]
 ) -> NodeRecord:
-    """Change what is recorded of a node, or begin its record; return what is recorded now."""
+    """Update or create a node's record by compare-and-set, and return the result. `change` may be called more than once."""
     while True:
         item = await control.get(NODES + node_id)
         before = NodeRecord(node_id) if item is None else decode_node(item)
@@ -110,7 +109,7 @@ async def record_node(
 
 
 async def record_role(control: ControlStore, node_id: NodeId, *, is_witness: bool) -> None:
-    """Record what a node with drives is for, before anything is put there."""
+    """Record whether a node with drives is a storage node or a witness. Call this before any data is placed on it."""
     role = WITNESS if is_witness else STORAGE
 
     def change(record: NodeRecord) -> NodeRecord:

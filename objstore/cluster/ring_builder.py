@@ -44,7 +44,7 @@ __all__ = [
 ]
 
 METADATA_WIDTH: Final = 3
-"""Replicas of a metadata partition."""
+"""The number of replicas of each metadata partition."""
 
 
 def next_ring(
@@ -56,7 +56,7 @@ def next_ring(
     keeps_slots: bool = True,
     is_striped: bool = False,
 ) -> Ring | None:
-    """Return the ring that follows `newest`, or None if that already has these members and this width.
+    """Return the next ring version, or None if `newest` already has these members and this width.
 
     Without `keeps_slots`, the table is computed from scratch. `is_striped` also balances the partitions of each spread bucket.
     """
@@ -88,9 +88,9 @@ async def data_members(
     slots: Collection[DriveId],
     change: Callable[[NodeRecord], NodeRecord],
 ) -> DataMembers:
-    """Keep the members of `newest`, and add `slots` and the drives of all registered cluster nodes that are not removed.
+    """Select the members of the next data ring: those of `newest`, `slots`, and the drives of all nodes that are not removed.
 
-    The drives of nodes that take no data are marked as draining. `change` is applied to each node record first, which allows a
+    The drives of nodes that receive no data are marked as draining. `change` is applied to each node record first, which allows a
     dry run.
     """
     records = [change(record) for record in (await list_nodes(control)).values()]
@@ -161,7 +161,7 @@ def ring_of_nodes(
     """Return the next metadata ring, or None if nothing changes or fewer than `nodes_min` nodes are available.
 
     The nodes in `out` leave the ring, except for as many as `nodes_min` requires. Those in `drained` are kept first, because they
-    still run. A node that has left does not return while it is out: it may be gone for good.
+    are still running. A node that has left does not return while it is marked out, because it may be permanently lost.
     """
     nodes = {member.node for member in members}
     placed = nodes if newest is None else nodes & {member.node for member in newest.members}
@@ -181,14 +181,14 @@ def ring_of_nodes(
     )
 
 
-def migrated_metadata_ring(newest: Ring | None, home: DriveId, node: NodeId) -> Ring:
-    """Return the first ring of a cluster that continues a standalone store. Every replica stays where it is.
+def migrated_metadata_ring(newest: Ring | None, drive: DriveId, node: NodeId) -> Ring:
+    """Return the first metadata ring of a cluster that is migrated from a standalone store. No replica moves.
 
-    `newest` is the last ring of that store. Without one, the drive `home` holds the whole catalog. The ring is stored
-    with the cluster's initial content instead of by `publish_ring`, so it is validated here. Raises `InvalidRing`.
+    `newest` is the last ring of that store. Without one, `drive` holds the whole catalog. The ring is stored with the cluster's
+    initial content instead of by `publish_ring`, so it is validated here. Raises `InvalidRing`.
     """
     if newest is None:
-        whole = Member(home, node, ONE_ZONE)
+        whole = Member(drive, node, ONE_ZONE)
         ring = assign([whole], None, partitions_count=METADATA_PARTITIONS, width=1, version=1)
     else:
         members = tuple(msgspec.structs.replace(member, node=node) for member in newest.members)

@@ -1,8 +1,8 @@
-"""Metadata rings that give each node its share of every spread bucket. Pure.
+"""Stripe-aware assignment of the metadata ring, which spreads each bucket's partitions evenly over the nodes. Pure.
 
-A spread bucket lies on one *stripe*: every eighth partition. `assign` balances whole drives, and leaves the share of a stripe to
-chance. It can solve the same problem with the partitions in another order, which gives another table that is equally valid and
-moves equally little. A few orders are tried until no node holds too much of a stripe.
+A spread bucket occupies one *stripe*: every eighth partition. `assign` balances only the total of each drive, so a node's share
+of one stripe is left to chance. Running it with the partitions in another order gives a different table that is equally valid and
+moves equally few replicas. A few orders are tried until no node holds too much of any stripe.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ __all__ = ["STRIPES", "assign_striped"]
 
 STRIPES: Final = 8
 TOLERANCE: Final = 1.35
-"""A node may hold this multiple of its average per stripe."""
+"""In any one stripe, a node may hold up to this multiple of its average replica count per stripe."""
 ORDERS_MAX: Final = 8
 REPLICAS_MIN: Final = 64
-"""Nodes with fewer replicas are not considered: no order evens out such small counts."""
+"""Nodes with fewer replicas than this are ignored, because such small counts cannot be balanced."""
 
 
 def assign_striped(
@@ -33,7 +33,7 @@ def assign_striped(
     width: int,
     version: int,
 ) -> Ring:
-    """Return a ring as `assign` does: the first that is within the tolerance, or else the best one."""
+    """Like `assign`, but try several partition orders. Return the first ring within `TOLERANCE`, or else the most balanced."""
     rings = []
     for salt in range(ORDERS_MAX):
         order = list(range(partitions_count))

@@ -32,9 +32,9 @@ __all__ = [
 
 DATA_RINGS: Final = "rings/data/"
 METADATA_RINGS: Final = "rings/metadata/"
-"""Prefixes of the versions."""
+"""Key prefixes of the rings. The zero-padded version follows them."""
 BALANCED_RING: Final = "data/in-place"
-"""The key of the data ring version that all data matches. The rebalancer writes it."""
+"""Holds the last data ring version for which rebalancing has finished. The rebalancer writes it."""
 _log = structlog.get_logger("objstore.rings")
 
 
@@ -55,29 +55,28 @@ class InvalidRing(PlacementError):
 
 
 def ring_key(prefix: str, version: int) -> str:
-    """Return the key of a version."""
     return f"{prefix}{version:08d}"
 
 
 def ring_version(key: str) -> int:
-    """Return the version that a key has."""
+    """Return the ring version in a control store key."""
     return int(key.rpartition("/")[2])
 
 
 async def read_rings(control: ControlStore, prefix: str) -> dict[int, Ring]:
-    """Return all versions, the newest one last."""
+    """Return all versions of a ring, oldest first."""
     rings = [Ring.decode(item.value) for item in await control.list(prefix)]
     return {ring.version: ring for ring in rings}
 
 
 async def newest_ring(control: ControlStore, prefix: str) -> Ring | None:
-    """Return the newest version without decoding the others, or None before the first."""
+    """Return the newest version of a ring, or None if none was published. Older versions are not decoded."""
     items = await control.list(prefix)
     return Ring.decode(max(items, key=lambda item: item.key).value) if items else None
 
 
 async def is_balanced(control: ControlStore, ring_version: int) -> bool:
-    """Return whether all data matches the data ring of this version."""
+    """Return whether all data is placed according to this version of the data ring."""
     if ring_version <= 1:
         return True
     item = await control.get(BALANCED_RING)

@@ -1,4 +1,4 @@
-"""The cluster ID in the control store. The first node to write it decides."""
+"""The cluster ID in the control store. The first node that writes it wins."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from objstore.model.errors import OtherCluster, Unavailable
 __all__ = ["BEGUN_KEY", "RECOVERIES_KEY", "RESTORED_KEY", "join_cluster"]
 
 BEGUN_KEY: Final = "cluster/begun"
-"""Says that what is beside it was written by a founder, and is worth nothing without `CLUSTER_KEY`."""
+"""Marks an unfinished bootstrap: the other items are incomplete until `CLUSTER_KEY` exists."""
 RECOVERIES_KEY: Final = "cluster/recoveries"
-"""How often the control store was begun anew: an etcd of an earlier time is worth nothing any more. First item of a new one."""
+"""The number of times that a recovery has replaced etcd; an etcd with a lower count is obsolete. A recovery writes it first."""
 RESTORED_KEY: Final = "cluster/restored"
 """Present only in a mirror that was made from a backup: the time of that backup in ms."""
 
 
 async def join_cluster(control: ControlStore, *, held: str, fresh: str) -> str:
-    """Return the id of the cluster, which is founded now if there is none.
+    """Return the cluster ID, and create it if the cluster has none yet.
 
-    `held` is the id of the store whose data this node has, empty where it has none; a cluster that it founds goes on with that,
-    else with the fresh one. Raise `OtherCluster` for data that is not of this cluster: nothing was changed then.
+    `held` is the ID of the store whose data this node has, or empty. A new cluster takes that ID, or else `fresh`. Raises
+    `OtherCluster`, without changing anything, if the node's data belongs to another cluster.
     """
     while (item := await control.get(CLUSTER_KEY)) is None:
         if await control.get(RECOVERIES_KEY) is not None:

@@ -63,9 +63,9 @@ __all__ = ["ControlSource", "EtcdMirror", "Relay"]
 
 RETRY_MIN_S: Final = 0.1
 RETRY_MAX_S: Final = 5.0
-FIRST_ANSWER_S: Final = 6.0
+CONNECT_WAIT_S: Final = 6.0
 CATCH_UP_S: Final = 15.0
-"""How long a committed change may take to reach the mirror. A watch leaves a server that hangs sooner than this."""
+"""How long a committed change may take to reach the mirror. A watch fails over from a hung server sooner than this."""
 
 _CHANGING: Final = 0
 
@@ -76,14 +76,14 @@ Relay = Callable[[EtcdCall], Awaitable[Item | None]]
 
 
 class ControlSource(Protocol):
-    """What is followed: `EtcdControlStore`."""
+    """The store that a mirror follows. `EtcdControlStore` implements it."""
 
     async def snapshot(self) -> tuple[int, Sequence[Item]]:
-        """Return everything and the revision that it shows."""
+        """Return the current revision and all items at that revision."""
         ...
 
     async def get(self, key: str) -> Item | None:
-        """See `ControlStore`."""
+        """Return the current item from etcd, or None."""
         ...
 
     async def put(
@@ -95,7 +95,7 @@ class ControlSource(Protocol):
         while_held: Precondition | None = None,
         stamp: Stamp | None = None,
     ) -> int | None:
-        """See `EtcdControlStore`."""
+        """Write an item if all conditions hold, and return the new revision. Otherwise return None."""
         ...
 
     async def remove(
@@ -106,7 +106,7 @@ class ControlSource(Protocol):
         while_held: Precondition | None = None,
         stamp: Stamp | None = None,
     ) -> int:
-        """Remove an item and return the revision that this made; 0 where nothing was removed."""
+        """Delete an item and return the new revision, or 0 if nothing was deleted."""
         ...
 
     def watch_batches(
@@ -133,7 +133,7 @@ class EtcdMirror:
         self._copy = ControlCopy(str(path.parent), path)
         self._reader = ControlReader(path)
         self._writing = asyncio.Lock()
-        self._heard = 0
+        self._applied = 0
         """The mirror has all changes up to this revision. It can exceed the revision of the file."""
         self._session = ""
         self._link = Link.DETACHED
@@ -200,7 +200,7 @@ class EtcdMirror:
     @is_behind.setter
     def is_behind(self, value: bool) -> None:
         self._is_behind = value
-        self._enter(self._state)
+        self._set_state(self._state)
 
     def require_current(self) -> None:
         """Raise `Unavailable` if the node must not serve requests."""
@@ -208,11 +208,11 @@ class EtcdMirror:
             raise public_error(BEHIND)
 
     def publish_to(self, publish: Callable[[int], None]) -> None:
-        """Report a state number, now and before anything new is visible in the file. It is 0 during a write."""
+        """Call `publish` with the generation, now and before each change becomes visible in the file. It is 0 during a write."""
         self._publish = publish
-        self._enter(self._state)
+        self._set_state(self._state)
 
-    def _enter(self, state: int) -> None:
+    def _set_state(self, state: int) -> None:
         self._state = state
         self._publish(STATE_BEHIND if self._is_behind else state)
 
@@ -223,7 +223,7 @@ class EtcdMirror:
         `OSError` if the new file cannot be written.
         """
         async with self._writing:
-            self._enter(_CHANGING)
+            self._set_state(_CHANGING)
             copy = await asyncio.to_thread(ControlCopy, str(path.parent), path)
             try:
                 try:
@@ -248,19 +248,16 @@ class EtcdMirror:
 
     @property
     def generation(self) -> int:
-        """See `ControlStore`: it follows the changes of the mirror."""
         return 0 if self._is_behind else self._state
 
     async def revision(self) -> int:
-        """See `ControlStore`: the last change in the mirror."""
         return self._reader.revision()
 
     async def get(self, key: str) -> Item | None:
-        """See `ControlStore`. Raises `Unavailable` for an item that the mirror lacks while etcd is unreachable."""
+        """Read an item from the mirror, or from etcd if the mirror lacks it. Only the latter can raise `Unavailable`."""
         return self._reader.get(key) or await self._call(EtcdCall("get", key))
 
     async def list(self, prefix: str, *, after: str = "", limit: int = 0) -> Sequence[Item]:
-        """See `ControlStore`: the items in the mirror."""
         return self._reader.list(prefix, after=after, limit=limit)
 
     async def put(
@@ -271,7 +268,7 @@ class EtcdMirror:
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
     ) -> int | None:
-        """See `ControlStore`, and `EtcdControlStore` for `while_held`."""
+        """Write an item through etcd. With `while_held`, that other item must also still have its revision."""
         item = await self._call(EtcdCall("put", key, value, expected_revision, while_held))
         return None if item is None else item.revision
 
@@ -282,12 +279,11 @@ class EtcdMirror:
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
     ) -> bool:
-        """See `put`."""
         call = EtcdCall("delete", key, b"", expected_revision, while_held)
         return await self._call(call) is not None
 
     async def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]:
-        """See `ControlStore`. Raises `HistoryForgotten` if the changes after the revision are gone or were renumbered."""
+        """Yield the mirror's changes. Raises `HistoryForgotten` if those after the revision were compacted or renumbered."""
         revision, reloads = after_revision, self._reloads
         while True:
             changed = self._changed  # Taken first, so that a change during the read sets it.
@@ -310,11 +306,11 @@ class EtcdMirror:
             return await self.execute(call)
         item = await relay(call)
         if item is not None and call.operation != "get":
-            await self._until(lambda: self._heard >= item.revision)
+            await self._until(lambda: self._applied >= item.revision)
         return item
 
     async def execute(self, call: EtcdCall) -> Item | None:
-        """Send a call to etcd itself. A write returns an item with its key and revision, or None if a condition failed."""
+        """Send a call directly to etcd. A write returns an item with its key and revision, or None if a condition failed."""
         if self._link is Link.DIVERGED:
             raise public_error(ROLLED_BACK)
         if self._link is Link.DETACHED:
@@ -324,9 +320,9 @@ class EtcdMirror:
                 return await self._source.get(call.key)
             revision = await self._write(call)
             if not revision:
-                await self._hear_of(call.key)
+                await self._await_current(call.key)
                 return None
-            await self._until(lambda: self._heard >= revision)
+            await self._until(lambda: self._applied >= revision)
         except HistoryForgotten as error:
             self.doubt()
             raise public_error(ROLLED_BACK) from error
@@ -341,7 +337,7 @@ class EtcdMirror:
         if self._link is Link.DETACHED:
             self._retry_now.set()
             with suppress(TimeoutError):
-                async with asyncio.timeout(FIRST_ANSWER_S):
+                async with asyncio.timeout(CONNECT_WAIT_S):
                     await self._attempted.wait()
 
     async def _write(self, call: EtcdCall) -> int | None:
@@ -368,7 +364,7 @@ class EtcdMirror:
         if not self._position.revision:
             return None  # The bootstrap has not finished.
         sessions = self._sessions()
-        own = sessions.get(SESSIONS + self._session, self._heard)
+        own = sessions.get(SESSIONS + self._session, self._applied)
         if sum(revision > own for revision in sessions.values()) > SESSIONS_KEPT // 2:
             self._session = _new_session()  # Another node may be about to prune the old marker.
         return make_stamp(self._session, sessions, deleted)
@@ -376,11 +372,11 @@ class EtcdMirror:
     def _sessions(self) -> dict[str, int]:
         return {item.key: item.revision for item in self._reader.list(SESSIONS, after="", limit=0)}
 
-    async def _hear_of(self, key: str) -> None:
+    async def _await_current(self, key: str) -> None:
         """Wait until the mirror has the current version of an item, so that a failed compare-and-set can be retried."""
         item, known = await self._source.get(key), self._reader.get(key)
         if item is not None:
-            await self._until(lambda: self._heard >= item.revision)
+            await self._until(lambda: self._applied >= item.revision)
         elif known is not None:
             await self._until(lambda: self._reader.get(key) != known)
 
@@ -406,7 +402,7 @@ class EtcdMirror:
                 return Snapshot.of(state, items)
 
     def cursor(self) -> Cursor:
-        """Return the request for `updates_after`. A file that has missed a write asks for all items."""
+        """Return the cursor to pass to a peer's `updates_after`. After a failed write, the cursor requests a full snapshot."""
         if self._copy.failure is not None:
             return Cursor()
         return Cursor(tuple(self.position), newest_write(self._sessions()))
@@ -422,7 +418,7 @@ class EtcdMirror:
         )
 
     async def updates_after(self, cursor: Cursor) -> Update:
-        """Return the changes that another mirror lacks, or all items if the history does not lead there."""
+        """Return the changes that another mirror lacks, or a full snapshot if the history does not cover them."""
         async with self._writing:
             after = Position.of(cursor.position).revision
             if self.shares_history(cursor) and after <= self._position.revision:
@@ -439,7 +435,7 @@ class EtcdMirror:
             return Update(known.revision, items=[*known.items.values()])
 
     async def apply(self, cursor: Cursor, update: Update) -> Snapshot | None:
-        """Apply the response to a cursor. Return the peer's state instead if each side has changes that the other lacks."""
+        """Apply a peer's update. If the two mirrors have diverged, apply nothing and return the peer's snapshot."""
         async with self._writing:
             if self._copy.failure is not None and not self._copy.is_full:
                 raise Unavailable("the mirror's drive has failed")
@@ -466,7 +462,7 @@ class EtcdMirror:
             return None
 
     def _readable_snapshot(self) -> Snapshot:
-        """Return the content of the mirror. Of a damaged one, only the cluster ID counts."""
+        """Return a snapshot of the mirror. If the mirror is damaged, the snapshot has only the cluster ID."""
         try:
             return self.snapshot()
         except CorruptRecord:
@@ -480,7 +476,7 @@ class EtcdMirror:
         while True:
             try:
                 if await self._connect():
-                    await self._keep_up()
+                    await self._watch_etcd()
             except Unavailable as error:
                 if self._is_fatal(error):
                     self._on_fatal(error)
@@ -538,11 +534,11 @@ class EtcdMirror:
                 "`objstore-node cluster recover`"
             )
 
-    async def _keep_up(self) -> None:
+    async def _watch_etcd(self) -> None:
         """Apply the watch until its connection ends or `_detach` interrupts it."""
         loop = asyncio.get_running_loop()
         started_s = loop.time()
-        batches = self._source.watch_batches("", after_revision=self._heard)
+        batches = self._source.watch_batches("", after_revision=self._applied)
         try:
             async with asyncio.timeout(None) as interrupt, aclosing(batches):
                 self._watching = interrupt
@@ -571,27 +567,27 @@ class EtcdMirror:
                 self._watching.reschedule(0)
 
     def _is_fatal(self, error: Unavailable) -> bool:
-        """A full drive is not fatal: the next connection writes the whole mirror."""
+        """Return whether an error must stop the node. A full drive does not: the next connection rewrites the whole mirror."""
         has_failed = self._copy.failure is not None and not self._copy.is_full
         return has_failed or isinstance(error, OtherCluster)
 
     # --- writing the file, with the lock held
 
     async def _append(self, changes: Sequence[Change]) -> None:
-        self._enter(_CHANGING)
+        self._set_state(_CHANGING)
         await self._copy.append(*changes)
         self._advance(changes[-1].revision)
 
     async def _replace(self, known: Snapshot, found: Snapshot) -> None:
-        self._enter(_CHANGING)
+        self._set_state(_CHANGING)
         await self._copy.take_over(found.items, found.revision)
         self._reloads += known.items != found.items
         self._advance(found.revision)
 
     def _advance(self, revision: int) -> None:
-        self._heard = revision
+        self._applied = revision
         self._position = self._read_position()
-        self._enter(next(self._states))
+        self._set_state(next(self._states))
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 

@@ -87,7 +87,7 @@ class Snapshot:
 
     @property
     def has_history(self) -> bool:
-        """False for a blank mirror, and for one that was made from a backup."""
+        """Whether the lineage can be checked. False for an empty mirror, and for one that was restored from a backup."""
         return CLUSTER_KEY in self.items and RESTORED_KEY not in self.items
 
     @cached_property
@@ -109,7 +109,7 @@ class Fork(NamedTuple):
 
 
 def newest_write(sessions: Mapping[str, int]) -> Precondition | None:
-    """Return the marker of the last stamped write."""
+    """Return the session marker of the last stamped write."""
     if not sessions:
         return None
     key = max(sessions, key=sessions.__getitem__)
@@ -117,7 +117,7 @@ def newest_write(sessions: Mapping[str, int]) -> Precondition | None:
 
 
 def has_write(sessions: Mapping[str, int], write: Precondition | None) -> bool:
-    """Return whether a state with these markers includes a write. A marker that is old enough to be pruned counts."""
+    """Return whether a state with these session markers includes a write. One old enough to be pruned counts as included."""
     if write is None:
         return True
     if write.key in sessions:
@@ -162,7 +162,7 @@ def find_fork(mirror: Snapshot, etcd: Snapshot) -> Fork:
 
 
 def repair_item(mirror: Snapshot, fork: Fork) -> tuple[str, bytes]:
-    """Return the key and value that declare a mirror's changes written back. Equal mirrors produce the same key."""
+    """Return the item that records that a mirror's lost changes were written back to etcd. Equal mirrors get the same key."""
     lost = {key: at for key, at in sorted(mirror.sessions.items()) if at > fork.etcd}
     value = _CODEC.encode(Repair(mirror.revision, lost))
     known = "".join(sorted(key for key in mirror.items if key.startswith(REPAIRS)))
@@ -178,14 +178,14 @@ def _last_shared_revision(mirror: Snapshot, etcd: Snapshot) -> int:
 
 
 def _items_follow(state: Snapshot, other: Snapshot) -> bool:
-    """Return whether every item that was written up to the revision of `other` is the same there."""
+    """Return whether `state` is not older than `other`, and agrees with it on every item written up to `other.revision`."""
     return (
         state.revision >= other.revision
         and state.items.get(CLUSTER_KEY) == other.items[CLUSTER_KEY]
         and all(
             other.items.get(key) == item
             for key, item in state.items.items()
-            # A mirror that an older release has kept lacks some stamps.
+            # A mirror that an older release wrote lacks some stamps.
             if item.revision <= other.revision and not key.startswith(STAMPS)
         )
     )

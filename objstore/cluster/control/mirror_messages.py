@@ -14,7 +14,7 @@ __all__ = ["Cursor", "EtcdCall", "Link", "Position", "Update"]
 
 
 class Link(IntEnum):
-    """The relation of a mirror to etcd."""
+    """The state of a mirror's connection to etcd."""
 
     DETACHED = 0
     FOLLOWING = 1
@@ -23,7 +23,7 @@ class Link(IntEnum):
 
 
 class Position(NamedTuple):
-    """How far a mirror is. Heartbeats carry it as a tuple."""
+    """The replication position of a mirror. Heartbeats carry it as a tuple."""
 
     recoveries: int = 0
     repairs: int = 0
@@ -33,7 +33,7 @@ class Position(NamedTuple):
 
     @classmethod
     def of(cls, reported: Sequence[int]) -> Position:
-        """Accept the empty report of an older node, and further fields of a newer one."""
+        """Decode a reported position. An older node reports none, and a newer one may report more fields."""
         return cls(*reported[: len(cls._fields)])
 
     @property
@@ -55,7 +55,7 @@ class Cursor(msgspec.Struct, frozen=True):
 
 
 class Update(msgspec.Struct, frozen=True):
-    """Either the changes after a cursor, or all items."""
+    """The response to a `Cursor`: either the later changes, or a snapshot of all items."""
 
     revision: int
     changes: Sequence[Change] = ()
@@ -63,7 +63,7 @@ class Update(msgspec.Struct, frozen=True):
 
 
 class EtcdCall(msgspec.Struct, frozen=True):
-    """A request that only etcd can answer."""
+    """A read or write that must go to etcd, directly or through a peer."""
 
     operation: Literal["get", "put", "delete"]
     key: str

@@ -1,4 +1,4 @@
-"""An in-memory overlay of a control store. Reading commands use it on a stopped store, so that nothing they write is kept."""
+"""An in-memory overlay of a control store. Read-only commands use it on a stopped store, so that their writes are discarded."""
 
 from __future__ import annotations
 

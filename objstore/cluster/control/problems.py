@@ -45,7 +45,7 @@ def public_error(message: str, kind: type[Unavailable] = Unavailable) -> Unavail
 
 
 def explained(error: Unavailable) -> Unavailable:
-    """Return what to tell a client about an error of etcd."""
+    """Translate an etcd error into one whose message can be shown to a client."""
     if isinstance(error, OtherCluster):
         return error
     if isinstance(error, StorageFull):

@@ -1,6 +1,6 @@
-"""Read access to the control store's file, for any process on the machine.
+"""Read access to a control store's SQLite file, from any process on the machine.
 
-Every read is one statement, sees what is durable, and verifies the checksums of what it returns.
+Reads see only durable data, and verify the checksums of the rows that they return.
 """
 
 from __future__ import annotations
@@ -28,20 +28,19 @@ __all__ = [
 CACHE_KIB: Final = 2 * 1024
 WATCH_ROWS_MAX: Final = 1_000
 _KEY_END: Final = "\x7f"
-"""Larger than every key: keys are printable ASCII."""
+"""Sorts after every key, because keys are printable ASCII."""
 
 TAKEN_OVER_KEY: Final = ""
-"""No item's key. As the first row of the history: everything was taken over from elsewhere as it was at this revision."""
+"""The key of a marker row that starts the history when the file was initialized from a snapshot at that revision."""
 
 
 class ControlReader:
-    """One reading connection. Not to be used by two threads at once."""
+    """A read-only connection. Use it from one thread at a time."""
 
     def __init__(self, path: Path) -> None:
         self._connection = open_reader(path, cache_kib=CACHE_KIB)
 
     def close(self) -> None:
-        """Close the connection."""
         self._connection.close()
 
     def revision(self) -> int:
@@ -50,14 +49,13 @@ class ControlReader:
         return last
 
     def get(self, key: str) -> Item | None:
-        """Return the item, or None."""
         row: Any = self._connection.execute(
             "SELECT key, value, revision, digest FROM items WHERE key=?", (key,)
         ).fetchone()
         return None if row is None else verified_item(*row)
 
     def list(self, prefix: str, *, after: str, limit: int) -> Sequence[Item]:
-        """Return items in order of key, strictly after `after`; limit 0 = all."""
+        """Return the items under a prefix in key order, starting after the key `after`. A `limit` of 0 returns all."""
         rows: Iterable[Any] = self._connection.execute(
             "SELECT key, value, revision, digest FROM items "
             "WHERE key>=? AND key>? AND key<? ORDER BY key LIMIT ?",
@@ -66,7 +64,7 @@ class ControlReader:
         return [verified_item(*row) for row in rows]
 
     def changes(self, prefix: str, *, after_revision: int) -> Sequence[Change]:
-        """Return the next changes below a prefix; raise `HistoryForgotten` where some are not kept any more."""
+        """Return the next batch of changes under a prefix. Raises `HistoryForgotten` if some have been pruned."""
         first: Any = self._connection.execute(
             "SELECT revision, key FROM changes ORDER BY revision LIMIT 1"
         ).fetchone()
@@ -81,7 +79,7 @@ class ControlReader:
 
 
 def digest_of(key: str, value: bytes | None) -> bytes:
-    """Return the checksum of an item or a change; None stands for a removal."""
+    """Return the checksum of an item or a change. `value` is None for a delete."""
     marked = b"-" if value is None else b"+" + value
     return xxhash.xxh3_64_digest(key.encode("ascii") + b"\x00" + marked)
 

@@ -1,8 +1,7 @@
-"""A control store wrapper for startup, which retries writes for as long as the store is unavailable.
+"""A control store wrapper for startup, which retries calls for as long as the store is unavailable.
 
-A member of etcd that died takes its majority away for a second or two, and a node that starts just then would end. Whoever
-changes an item by compare-and-set, and is told no although its first try succeeded, looks what is there, as it does where
-others change it.
+When an etcd member dies, etcd can lack a leader for a second or two, and a node that starts at that moment would exit. A retried
+compare-and-set can fail because its first attempt succeeded. Callers handle that like any conflict, by reading the item again.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ _log = structlog.get_logger("objstore.control")
 
 
 class RetryingControlStore:
-    """`ControlStore` over another one."""
+    """A `ControlStore` that retries `get`, `put` and `delete` after `Unavailable`."""
 
     generation = 0
 
@@ -37,32 +36,29 @@ class RetryingControlStore:
         self.watch = control.watch
 
     async def get(self, key: str) -> Item | None:
-        """See `ControlStore`."""
-        return await self._patiently(lambda: self._control.get(key))
+        return await self._retry(lambda: self._control.get(key))
 
     async def put(
         self, key: str, value: bytes, *, expected_revision: int | None = None
     ) -> int | None:
-        """See `ControlStore`."""
-        return await self._patiently(
+        return await self._retry(
             lambda: self._control.put(key, value, expected_revision=expected_revision)
         )
 
     async def delete(self, key: str, *, expected_revision: int | None = None) -> bool:
-        """See `ControlStore`."""
-        return await self._patiently(
+        return await self._retry(
             lambda: self._control.delete(key, expected_revision=expected_revision)
         )
 
-    async def _patiently(self, call: Callable[[], Awaitable[T]]) -> T:
-        is_told = False
+    async def _retry(self, call: Callable[[], Awaitable[T]]) -> T:
+        is_logged = False
         while True:
             try:
                 return await call()
             except (OtherCluster, StorageFull):
                 raise
             except Unavailable as error:
-                if not is_told:
+                if not is_logged:
                     _log.warning("start_waits_for_control_store", cause=str(error))
-                is_told = True
+                is_logged = True
             await asyncio.sleep(RETRY_S)

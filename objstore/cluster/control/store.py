@@ -1,8 +1,8 @@
 """The `ControlStore` interface, implemented on SQLite for a standalone node and on etcd for a cluster.
 
-Stored keys are paths of ASCII text, values are small byte strings. Reads and deletes accept any text, because they carry names
-from clients: such a key is simply absent. Every change makes a new revision of the whole store.
-It is never on the data path: a caller that holds what it read before goes on without it.
+Stored keys are ASCII paths, and values are small byte strings. Reads and deletes accept any text as a key, because keys can
+contain names from clients. Every change creates a new revision of the whole store. Object I/O does not depend on the store:
+callers keep using what they have already read while it is unavailable.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ __all__ = [
 ]
 
 CLUSTER_KEY: Final = "cluster/id"
-"""Written once, by whoever founds a cluster. In the control store of one machine: what it has become a part of."""
+"""The cluster ID, written once at bootstrap. In a standalone control store, it names the cluster that the store became."""
 VALUE_BYTES_MAX: Final = 1024 * 1024
-"""Larger values are a bug of the caller; etcd takes requests of 1.5 MiB."""
+"""A larger value is a bug in the caller. etcd limits requests to 1.5 MiB."""
 STATE_BEHIND: Final = 2**63
 """Published instead of a generation while a node's mirror is known to be stale. No process may serve requests then."""
 
@@ -52,7 +52,7 @@ class Change(Struct, frozen=True):
 
 
 class Precondition(Struct, frozen=True):
-    """An item that somebody holds for as long as it keeps the revision with which he wrote it."""
+    """A condition that an item still has a given revision. The writer of the item uses it as a fencing token."""
 
     key: str
     revision: int
@@ -68,9 +68,9 @@ class Stamp(Struct, frozen=True):
 
 
 class ControlStore(Protocol):
-    """Linearizable key-value store with compare-and-set and watches.
+    """A linearizable key-value store with compare-and-set and watches.
 
-    Every method raises `Unavailable` when the store cannot be reached; a change may then have happened or not.
+    Every method raises `Unavailable` if the store cannot be reached. The outcome of a write is then unknown.
     """
 
     @property
@@ -83,51 +83,52 @@ class ControlStore(Protocol):
         ...
 
     async def revision(self) -> int:
-        """Return the revision of the last change, 0 before the first.
+        """Return the revision of the last change, or 0 for an empty store.
 
-        Who takes it, then lists, then watches after it, misses nothing; changes may come that the listing showed already.
+        A caller that reads the revision, then lists, then watches from that revision misses no change. The watch may repeat
+        changes that the listing already showed.
         """
         ...
 
     async def get(self, key: str) -> Item | None:
-        """Return the item, or None."""
+        """Return the item with this key, or None if it does not exist."""
         ...
 
     async def list(self, prefix: str, *, after: str = "", limit: int = 0) -> Sequence[Item]:
-        """Return items in order of key, strictly after `after` (a whole key); limit 0 = all."""
+        """Return the items under a prefix in key order, starting after the full key `after`. A `limit` of 0 returns all."""
         ...
 
     async def put(
         self, key: str, value: bytes, *, expected_revision: int | None = None
     ) -> int | None:
-        """Write and return the new revision.
+        """Write an item and return the new revision.
 
-        With `expected_revision` (0 = must not exist) the write happens only if the item's revision still is that one;
-        otherwise nothing changes and None is returned.
+        With `expected_revision` this is a compare-and-set: if the item has another revision, nothing changes and the result is
+        None. 0 requires that the item does not exist.
         """
         ...
 
     async def delete(self, key: str, *, expected_revision: int | None = None) -> bool:
-        """Remove; False if there was nothing, or the expected revision was another."""
+        """Delete an item. Return False if it does not exist or its revision is not `expected_revision`."""
         ...
 
     def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]:
-        """Yield every later change below a prefix, in order, without gaps.
+        """Yield every change under a prefix after a revision, in order and without gaps.
 
-        Raises `HistoryForgotten` where changes after the revision are not kept any more.
+        Raises `HistoryForgotten` if those changes have been compacted.
         """
         ...
 
 
 @runtime_checkable
 class MirroredStore(Protocol):
-    """A control store that reads a copy, which can fall behind."""
+    """A control store that reads from a local mirror, which can fall behind."""
 
     def require_current(self) -> None:
-        """Raise `Unavailable` if the copy is known to lack changes, so that no request may be served."""
+        """Raise `Unavailable` if the mirror is known to be stale. The node must not serve requests then."""
         ...
 
 
 def check_value(value: bytes) -> None:
-    """Raise `InvariantError` for a value that no adapter would take."""
+    """Raise `InvariantError` if a value exceeds the size limit."""
     check(len(value) <= VALUE_BYTES_MAX, "a value of the control store is too large")

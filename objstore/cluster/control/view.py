@@ -1,13 +1,11 @@
 """An in-memory cache of one prefix of the control store, kept current by a watch and retained during an outage.
 
-The data plane asks a view, never the store: looking something up is a dictionary access, and with the store stopped what
-was named before keeps working (trap T14). A view follows the store for as long as `follow` runs:
+Requests read a view instead of the store. A lookup is a dictionary access, and it keeps working while the store is down (trap
+T14). `follow` reads the revision, lists the prefix and then watches from that revision. If the history was compacted or the store
+is unavailable, it starts again after a backoff.
 
-    revision -> list -> watch after the revision -> ... -> history forgotten, or store away: begin again, after a wait
-
-It misses nothing between listing and watching, and never goes back to an older value of an item. It may be behind, and an
-item that came and went while the listing was read may show for a moment; nothing whose safety depends on being current may
-be decided from it.
+A view misses no change between the listing and the watch, and never returns to an older value of an item. It can lag, and an item
+that was created and deleted during the listing can appear briefly. Do not use it where safety requires current data.
 """
 
 from __future__ import annotations
@@ -38,7 +36,7 @@ class Write(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ControlView:
-    """The items below a prefix. Use from one event loop."""
+    """The cached items under one prefix. Use from one event loop."""
 
     def __init__(
         self,
@@ -60,14 +58,14 @@ class ControlView:
         self.loaded = asyncio.Event()
         """Set when the store was read for the first time."""
         self.is_following = False
-        """Whether the store could be heard the last time that it was tried."""
+        """Whether the last attempt to reach the store succeeded."""
 
     def get(self, key: str) -> Item | None:
-        """Return what is known of an item."""
+        """Return the cached item, or None."""
         return self._items.get(key)
 
     def items(self) -> Sequence[Item]:
-        """Return all items that are known, in order of key."""
+        """Return all cached items in key order."""
         return [self._items[key] for key in sorted(self._items)]
 
     def learn(self, change: Change) -> None:
@@ -75,7 +73,7 @@ class ControlView:
         # A put that the watch has passed is known already. Applying it again could undo a later delete.
         if change.value is None or change.revision > self._revision:
             self._learned.add(change.key)
-            self._take(change)
+            self._apply(change)
 
     async def wait_for(self, write: Write) -> None:
         """Return when the watch has delivered a write below this view's prefix. The caller sets the timeout."""
@@ -88,13 +86,13 @@ class ControlView:
         return self._revision >= write.revision and not is_pending
 
     async def follow(self) -> None:
-        """Keep up with the store until cancelled. An error that is not `Unavailable` ends it."""
+        """Keep the cache current until cancelled. Errors other than `Unavailable` propagate."""
         delay_s = RETRY_MIN_S
         while True:
             try:
                 await self._load()
                 delay_s = RETRY_MIN_S
-                await self._keep_up()
+                await self._watch()
             except HistoryForgotten:
                 delay_s = RETRY_MIN_S
             except Unavailable:
@@ -105,7 +103,7 @@ class ControlView:
     async def _load(self) -> None:
         """Replace the cache with a listing, and report the differences.
 
-        Revisions are not compared, because a recovery or a repair of etcd renumbers them. The store below rejects rollbacks.
+        Revisions are not compared, because a recovery or a repair of etcd renumbers them. The underlying store rejects rollbacks.
         """
         self._learned.clear()
         revision = await self._store.revision()
@@ -114,15 +112,15 @@ class ControlView:
             if key not in self._learned and found.get(key) != item:
                 self._items[key] = Item(key, item.value, -1)
         for key in sorted(self._items.keys() - found.keys()):
-            self._take(Change(key, None, revision))
+            self._apply(Change(key, None, revision))
         for item in found.values():
-            self._take(Change(item.key, item.value, item.revision))
+            self._apply(Change(item.key, item.value, item.revision))
         self._advance(revision)
         self.loaded.set()
 
-    async def _keep_up(self) -> None:
+    async def _watch(self) -> None:
         async for change in self._store.watch(self._prefix, after_revision=self._revision):
-            self._take(change)
+            self._apply(change)
             self._advance(change.revision)
 
     def _advance(self, revision: int) -> None:
@@ -131,8 +129,8 @@ class ControlView:
         advanced, self._advanced = self._advanced, asyncio.Event()
         advanced.set()
 
-    def _take(self, change: Change) -> None:
-        """Apply a change unless it is known: the listing may have shown it already."""
+    def _apply(self, change: Change) -> None:
+        """Apply a change, unless the listing or `learn` has already applied it."""
         known = self._items.get(change.key)
         if known is not None and known.revision >= change.revision:
             return

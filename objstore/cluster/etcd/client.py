@@ -42,18 +42,18 @@ _CODE_UNAVAILABLE: Final = 14
 _LOGIN_PATH: Final = "/v3/auth/authenticate"
 _WATCH_PATH: Final = "/v3/watch"
 _STALE_TOKEN: Final = ("invalid auth token", "revision of auth store is old", "user name is empty")
-"""Refused before anything was done: worth a fresh token and a second attempt."""
-_FORGOTTEN: Final = ("revision has been compacted", "is a future revision")
+"""Errors of a request that was rejected before it ran, so it is safe to retry with a new token."""
+_COMPACTED: Final = ("revision has been compacted", "is a future revision")
 _FULL: Final = "database space exceeded"
 _LEARNER: Final = "not supported for learner"
-"""The code of this refusal is another one since 3.6."""
+"""Matched by text, because the error code changed in etcd 3.6."""
 _REQUIRE_LEADER: Final = {"Grpc-Metadata-hasleader": "true"}
 """Makes a server that lost its leader end its watches."""
 WATCH_LINE_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 class EtcdClient:
-    """Speaks to the servers of the settings. Use from one event loop."""
+    """A client for the configured etcd servers. Use from one event loop."""
 
     def __init__(self, settings: EtcdSettings) -> None:
         self._settings = settings
@@ -62,18 +62,17 @@ class EtcdClient:
         self._token = ""
 
     def close(self) -> None:
-        """Drop the connections that nobody uses."""
         self._members.close()
 
     def forget_servers(self) -> None:
-        """See `EtcdControlStore`."""
+        """Accept a different etcd cluster ID from now on, and try another server first."""
         self._members.begin_anew()
         self._members.pass_over(self._members.in_turn()[0])
 
     async def check_servers(self) -> Sequence[str]:
-        """Ask every server who it is; return the URLs of those that do not answer.
+        """Check the version and cluster ID of every server, and return the URLs of those that do not respond.
 
-        Raises `ControlStoreUnfit` if one of the others must not be used: it takes part in the majority, whoever is asked.
+        Raises `ControlStoreUnfit` if any server is unfit, because it takes part in the quorum even if it gets no requests.
         """
         silent: list[str] = []
         for endpoint in self._members.in_turn():
@@ -89,40 +88,40 @@ class EtcdClient:
         return silent
 
     async def read(self, path: str, request: dict[str, Any], kind: type[T]) -> T:
-        """Ask for what changes nothing; raise `Unavailable` or `HistoryForgotten`."""
+        """Send a read, failing over between servers. Raises `Unavailable` or `HistoryForgotten`."""
         body = encode_request(request)
         try:
             async with asyncio.timeout(self._settings.call_s), self._slots:
-                return await self._ask_in_turn(path, body, kind)
+                return await self._read_with_failover(path, body, kind)
         except TimeoutError as error:
             raise Unavailable("etcd did not respond in time") from error
 
     async def read_at(
         self, endpoint: Endpoint, path: str, request: dict[str, Any], kind: type[T]
     ) -> T:
-        """Ask this one server, as `read` does."""
+        """Send a read to one specific server, without failover."""
         try:
             async with asyncio.timeout(self._settings.attempt_s), self._slots:
-                answer = await self._ask(endpoint, path, encode_request(request))
+                response = await self._request(endpoint, path, encode_request(request))
         except (OSError, TimeoutError) as error:
-            raise self._silent(endpoint, error) from error
-        return _result(answer, kind, endpoint)
+            raise self._unreachable(endpoint, error) from error
+        return _result(response, kind, endpoint)
 
     async def write(self, path: str, request: dict[str, Any], kind: type[T]) -> T:
-        """Ask for a change, once; raise `Unavailable` where it is unknown whether it was made."""
+        """Send a write, without retries. Raises `Unavailable` if the outcome is unknown."""
         body = encode_request(request)
         try:
             async with asyncio.timeout(self._settings.call_s), self._slots:
-                connection = await self._reach()
+                connection = await self._connect()
                 return await self._send_once(connection, path, body, kind)
         except TimeoutError as error:
             raise Unavailable("etcd did not respond in time: the outcome is unknown") from error
 
     async def open_watch(self, create: dict[str, Any]) -> WatchStream:
-        """Open a watch and wait until the server made it; raise `Unavailable` or `HistoryForgotten`."""
+        """Open a watch and wait for the server to confirm it. Raises `Unavailable` or `HistoryForgotten`."""
         try:
             async with asyncio.timeout(self._settings.call_s):
-                return await self._start_watch(await self._reach(), create)
+                return await self._start_watch(await self._connect(), create)
         except TimeoutError as error:
             raise Unavailable("etcd did not respond in time") from error
 
@@ -132,94 +131,94 @@ class EtcdClient:
         endpoint = connection.endpoint
         try:
             async with self._members.using(connection):
-                answer = await self._exchange(connection, path, body)
+                response = await self._exchange(connection, path, body)
         except OSError as error:
             self._drop(endpoint)
             raise Unavailable(
                 "the connection to etcd was lost: the outcome is unknown",
                 endpoint=endpoint.url,
-                reason=_words(error),
+                reason=_reason(error),
             ) from error
         except asyncio.CancelledError:
-            # The deadline, or the caller lost patience: either way somebody else is asked first next time.
+            # The call timed out or was cancelled. Try another server first next time.
             self._drop(endpoint)
             raise
-        return _result(answer, kind, endpoint)
+        return _result(response, kind, endpoint)
 
     async def _start_watch(self, connection: HttpConnection, create: dict[str, Any]) -> WatchStream:
         try:
-            proof = await self._proof(connection)
+            headers = await self._auth_headers(connection)
             body = encode_request({"create_request": create})
-            connection.send(_WATCH_PATH, body, {**proof, **_REQUIRE_LEADER})
+            connection.send(_WATCH_PATH, body, {**headers, **_REQUIRE_LEADER})
             stream = WatchStream(connection)
             await stream.begin()
         except BaseException as error:
             connection.close()
             self._drop(connection.endpoint)
-            # A refused watch gives no reason that can be relied on, and a fresh token is cheap.
+            # A rejected watch gives no reliable reason, so assume that the token expired. A new one is cheap.
             self._token = ""
             if isinstance(error, OSError):
-                raise self._silent(connection.endpoint, error) from error
+                raise self._unreachable(connection.endpoint, error) from error
             raise
         return stream
 
-    async def _ask_in_turn(self, path: str, body: bytes, kind: type[T]) -> T:
+    async def _read_with_failover(self, path: str, body: bytes, kind: type[T]) -> T:
         failures: list[Unavailable] = []
         for endpoint in self._members.in_turn():
             try:
                 async with asyncio.timeout(self._settings.attempt_s):
-                    answer = await self._ask(endpoint, path, body)
+                    response = await self._request(endpoint, path, body)
             except OSError as error:
-                failures.append(self._silent(endpoint, error))
+                failures.append(self._unreachable(endpoint, error))
             except ControlStoreUnfit as error:
                 failures.append(error)
             else:
-                if not _is_away(answer):
-                    return _result(answer, kind, endpoint)
-                failures.append(_refusal(answer, endpoint))
+                if not _is_unavailable(response):
+                    return _result(response, kind, endpoint)
+                failures.append(_error_from(response, endpoint))
             self._members.pass_over(endpoint)
-        raise _weightiest(failures)
+        raise _most_severe(failures)
 
-    async def _ask(self, endpoint: Endpoint, path: str, body: bytes) -> HttpAnswer:
+    async def _request(self, endpoint: Endpoint, path: str, body: bytes) -> HttpAnswer:
         async with self._members.using(await self._members.connect(endpoint)) as connection:
             return await self._exchange(connection, path, body)
 
-    async def _reach(self) -> HttpConnection:
-        """Return a connection to the first server that can be reached; nothing was sent yet."""
+    async def _connect(self) -> HttpConnection:
+        """Return a connection to the first reachable server. The caller's request has not been sent yet."""
         failures: list[Unavailable] = []
         for endpoint in self._members.in_turn():
             try:
                 async with asyncio.timeout(self._settings.attempt_s):
                     return await self._members.connect(endpoint)
             except OSError as error:
-                failures.append(self._silent(endpoint, error))
+                failures.append(self._unreachable(endpoint, error))
             except ControlStoreUnfit as error:
                 failures.append(error)
             self._members.pass_over(endpoint)
-        raise _weightiest(failures)
+        raise _most_severe(failures)
 
     async def _exchange(self, connection: HttpConnection, path: str, body: bytes) -> HttpAnswer:
-        answer = await connection.exchange(path, body, await self._proof(connection))
-        if self._settings.user and _is_about(answer, _STALE_TOKEN):
+        response = await connection.exchange(path, body, await self._auth_headers(connection))
+        if self._settings.user and _mentions(response, _STALE_TOKEN):
             self._token = ""
-            answer = await connection.exchange(path, body, await self._proof(connection))
-        return answer
+            response = await connection.exchange(path, body, await self._auth_headers(connection))
+        return response
 
-    async def _proof(self, connection: HttpConnection) -> dict[str, str]:
-        """Return the headers that prove the user, after a login where there is no token."""
+    async def _auth_headers(self, connection: HttpConnection) -> dict[str, str]:
+        """Return the authentication headers, logging in first if there is no token."""
         if not self._settings.user:
             return {}
         if not self._token:
             login = {"name": self._settings.user, "password": self._settings.password}
-            answer = await connection.exchange(_LOGIN_PATH, encode_request(login), {})
-            if _is_away(answer):
-                raise ConnectionAbortedError(_failure(answer).text)
-            self._token = _result(answer, Authenticated, connection.endpoint).token
+            response = await connection.exchange(_LOGIN_PATH, encode_request(login), {})
+            if _is_unavailable(response):
+                raise ConnectionAbortedError(_failure(response).text)
+            self._token = _result(response, Authenticated, connection.endpoint).token
         return {"Authorization": self._token}
 
-    def _silent(self, endpoint: Endpoint, error: OSError) -> Unavailable:
+    def _unreachable(self, endpoint: Endpoint, error: OSError) -> Unavailable:
         self._drop(endpoint)
-        return Unavailable("etcd does not respond", endpoint=endpoint.url, reason=_words(error))
+        return Unavailable("etcd does not respond", endpoint=endpoint.url, reason=_reason(error))
 
     def _drop(self, endpoint: Endpoint) -> None:
         self._members.forget(endpoint)
@@ -227,7 +226,7 @@ class EtcdClient:
 
 
 class WatchStream:
-    """The answer of one watch, which never ends by itself. The owner closes it."""
+    """The streaming response of one watch. The caller must close it."""
 
     def __init__(self, connection: HttpConnection) -> None:
         self.endpoint = connection.endpoint
@@ -237,17 +236,16 @@ class WatchStream:
         self._failure: Unavailable | None = None
 
     async def begin(self) -> None:
-        """Wait for the first answer; events may come with it. Raises as `receive` does."""
+        """Wait for the first message, which may already include events. Raises the same errors as `receive`."""
         self._early = await self.receive()
 
     def close(self) -> None:
-        """End the watch."""
         self._connection.close()
 
     async def receive(self) -> list[WatchReply]:
-        """Return what came next. Cancelling it loses nothing.
+        """Return the next messages. Cancelling this call loses none.
 
-        Raises `HistoryForgotten` where changes after the start are gone, `Unavailable` when the watch ended otherwise.
+        Raises `HistoryForgotten` if the start revision was compacted, and `Unavailable` if the watch ended for another reason.
         """
         if self._early:
             early, self._early = self._early, []
@@ -262,14 +260,14 @@ class WatchStream:
             try:
                 data = await self._connection.receive()
             except OSError as error:
-                raise self._ended(_words(error)) from error
+                raise self._ended(_reason(error)) from error
             if not data or len(self._rest) > WATCH_LINE_BYTES_MAX:
                 raise self._ended("the stream ended" if not data else "a message is too large")
             *lines, self._rest = (self._rest + data).split(b"\n")
         return [line for line in lines if line]
 
     def _replies(self, lines: list[bytes]) -> list[WatchReply]:
-        """Decode messages; what came before the end of the watch is given before its end is told."""
+        """Decode messages. If one ends the watch, return those before it, and leave the error for the next `receive`."""
         replies: list[WatchReply] = []
         for line in lines:
             try:
@@ -300,47 +298,47 @@ class WatchStream:
         return Unavailable("etcd canceled a watch", endpoint=self.endpoint.url, reason=reason)
 
 
-def _result(answer: HttpAnswer, kind: type[T], endpoint: Endpoint) -> T:
-    if answer.status != _HTTP_OK:
-        raise _refusal(answer, endpoint)
+def _result(response: HttpAnswer, kind: type[T], endpoint: Endpoint) -> T:
+    if response.status != _HTTP_OK:
+        raise _error_from(response, endpoint)
     try:
-        return decode_reply(answer.body, kind)
+        return decode_reply(response.body, kind)
     except CorruptRecord as error:
         raise Unavailable("etcd sent an invalid response", endpoint=endpoint.url) from error
 
 
-def _refusal(answer: HttpAnswer, endpoint: Endpoint) -> Unavailable:
-    reason = _failure(answer).text or f"status {answer.status}"
-    if any(words in reason for words in _FORGOTTEN):
+def _error_from(response: HttpAnswer, endpoint: Endpoint) -> Unavailable:
+    reason = _failure(response).text or f"status {response.status}"
+    if any(texts in reason for texts in _COMPACTED):
         return HistoryForgotten(reason=reason)
     if _FULL in reason:
         return StorageFull("etcd is full", endpoint=endpoint.url)
     return Unavailable("etcd rejected the request", endpoint=endpoint.url, reason=reason)
 
 
-def _failure(answer: HttpAnswer) -> Failure:
+def _failure(response: HttpAnswer) -> Failure:
     try:
-        return decode_reply(answer.body, Failure)
+        return decode_reply(response.body, Failure)
     except CorruptRecord:
         return Failure()
 
 
-def _is_away(answer: HttpAnswer) -> bool:
-    """Tell whether the server says that it is of no use now: no leader, no majority, no vote yet, shutting down."""
-    if answer.status == _HTTP_OK:
+def _is_unavailable(response: HttpAnswer) -> bool:
+    """Return whether the server reports that it cannot serve: it has no leader or quorum, is a learner, or is stopping."""
+    if response.status == _HTTP_OK:
         return False
-    failure = _failure(answer)
+    failure = _failure(response)
     return failure.code == _CODE_UNAVAILABLE or _LEARNER in failure.text
 
 
-def _is_about(answer: HttpAnswer, words: tuple[str, ...]) -> bool:
-    return answer.status != _HTTP_OK and any(each in _failure(answer).text for each in words)
+def _mentions(response: HttpAnswer, texts: tuple[str, ...]) -> bool:
+    return response.status != _HTTP_OK and any(each in _failure(response).text for each in texts)
 
 
-def _weightiest(failures: list[Unavailable]) -> Unavailable:
-    """Choose what the operator must hear: a server that must not be used before one that is only away."""
+def _most_severe(failures: list[Unavailable]) -> Unavailable:
+    """Choose the error to report. An unfit server matters more to the operator than an offline one."""
     return next((each for each in failures if isinstance(each, ControlStoreUnfit)), failures[-1])
 
 
-def _words(error: OSError) -> str:
+def _reason(error: OSError) -> str:
     return str(error) or type(error).__name__

@@ -22,7 +22,7 @@ __all__ = ["ExitDiagnosis", "FailedStarts", "host_problem"]
 
 FAILURES_MAX: Final = 3
 STEADY_S: Final = 60.0
-"""A process that ran this long had usable data."""
+"""If etcd ran for this long, its data was usable."""
 FREE_BYTES_MIN: Final = 160 * MIB
 """etcd preallocates two WAL files of 64 MB each."""
 
@@ -36,7 +36,7 @@ _HOST_ERRORS: Final = (
     "out of memory",
     "cannot allocate memory",
 )
-"""Texts of the operating system. They identify a host problem that is over before `host_problem` looks."""
+"""Operating system error messages. They reveal a host problem that has passed by the time `host_problem` checks."""
 _KILLED: Final = (-9, -15)
 """Exit codes after SIGKILL and SIGTERM, which come from an operator or the OOM killer."""
 
@@ -57,7 +57,7 @@ class ExitDiagnosis:
         self._fatal = ""
 
     def hear(self, line: bytes) -> None:
-        """Take the next line."""
+        """Process the next log line."""
         text = line.decode("utf-8", "replace")
         self._last.append(text)
         try:

@@ -10,7 +10,7 @@ first queries the other listed nodes, and joins if any of them has data. It boot
 are not members yet and agree on the initial members. Each of them then starts with that member list. A node that does not respond
 does not count as blank.
 
-Once the cluster exists, the same table applies to its nodes with directories, and etcd's own member list says who has a seat.
+Once the cluster exists, the same table applies to its nodes with directories, and etcd's own member list says which of them run a member.
 """
 
 from __future__ import annotations
@@ -39,24 +39,24 @@ MEMBER_OFFSET: Final = 2
 
 @dataclass(frozen=True, slots=True, order=True)
 class NodeAddress:
-    """Where other nodes reach a node. Its etcd has the two ports above: for clients, and for other members."""
+    """A node's peer address. Its etcd member uses the next two ports, for clients and for other members."""
 
     host: str
     port: int
 
     @property
     def client_url(self) -> str:
-        """Where this node's etcd serves clients."""
+        """The client URL of the node's etcd member."""
         return f"https://{self.bracketed}:{self.port + CLIENT_OFFSET}"
 
     @property
     def member_url(self) -> str:
-        """Where this node's etcd talks to other members."""
+        """The peer URL of the node's etcd member."""
         return f"https://{self.bracketed}:{self.port + MEMBER_OFFSET}"
 
     @property
     def bracketed(self) -> str:
-        """The host as it stands in a URL."""
+        """The host for use in a URL, with brackets around an IPv6 address."""
         return f"[{self.host}]" if ":" in self.host else self.host
 
     def __str__(self) -> str:
@@ -68,9 +68,9 @@ class MemberState(Enum):
 
     BLANK = "blank"
     FOUNDING = "founding"
-    """It takes part in the founding, and has not heard yet that there is a majority."""
+    """The member is bootstrapping a new cluster and has not seen a quorum yet."""
     MEMBER = "member"
-    """It has served."""
+    """The node has etcd data, or knows that the cluster exists."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,41 +79,41 @@ class Part:
 
     standing: MemberState
     founding: str
-    """The first members as its own list says, see `founding_list`."""
+    """The initial members according to this node's configuration, as returned by `founding_list`."""
     recoveries: int = 0
-    """How often the cluster began anew with another etcd, as far as the node knows."""
+    """The number of times that a recovery has replaced etcd, as far as the node knows."""
     is_serving: bool = True
-    """Its etcd member is part of a quorum. Older nodes do not report this."""
+    """Whether the node's etcd member is part of a quorum. Older nodes do not report this."""
     has_program: bool = True
-    """It has a directory and the etcd program, so it can run a member. Older nodes do not report this."""
+    """Whether the node can run a member: it has a directory and the etcd executable. Older nodes do not report this."""
 
 
 class Step(Enum):
-    """What a blank node does next."""
+    """The next step for a node that has no etcd data."""
 
     WAIT = "wait"
     JOIN = "join"
     FOUND = "found"
     COMPARE = "compare"
-    """Nothing, before somebody has given all nodes the same list."""
+    """The nodes disagree on the initial members. Wait until an operator gives all of them the same list."""
 
 
 def members_count(nodes_count: int) -> int:
-    """Return how many of so many nodes run a member of etcd: an odd number, because an even one survives no more."""
+    """Return the etcd cluster size for this many nodes. It is odd, because an even size tolerates no additional failure."""
     return next((number for number in (5, 3, 1) if nodes_count >= number), 0)
 
 
 def first_members(nodes: Sequence[NodeAddress]) -> tuple[NodeAddress, ...]:
-    """Return the nodes of the list that run a member of etcd."""
+    """Return the nodes that run the initial etcd members."""
     return tuple(nodes[: members_count(len(nodes))])
 
 
 def seats_for(
     node: NodeAddress, members: Collection[NodeAddress], candidates: Collection[NodeAddress]
 ) -> int:
-    """Return the size of the etcd cluster that a node may join, or 0 if it has no seat.
+    """Return the target size of the etcd cluster if a node is a member or may become one, and otherwise 0.
 
-    `candidates` are the running nodes that can run a member. An offline member keeps its seat until it is removed.
+    `candidates` are the running nodes that can run a member. An offline member still counts until it is removed.
     """
     seats = members_count(len({*members, *candidates}))
     if node in members:
@@ -124,7 +124,7 @@ def seats_for(
 def missing_members(
     nodes: Sequence[NodeAddress], members: Sequence[NodeAddress], serving: Collection[NodeAddress]
 ) -> tuple[NodeAddress, ...]:
-    """Return the nodes whose etcd must serve before any one node can be lost: offline members, and nodes for vacant seats."""
+    """Return the nodes that need a serving etcd member before etcd can tolerate one failure: offline members and new ones."""
     absent = [member for member in members if member not in serving]
     if len(members) - len(absent) - 1 > len(members) // 2:
         return ()
@@ -133,19 +133,19 @@ def missing_members(
 
 
 def founding_list(nodes: Sequence[NodeAddress]) -> str:
-    """Return what all first members of a list start with."""
+    """Return the value of etcd's `--initial-cluster` option for a list of nodes."""
     return ",".join(f"{each}={each.member_url}" for each in first_members(nodes))
 
 
-def next_step(nodes: Sequence[NodeAddress], told: Mapping[NodeAddress, Part]) -> Step:
-    """Decide for a blank node, its own part among those told.
+def next_step(nodes: Sequence[NodeAddress], reports: Mapping[NodeAddress, Part]) -> Step:
+    """Decide the next step of a node without etcd data, from the reports of all reachable nodes, including itself.
 
-    A single member has nobody who would know it better: there all on the list are asked.
+    If etcd has only one member, no other member can reveal that it existed before, so all listed nodes must respond.
     """
-    if any(part.standing is MemberState.MEMBER for part in told.values()):
+    if any(part.standing is MemberState.MEMBER for part in reports.values()):
         return Step.JOIN
     members = first_members(nodes)
-    asked = members if len(members) > 1 else nodes
-    if any(part.founding != founding_list(nodes) for part in told.values()):
+    required = members if len(members) > 1 else nodes
+    if any(part.founding != founding_list(nodes) for part in reports.values()):
         return Step.COMPARE
-    return Step.FOUND if all(each in told for each in asked) else Step.WAIT
+    return Step.FOUND if all(each in reports for each in required) else Step.WAIT

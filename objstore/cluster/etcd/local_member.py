@@ -1,10 +1,10 @@
 """The managed etcd member of a node: started, supervised and stopped with the node.
 
-    has data                                              start
-    blank, and a node knows a cluster                     add as a member if a seat is free, then start
-    blank, and so are all required nodes                  write a marker, then start as an initial member
-    fails repeatedly for no cause on this host, while     add again as a new member, set the data aside, then start
-        the other members serve without it
+    * A member with data simply starts.
+    * Without data, it joins if any node knows an existing cluster and that has fewer members than its target size.
+    * If none of the required nodes has data, it writes a marker and starts as an initial member.
+    * If it keeps failing without a cause on this host while the other members have a quorum, its data is set aside and it rejoins
+      as a new member.
 
 A process that exits is restarted with backoff. A failure here never stops the node: without etcd, existing data is still served.
 The TLS key and certificate are derived from the cluster secret and kept in memory only.
@@ -51,8 +51,8 @@ __all__ = ["Knowledge", "LocalMember", "MemberProof"]
 _ADDRESS_CHECK_S: Final = 5.0
 RETRY_MIN_S: Final = 0.2
 RETRY_MAX_S: Final = 10.0
-END_S: Final = 5.0
-"""An etcd that was asked to end hands its lead over first; one without others would wait for them. Killing it loses nothing."""
+STOP_TIMEOUT_S: Final = 5.0
+"""Time between SIGTERM and SIGKILL. etcd first transfers leadership, which hangs without peers. Killing it loses no data."""
 
 _log = structlog.get_logger("objstore.etcd")
 
@@ -60,20 +60,20 @@ _LOST: Final = (
     "if a majority of the etcd members is permanently lost, run `objstore-node cluster recover`"
 )
 
-Ask = Callable[[NodeAddress], Awaitable[Part]]
-"""Asks another node for its part in etcd; raises `Unavailable`."""
+QueryMember = Callable[[NodeAddress], Awaitable[Part]]
+"""Fetches another node's report on its etcd member. Raises `Unavailable`."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberProof:
-    """What proves a member. All of it follows from the cluster secret."""
+    """The TLS credentials of an etcd member, all derived from the cluster secret."""
 
     authority: bytes
-    """PEM of the certificate that all trust."""
+    """The CA certificate that all members trust, as PEM."""
     chain: bytes
-    """PEM of the own key and certificate."""
+    """This member's private key and certificate chain, as PEM."""
     calling: ssl.SSLContext
-    """For clients of this process."""
+    """The TLS context for this process's etcd clients."""
 
 
 class Knowledge(Protocol):
@@ -84,11 +84,11 @@ class Knowledge(Protocol):
         ...
 
     def has_cluster(self) -> bool:
-        """Tell whether the node belongs to a cluster, whatever became of its etcd: then it never founds another one."""
+        """Return whether the node belongs to a cluster. If so, it never bootstraps another one, even if etcd is lost."""
         ...
 
     async def recoveries(self) -> int:
-        """Return how often the cluster began anew with another etcd."""
+        """Return the number of times that a recovery has replaced the cluster's etcd."""
         ...
 
 
@@ -105,96 +105,95 @@ class LocalMember:
         proof: MemberProof,
         knowledge: Knowledge,
     ) -> None:
-        """`nodes` may change: the founders before the cluster exists, and its nodes with directories afterwards."""
+        """`nodes` is a live list: the initial nodes during bootstrap, and afterwards all nodes that have directories."""
         self._files = MemberFiles(directory, own)
         self._nodes = nodes
         self._own = own
         self._program = program
-        self._proof = proof
-        self._knowledge = knowledge
+        self._credentials = proof
+        self._cluster = knowledge
         self._retry_s = RETRY_MIN_S
-        self._told: object = None
+        self._last_warning: object = None
         self.pid = 0
-        """Of the process while it runs."""
+        """The ID of the etcd process, or 0 while none is running."""
         self._failures = FailedStarts()
-        self._has_ended = False
-        """Its etcd ended by itself: it may be none of the members any more."""
+        self._has_exited = False
+        """The etcd process has exited on its own, which can mean that the member was removed."""
         self.serving = asyncio.Event()
-        """Set while its process runs and has answered for a majority."""
-
-    # --- standing
+        """Set while the etcd process is running, once it has served a quorum read."""
 
     @property
     def part(self) -> Part:
-        """What to answer others that ask."""
-        is_known = self._files.has_data() or self._knowledge.has_cluster()
+        """This node's report on its etcd member, for other nodes."""
+        is_known = self._files.has_data() or self._cluster.has_cluster()
         standing = MemberState.MEMBER if is_known else MemberState.BLANK
         if self._files.is_founding:
             standing = MemberState.FOUNDING
         return Part(standing, founding_list(self._nodes), is_serving=self.serving.is_set())
 
-    # --- running
-
-    async def run(self, ask: Ask) -> None:
-        """Keep the member running until cancelled, and end it then."""
+    async def run(self, query: QueryMember) -> None:
+        """Keep the member running until cancelled, and then stop it."""
         await aiofiles.os.makedirs(self._files.directory, mode=0o700, exist_ok=True)
         while True:
             try:
-                start = await self._start_options(ask)
+                start = await self._start_options(query)
                 if start is not None:
                     await self._run_once(start)
             except Unavailable as error:
-                self._tell("etcd_cannot_join", str(error), next_step=_LOST)
+                self._warn("etcd_cannot_join", str(error), next_step=_LOST)
             except OSError as error:
-                self._tell("etcd_has_no_drive", str(error))
+                self._warn("etcd_has_no_drive", str(error))
             await asyncio.sleep(self._retry_s * random.uniform(0.5, 1.0))  # noqa: S311 - spreads retries
             self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
 
-    async def _start_options(self, ask: Ask) -> list[str] | None:
-        """Return what this start is, or None where it has to wait; raise `OSError` without a drive, which is no blank one."""
+    async def _start_options(self, query: QueryMember) -> list[str] | None:
+        """Return the etcd options that restart, bootstrap or join a cluster, or None if the member has to wait.
+
+        Raises `OSError` if the drive is missing, so that a missing drive is not mistaken for an empty one.
+        """
         files = self._files
         files.directory.stat()
         if self._failures.suspects_data and (start := await self._rebuild()):
             return start
-        if files.has_data() and await self._is_worthless(ask):
-            self._tell("etcd_was_removed", str(self._own))
+        if files.has_data() and await self._is_obsolete(query):
+            self._warn("etcd_was_removed", str(self._own))
             files.set_aside()
         if files.has_data():
             return []
         if files.is_founding:
             return files.founding_options()
-        if not await self._knowledge.seats():
+        if not await self._cluster.seats():
             return None
         founding = founding_list(self._nodes)
-        told = await self._ask_all(ask)
-        step = next_step(self._nodes, told)
+        reports = await self._query_nodes(query)
+        step = next_step(self._nodes, reports)
         if step is Step.FOUND:
             return files.begin_founding(founding)
         if step is Step.JOIN:
             return await self._join()
         if step is Step.COMPARE:
-            others = [str(node) for node, part in told.items() if part.founding != founding]
-            self._tell("etcd_waits_for_the_same_list_on_all_nodes", sorted(others), own=founding)
+            others = [str(node) for node, part in reports.items() if part.founding != founding]
+            self._warn("etcd_waits_for_the_same_list_on_all_nodes", sorted(others), own=founding)
             return None
-        silent = sorted(str(node) for node in self._nodes if node not in told)
-        self._tell("etcd_waits_for_first_start_of", silent)
+        silent = sorted(str(node) for node in self._nodes if node not in reports)
+        self._warn("etcd_waits_for_first_start_of", silent)
         return None
 
-    async def _ask_all(self, ask: Ask) -> Mapping[NodeAddress, Part]:
-        told = {self._own: self.part}
+    async def _query_nodes(self, query: QueryMember) -> Mapping[NodeAddress, Part]:
+        reports = {self._own: self.part}
 
-        async def ask_one(node: NodeAddress) -> None:
+        async def query_one(node: NodeAddress) -> None:
             with suppress(Unavailable):
-                told[node] = await ask(node)
+                reports[node] = await query(node)
 
         async with asyncio.TaskGroup() as group:
             for node in self._nodes:
                 if node != self._own:
-                    group.create_task(ask_one(node))
-        return told
+                    group.create_task(query_one(node))
+        return reports
 
     async def _rebuild(self) -> list[str] | None:
-        """Rejoin as a new member and return its options. Return None and keep the data unless the others serve without it."""
+        """Rejoin as a new member and return its options. If the other members have no quorum, keep the data and return None."""
         if len(self._nodes) == 1:
             return None
         client = self._others()
@@ -210,16 +209,16 @@ class LocalMember:
             _log.warning("etcd_member_rebuilt", old_data=str(self._files.lost))
         return start
 
-    async def _is_worthless(self, ask: Ask) -> bool:
-        """Tell whether what this member has is of no use: it was removed, or another etcd has begun anew without it."""
-        told = await self._ask_all(ask)
-        known = max(self._files.recoveries(), await self._knowledge.recoveries())
-        if max(part.recoveries for part in told.values()) > known:
+    async def _is_obsolete(self, query: QueryMember) -> bool:
+        """Return whether this member's data is obsolete: the member was removed, or a recovery has replaced etcd without it."""
+        reports = await self._query_nodes(query)
+        known = max(self._files.recoveries(), await self._cluster.recoveries())
+        if max(part.recoveries for part in reports.values()) > known:
             return True
-        return self._has_ended and not await self._is_counted()
+        return self._has_exited and not await self._is_listed()
 
-    async def _is_counted(self) -> bool:
-        """Tell whether the others count this member still, or cannot say."""
+    async def _is_listed(self) -> bool:
+        """Return whether etcd still lists this member. Assume so if the other members are unreachable."""
         if len(self._nodes) == 1:
             return True
         client = self._others()
@@ -235,14 +234,14 @@ class LocalMember:
         """Return a client for the members on other nodes."""
         others = [node for node in self._nodes if node != self._own]
         urls = [node.client_url for node in others or [self._own]]
-        return EtcdClient(EtcdSettings(urls, key_prefix="objstore/", tls=self._proof.calling))
+        return EtcdClient(EtcdSettings(urls, key_prefix="objstore/", tls=self._credentials.calling))
 
     async def _join(self, *, is_anew: bool = False) -> list[str] | None:
-        seats = await self._knowledge.seats()
+        seats = await self._cluster.seats()
         if not seats:
             return None
         if seats == 1 or len(self._nodes) == 1:
-            self._tell(
+            self._warn(
                 "etcd_is_lost",
                 "this node ran the cluster's only etcd member, and its data is missing",
             )
@@ -253,7 +252,7 @@ class LocalMember:
         finally:
             client.close()
         if not members:
-            self._tell(
+            self._warn(
                 "etcd_has_all_members",
                 "this node replaces a failed etcd member once you remove that "
                 "member's node with `objstore-node cluster remove`",
@@ -262,11 +261,11 @@ class LocalMember:
         return self._files.begin_joining(members)
 
     async def _run_once(self, start: list[str]) -> None:
-        """Start the process and return when it has ended."""
+        """Run the etcd process until it exits."""
         clock = asyncio.get_running_loop().time
         started_s = clock()
-        words = ExitDiagnosis()
-        with _in_memory(self._proof.authority, self._proof.chain) as descriptors:
+        diagnosis = ExitDiagnosis()
+        with _in_memory(self._credentials.authority, self._credentials.chain) as descriptors:
             process = await asyncio.create_subprocess_exec(
                 *self._program.command([*self._options(*descriptors), *start]),
                 stdin=asyncio.subprocess.DEVNULL,
@@ -274,31 +273,33 @@ class LocalMember:
                 stderr=asyncio.subprocess.PIPE,
                 pass_fds=descriptors,
                 env=child_environment(os.environ),
-                start_new_session=True,  # Ctrl-C is for the node, which ends etcd last
+                start_new_session=True,  # Ctrl-C must reach only the node, which stops etcd last
             )
             self.pid = process.pid
             try:
                 async with asyncio.TaskGroup() as group:
                     waiting = group.create_task(self._await_service())
-                    await _read_words(process, words)
+                    await _read_log(process, diagnosis)
                     await process.wait()
                     waiting.cancel()
             finally:
                 self.serving.clear()
-                await _end(process)
+                await _stop(process)
                 self.pid = 0
-        await self._note_exit(words, process.returncode, ran_s=clock() - started_s)
+        await self._record_exit(diagnosis, process.returncode, ran_s=clock() - started_s)
 
-    async def _note_exit(self, diagnosis: ExitDiagnosis, code: int | None, *, ran_s: float) -> None:
+    async def _record_exit(
+        self, diagnosis: ExitDiagnosis, code: int | None, *, ran_s: float
+    ) -> None:
         if ran_s >= STEADY_S:
             self._retry_s = RETRY_MIN_S
-        self._has_ended = True
+        self._has_exited = True
         ports = [self._own.port + offset for offset in (CLIENT_OFFSET, MEMBER_OFFSET)]
         host = _listen_host(self._own).strip("[]")
         problem = await asyncio.to_thread(host_problem, self._files.directory, host, ports)
         is_explained = bool(problem) or diagnosis.is_external(code)
         self._failures.note_exit(ran_s=ran_s, is_explained=is_explained)
-        self._tell("etcd_ended", "; ".join(filter(None, (problem, diagnosis.cause))), code=code)
+        self._warn("etcd_ended", "; ".join(filter(None, (problem, diagnosis.cause))), code=code)
 
     def _options(self, authority: int, chain: int) -> list[str]:
         own = self._own
@@ -328,9 +329,9 @@ class LocalMember:
         return options
 
     async def _await_service(self) -> None:
-        """Wait until the member answers for a majority. Then keep its peer URL correct until cancelled."""
+        """Wait until the member serves a quorum read. Then keep its peer URL correct until cancelled."""
         settings = EtcdSettings(
-            (self._own.client_url,), key_prefix="objstore/", tls=self._proof.calling
+            (self._own.client_url,), key_prefix="objstore/", tls=self._credentials.calling
         )
         client = EtcdClient(settings)
         try:
@@ -341,7 +342,7 @@ class LocalMember:
                     break
                 await asyncio.sleep(RETRY_MIN_S)
             self._files.note_served()
-            self._told = None
+            self._last_warning = None
             self.serving.set()
             _log.info("etcd_serves", member=str(self._own))
             while True:
@@ -351,30 +352,30 @@ class LocalMember:
         finally:
             client.close()
 
-    def _tell(self, event: str, cause: object, **more: object) -> None:
-        """Log what keeps this member from running, once for each reason."""
-        if self._told != (event, cause):
-            self._told = (event, cause)
+    def _warn(self, event: str, cause: object, **more: object) -> None:
+        """Log why the member is not running, unless the last warning gave the same reason."""
+        if self._last_warning != (event, cause):
+            self._last_warning = (event, cause)
             _log.warning(event, cause=cause, **more)
 
 
-async def _read_words(process: asyncio.subprocess.Process, words: ExitDiagnosis) -> None:
-    """Take what the process says, so that it never waits for a reader; the last of it tells why it ended."""
+async def _read_log(process: asyncio.subprocess.Process, diagnosis: ExitDiagnosis) -> None:
+    """Drain etcd's stderr, so that it never blocks on the pipe, and pass each line to the exit diagnosis."""
     if process.stderr is None:
         return
     rest = b""
     while data := await process.stderr.read(65_536):
         *lines, rest = (rest[-65_536:] + data).split(b"\n")
         for line in lines:
-            words.hear(line)
+            diagnosis.hear(line)
 
 
-async def _end(process: asyncio.subprocess.Process) -> None:
+async def _stop(process: asyncio.subprocess.Process) -> None:
     if process.returncode is not None:
         return
     process.terminate()
     try:
-        await asyncio.wait_for(asyncio.shield(process.wait()), END_S)
+        await asyncio.wait_for(asyncio.shield(process.wait()), STOP_TIMEOUT_S)
     except TimeoutError:
         process.kill()
         await process.wait()
@@ -382,7 +383,7 @@ async def _end(process: asyncio.subprocess.Process) -> None:
 
 @contextmanager
 def _in_memory(*contents: bytes) -> Iterator[tuple[int, ...]]:
-    """Give descriptors of files that no drive ever holds."""
+    """Yield descriptors of in-memory files with these contents, so that keys never reach a drive."""
     descriptors: list[int] = []
     try:
         for content in contents:

@@ -37,7 +37,7 @@ _REASON_BYTES: Final = 300
 
 @dataclass(frozen=True, slots=True)
 class EtcdTls:
-    """PEM files of the client's side; certificate and key only where the servers ask for them."""
+    """The client's PEM files. The certificate and key are needed only if the servers require client authentication."""
 
     authority: Path
     cert: Path | None = None
@@ -46,35 +46,35 @@ class EtcdTls:
 
 @dataclass(frozen=True, slots=True)
 class EtcdSettings:
-    """How to reach the servers and how long to wait for them."""
+    """The endpoints, credentials and timeouts of an etcd client."""
 
     endpoints: Sequence[str]
-    """URLs, `http://host:2379` or `https://host:2379`, of all members. They may change, but one must remain."""
+    """The URLs of all members, as `http://host:2379` or `https://host:2379`. The list may change, but must not become empty."""
     key_prefix: str
-    """In front of all keys, printable ASCII, as `objstore/<cluster id>/`: others may use the same servers."""
+    """A printable ASCII prefix for all keys, such as `objstore/<cluster id>/`, so that etcd can be shared."""
     user: str = ""
     password: str = field(default="", repr=False)
     tls: EtcdTls | ssl.SSLContext | None = None
     attempt_s: float = 2.0
-    """A read that got no answer for so long is asked of the next server. Also the bound on connecting."""
+    """The timeout for connecting to one server, and for one read before it is retried at the next server."""
     call_s: float = 6.0
-    """Every call ends within this."""
+    """The total timeout of a call, including failover."""
     watch_probe_s: float = 10.0
-    """A watch that is quiet for so long makes sure that its server still reaches a majority."""
+    """After this long without events, a watch checks that its server still has a quorum."""
     watch_patience_s: float = 30.0
-    """A watch that could not be opened again for so long gives up."""
+    """A watch fails if it cannot reconnect for this long."""
     connections_max: int = 16
-    """Calls under way at the same time; others wait, within their deadline. Watches are not counted."""
+    """The limit on concurrent calls, excluding watches. Further calls wait within their timeout."""
 
 
 _log = structlog.get_logger("objstore.etcd")
 
 Exchange = Callable[[HttpConnection, str, bytes], Awaitable[HttpAnswer]]
-"""Sends a request with what proves the user: since 3.6 servers tell strangers nothing."""
+"""Sends an authenticated request. Since etcd 3.6, even the member list requires authentication."""
 
 
 class Members:
-    """The servers of the settings. Use from one event loop."""
+    """The connection pool for the configured etcd servers. Use from one event loop."""
 
     def __init__(self, settings: EtcdSettings, exchange: Exchange) -> None:
         check(settings.endpoints, "etcd needs at least one endpoint")
@@ -89,13 +89,13 @@ class Members:
         self._is_closed = False
 
     def close(self) -> None:
-        """Drop the connections that nobody uses; the others are dropped after their use."""
+        """Close the idle connections. Those in use are closed when they are returned."""
         self._is_closed = True
         for endpoint in self._endpoints.values():
             self.forget(endpoint)
 
     def begin_anew(self) -> None:
-        """Forget which cluster the servers belonged to."""
+        """Forget the etcd cluster ID, so that the next server that responds defines it."""
         self._cluster_id = 0
         for endpoint in self._endpoints.values():
             self.forget(endpoint)
@@ -111,20 +111,20 @@ class Members:
         return list(self._endpoints.values())
 
     def pass_over(self, endpoint: Endpoint) -> None:
-        """Make the preferred server the last choice, if it is this one."""
+        """Move a server to the end of the preference order, if it is currently first."""
         url = next(iter(self._endpoints))
         if self._endpoints[url] is endpoint:
             self._endpoints[url] = self._endpoints.pop(url)
 
     def forget(self, endpoint: Endpoint) -> None:
-        """Drop what is known of a server that broke off: it may be another one when it comes back."""
+        """Close the idle connections to a failed server, and check it again before its next use, as it may have been replaced."""
         self._checked.discard(endpoint.url)
         idle = self._idle[endpoint.url]
         while idle:
             idle.pop().close()
 
     async def connect(self, endpoint: Endpoint) -> HttpConnection:
-        """Return a connection to a checked server; raise `OSError`, `ControlStoreUnfit`, or `Unavailable` for a bad login."""
+        """Return a connection to a compatible server. Raises `OSError`, `ControlStoreUnfit`, or `Unavailable` if login fails."""
         idle = self._idle[endpoint.url]
         while idle:
             connection = idle.pop()
@@ -143,7 +143,7 @@ class Members:
 
     @asynccontextmanager
     async def using(self, connection: HttpConnection) -> AsyncIterator[HttpConnection]:
-        """Keep the connection afterwards, or close it where its answer was not read to the end."""
+        """Return the connection to the pool after the block, or close it if its response was not fully read."""
         try:
             yield connection
         finally:
@@ -155,12 +155,12 @@ class Members:
     async def _check(self, connection: HttpConnection) -> None:
         url = connection.endpoint.url
         try:
-            told = await connection.exchange(_VERSION_PATH, b"", {}, "GET")
+            response = await connection.exchange(_VERSION_PATH, b"", {}, "GET")
         except ConnectionError as error:
             raise ConnectionAbortedError(
                 f"{error}; this may be a gRPC-only port: use one of etcd's --listen-client-http-urls"
             ) from error
-        version = _decoded(told, VersionReply, url).etcdserver
+        version = _decoded(response, VersionReply, url).etcdserver
         check_server_version(version, endpoint=url)
         members = _decoded(
             await self._exchange(connection, _MEMBERS_PATH, b"{}"), MembersReply, url
@@ -189,15 +189,18 @@ def parse_endpoint(url: str) -> Endpoint:
     return Endpoint.of(url, 2379)
 
 
-def _decoded(answer: HttpAnswer, kind: type[T], url: str) -> T:
-    """Return what a server says of itself; raise `OSError` where it refuses to, `ControlStoreUnfit` where it is no etcd."""
-    if answer.status != _HTTP_OK:
-        words = answer.body[:_REASON_BYTES].decode("utf-8", "replace").strip()
+def _decoded(response: HttpAnswer, kind: type[T], url: str) -> T:
+    """Decode the response to a compatibility check.
+
+    Raises `OSError` for an HTTP error, `ControlStoreUnfit` if it is not etcd's.
+    """
+    if response.status != _HTTP_OK:
+        reason = response.body[:_REASON_BYTES].decode("utf-8", "replace").strip()
         raise ConnectionAbortedError(
-            f"the identity request failed with HTTP status {answer.status}: {words}"
+            f"the identity request failed with HTTP status {response.status}: {reason}"
         )
     try:
-        return decode_reply(answer.body, kind)
+        return decode_reply(response.body, kind)
     except CorruptRecord as error:
         raise ControlStoreUnfit("this is not an etcd server", endpoint=url) from error
 

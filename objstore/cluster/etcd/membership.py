@@ -1,8 +1,8 @@
 """Membership changes in etcd: adds a blank node to an existing cluster, removes members and updates their addresses.
 
 A member that lost its drive is still listed, under an ID that it can never use again, so it is removed and added again. A listed
-member that never took part, because it missed the bootstrap, simply starts. No member is added if the wanted number is already
-listed: a dead member must first be removed explicitly.
+member that never took part, because it missed the bootstrap, simply starts. No member is added if the target size is already
+reached: a dead member must first be removed explicitly.
 
 etcd does not detect that a member's address has changed. The member keeps working while it dials the others, but is lost when it
 needs a snapshot or when two members have moved. So each member updates its address after it starts.
@@ -47,21 +47,21 @@ async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
     own = next((each for each in found.members if each.id == found.header.member_id), None)
     if own is None or node.member_url in own.urls:
         return
-    await _give_up_leadership(
+    await _transfer_leadership(
         client, own, [m for m in found.members if node.member_url not in m.urls]
     )
     for other in found.members:
-        # Two nodes have swapped addresses, and etcd refuses a URL that is in use. The other member gets a placeholder, which
+        # Two nodes have swapped addresses, and etcd rejects a URL that is in use. The other member gets a placeholder, which
         # it corrects itself. Its client URL shows that it runs elsewhere: a member publishes that at each start.
         if node.member_url in other.urls and node.client_url not in other.client_urls:
             await _set_url(client, other, node.client_url)
     await _set_url(client, own, node.member_url)
 
 
-async def _give_up_leadership(
+async def _transfer_leadership(
     client: EtcdClient, own: MemberFound, members: Sequence[MemberFound]
 ) -> None:
-    """A moved member must not lead. Another moved member knows only its old address, and would never hear from a leader."""
+    """Transfer leadership away from a moved member. Other moved members know only its old address and would ignore it."""
     for other in members:
         with suppress(Unavailable):  # The other member may be unreachable.
             if other is not own and (await client.read(_STATUS, {}, StatusReply)).leader == own.id:
@@ -80,7 +80,7 @@ async def remove_member(client: EtcdClient, member: MemberFound) -> None:
 async def add_member(
     client: EtcdClient, node: NodeAddress, *, members_max: int, is_anew: bool = False
 ) -> str:
-    """Add a node without data as a member. Return its `--initial-cluster`, or an empty string if all seats are taken.
+    """Add a node without data as a member. Return its `--initial-cluster`, or an empty string if etcd has its target size.
 
     `is_anew` replaces the node's current member even if that has never served. Raises `Unavailable`; the next call resumes.
     """
@@ -95,12 +95,12 @@ async def add_member(
             return ""
         await client.write(_ADD, {"peerURLs": [node.member_url]}, DeleteReply)
         members = await list_members(client)
-        if len(members) > members_max:  # Another node took the seat at the same time.
+        if len(members) > members_max:  # Another node was added at the same time.
             added = [each for each in members if node.member_url in each.urls]
             for member in added:
                 await remove_member(client, member)
             return ""
-    # A member that was added and has not started yet has no name; any will do.
+    # A member that was added but has not started has no name yet, so use its URL.
     names = {url: each.name or url for each in members for url in each.urls}
     names[node.member_url] = str(node)
     return ",".join(f"{name}={url}" for url, name in names.items())

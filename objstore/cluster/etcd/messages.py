@@ -36,7 +36,7 @@ T = TypeVar("T")
 
 
 class Header(msgspec.Struct, frozen=True):
-    """Who answered, and the store's revision when it did."""
+    """The response header: the responding member and cluster, and the store's revision."""
 
     cluster_id: int = 0
     revision: int = 0
@@ -50,7 +50,7 @@ class _KeyValue(msgspec.Struct, frozen=True):
 
 
 class RangeReply(msgspec.Struct, frozen=True):
-    """Items of a range, of which there may be more."""
+    """One page of a range read. `more` is set if further pages exist."""
 
     header: Header
     kvs: list[_KeyValue] = []
@@ -65,13 +65,13 @@ class RangeReply(msgspec.Struct, frozen=True):
 
 
 class PutReply(msgspec.Struct, frozen=True):
-    """The header's revision is the one that the write made."""
+    """The response to a put. The header has the revision of the write."""
 
     header: Header
 
 
 class DeleteReply(msgspec.Struct, frozen=True):
-    """How many items were removed."""
+    """The response to a delete, with the number of deleted items."""
 
     header: Header = Header()
     deleted: int = 0
@@ -87,7 +87,7 @@ class _TxnPart(msgspec.Struct, frozen=True):
 
 
 class TxnReply(msgspec.Struct, frozen=True):
-    """Whether the comparison held, and what was done then."""
+    """The response to a transaction: whether its conditions held, and the results of its operations."""
 
     header: Header
     succeeded: bool = False
@@ -112,36 +112,36 @@ class VersionReply(msgspec.Struct, frozen=True):
 
 
 class MemberFound(msgspec.Struct, frozen=True):
-    """A member as the cluster knows it; one that was added and has not started yet has no name."""
+    """An entry of etcd's member list. A member that was added but has not started yet has no name."""
 
     id: int = msgspec.field(name="ID")
     name: str = ""
     urls: list[str] = msgspec.field(name="peerURLs", default_factory=list)
     client_urls: list[str] = msgspec.field(name="clientURLs", default_factory=list)
-    """Told by the member itself as soon as it takes part: none for one that never did."""
+    """Published by the member when it starts, so empty for one that has never run."""
 
 
 class MembersReply(msgspec.Struct, frozen=True):
-    """What a member that may be asked says of its cluster."""
+    """The response to a member list request."""
 
     header: Header
     members: list[MemberFound] = []
 
 
 class StatusReply(msgspec.Struct, frozen=True):
-    """The ID of the leader that a member knows; 0 for none."""
+    """The response to a status request: the ID of the leader that the member knows, or 0."""
 
     leader: int = 0
 
 
 class Authenticated(msgspec.Struct, frozen=True):
-    """What proves the user in later requests."""
+    """The response to a login: the token for later requests."""
 
     token: str
 
 
 class Failure(msgspec.Struct, frozen=True):
-    """A refusal; older and newer gateways name the text differently."""
+    """An error response. Depending on the etcd version, the text is in `message` or in `error`."""
 
     message: str = ""
     error: str = ""
@@ -149,7 +149,6 @@ class Failure(msgspec.Struct, frozen=True):
 
     @property
     def text(self) -> str:
-        """The server's own words."""
         return self.message or self.error
 
 
@@ -159,7 +158,7 @@ class _Event(msgspec.Struct, frozen=True):
 
 
 class WatchReply(msgspec.Struct, frozen=True):
-    """One message of a watch: that it was made, events, or that it is over."""
+    """One message of a watch stream: its creation, a batch of events, or its cancellation."""
 
     header: Header = Header()
     created: bool = False
@@ -195,12 +194,12 @@ _ENCODER: Final = msgspec.json.Encoder()
 
 
 def encode_request(fields: dict[str, Any]) -> bytes:
-    """Return a request's body; bytes become base64."""
+    """Encode a request body as JSON, with bytes as base64."""
     return _ENCODER.encode(fields)
 
 
 def decode_reply(body: bytes, kind: type[T]) -> T:
-    """Return an answer; raise `CorruptRecord` for what is none."""
+    """Decode a response body. Raises `CorruptRecord` if it is malformed."""
     try:
         return msgspec.json.decode(body, type=kind, strict=False)
     except msgspec.MsgspecError as error:
@@ -208,5 +207,5 @@ def decode_reply(body: bytes, kind: type[T]) -> T:
 
 
 def range_end(prefix: bytes) -> bytes:
-    """Return the first key after all keys with this prefix; its last byte must not be the largest."""
+    """Return the first key after all keys with this prefix. The last byte of the prefix must not be 0xFF."""
     return prefix[:-1] + bytes([prefix[-1] + 1])

@@ -17,35 +17,35 @@ from objstore.model.errors import ControlStoreUnfit
 
 __all__ = ["EtcdProgram", "child_environment", "find_program"]
 
-ANSWER_S: Final = 30.0
+VERSION_TIMEOUT_S: Final = 30.0
 _MISSING: Final = (
     "etcd is not installed: install it (apt install etcd-server on Debian and Ubuntu, the package etcd "
     "elsewhere), or use an existing etcd with --control etcd://HOST:2379,HOST:2379,HOST:2379"
 )
-_BOUND: Final = (
+_LAUNCHER: Final = (
     "import ctypes, os, sys\n"
     f"ctypes.CDLL(None).prctl(1, {int(signal.SIGTERM)})\n"
     "os.getppid() == int(sys.argv[1]) or sys.exit('who started this is gone')\n"
     "os.execv(sys.argv[2], sys.argv[2:])\n"
 )
-"""Has the kernel end the program when its starter is killed, and cannot end it any more."""
+"""A launcher that sets `PR_SET_PDEATHSIG` and executes etcd, so that the kernel stops etcd if the node is killed."""
 
 
 class EtcdProgram:
-    """A program of a known version."""
+    """An etcd executable and its version."""
 
     def __init__(self, path: Path, version: str, *options: str) -> None:
-        """Name the program; the options are given with every start."""
+        """`options` are added to every command line."""
         self.path = path
         self.version = version
         self._options = options
 
     def command(self, arguments: list[str]) -> list[str]:
-        """Return what to run from this process's main thread."""
+        """Return the command line. Start it from the main thread, because the parent-death signal follows the starting thread."""
         return [
             sys.executable,
             "-ISc",
-            _BOUND,
+            _LAUNCHER,
             str(os.getpid()),
             str(self.path),
             *arguments,
@@ -54,7 +54,7 @@ class EtcdProgram:
 
     @property
     def trusting_option(self) -> str:
-        """The option by which a member is known by the secret alone, and not by the address that it calls from."""
+        """The option that authenticates members by their certificates alone, without checking their source addresses."""
         major, minor = (int(part) for part in self.version.split(".")[:2])
         prefix = "" if (major, minor) >= (3, 6) else "experimental-"
         return f"--{prefix}peer-skip-client-san-verification"
@@ -74,7 +74,7 @@ def child_environment(environ: Mapping[str, str]) -> dict[str, str]:
 
 
 async def find_program(search_path: str | None = None) -> EtcdProgram:
-    """Return the etcd on PATH; raise `ControlStoreUnfit` that says what to do where there is none, or a bad one."""
+    """Find etcd on PATH. Raises `ControlStoreUnfit`, with the remedy, if it is missing or unsupported."""
     found = shutil.which("etcd", path=search_path)
     if found is None:
         raise ControlStoreUnfit(_MISSING)
@@ -83,10 +83,10 @@ async def find_program(search_path: str | None = None) -> EtcdProgram:
             found, "--version", env=child_environment(os.environ),
             stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT,
         )  # fmt: skip
-        told, _ = await asyncio.wait_for(process.communicate(), ANSWER_S)
+        output, _ = await asyncio.wait_for(process.communicate(), VERSION_TIMEOUT_S)
     except (OSError, TimeoutError) as error:
         raise ControlStoreUnfit("the etcd on PATH cannot be executed", endpoint=found) from error
-    version = re.search(rb"etcd Version: (\S+)", told)
+    version = re.search(rb"etcd Version: (\S+)", output)
     if version is None:
         raise ControlStoreUnfit("the etcd on PATH does not report its version", endpoint=found)
     check_server_version(version[1].decode("ascii", "replace"), endpoint=found)

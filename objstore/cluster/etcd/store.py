@@ -36,13 +36,13 @@ _DELETE: Final = "/v3/kv/deleterange"
 _TXN: Final = "/v3/kv/txn"
 PAGE_ITEMS: Final = 500
 LIST_ATTEMPTS: Final = 3
-"""A listing begins again when etcd compacts its revision between two pages."""
+"""A listing restarts if etcd compacts its revision between two pages."""
 BACK_OFF_MIN_S: Final = 0.1
 BACK_OFF_MAX_S: Final = 3.0
 
 
 class EtcdControlStore:
-    """`ControlStore` on etcd; an async context manager. Opening it asks no server for anything."""
+    """`ControlStore` on etcd. Use it as an async context manager. It connects on the first call."""
 
     def __init__(self, settings: EtcdSettings, *, jitter: random.Random) -> None:
         check(settings.key_prefix.isascii(), "the prefix of keys is ASCII")
@@ -64,35 +64,32 @@ class EtcdControlStore:
         self._client.close()
 
     def forget_servers(self) -> None:
-        """Take whichever cluster of etcd answers next for the right one: the cluster has begun anew."""
+        """Accept the next etcd cluster that responds, whatever its ID. Call this after a recovery has replaced etcd."""
         self._client.forget_servers()
 
     async def check_servers(self) -> Sequence[str]:
-        """To be called at start: raise `ControlStoreUnfit` if a server must not be used; return those that do not answer."""
+        """Check all servers at startup, and return those that do not respond. Raises `ControlStoreUnfit` if one is unfit."""
         return await self._client.check_servers()
 
-    # --- port
+    # --- ControlStore
 
     generation = 0
     """Nothing may be cached, because other clients of etcd change it without notice."""
 
     async def revision(self) -> int:
-        """See `ControlStore`."""
         reply = await self._client.read(_RANGE, {"key": self._prefix, "limit": 1}, RangeReply)
         return reply.header.revision
 
     async def get(self, key: str) -> Item | None:
-        """See `ControlStore`."""
         reply = await self._client.read(_RANGE, {"key": self._key(key)}, RangeReply)
         return next(iter(reply.items(len(self._prefix))), None)
 
     async def list(self, prefix: str, *, after: str = "", limit: int = 0) -> Sequence[Item]:
-        """See `ControlStore`."""
         _, items = await self._list(prefix, after, limit)
         return items
 
     async def snapshot(self) -> tuple[int, Sequence[Item]]:
-        """Return everything, and the revision that it shows: a watch after it misses nothing and repeats nothing."""
+        """Return a revision and all items at that revision. A watch from it neither misses nor repeats a change."""
         return await self._list("", "", 0)
 
     async def put(
@@ -104,9 +101,9 @@ class EtcdControlStore:
         while_held: Precondition | None = None,
         stamp: Stamp | None = None,
     ) -> int | None:
-        """See `ControlStore`. With `while_held`, that item must also still have its revision.
+        """Write an item. With `while_held`, that other item must also still have its revision.
 
-        Raises `HistoryForgotten`, and writes nothing, if etcd lacks the write that the stamp requires.
+        Raises `HistoryForgotten`, and writes nothing, if etcd lacks the earlier write that the stamp requires.
         """
         check(key.isascii(), "a key of the control store is not ASCII")
         check_value(value)
@@ -118,7 +115,6 @@ class EtcdControlStore:
         return reply.header.revision if reply.succeeded else None
 
     async def delete(self, key: str, *, expected_revision: int | None = None) -> bool:
-        """See `ControlStore`."""
         return await self.remove(key, expected_revision=expected_revision) > 0
 
     async def remove(
@@ -144,7 +140,6 @@ class EtcdControlStore:
         await self._transact([self._compare("", "LESS", 0)], self._operation("", b""), None)
 
     async def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]:
-        """See `ControlStore`; raise `HistoryForgotten` where changes after the revision are gone."""
         revision = after_revision
         back_off = _BackOff(self._settings.watch_patience_s, self._jitter)
         while True:
@@ -176,7 +171,7 @@ class EtcdControlStore:
                     revision = later[-1].revision
                     yield later
 
-    # --- beneath
+    # --- internals
 
     def _key(self, key: str) -> bytes:
         return self._prefix + key.encode()
@@ -190,7 +185,7 @@ class EtcdControlStore:
     ) -> MutableSequence[dict[str, Any]]:
         expected = {} if held is None else {held.key: held.revision}
         expected |= {} if revision is None else {key: revision}
-        return [self._compare(name, "EQUAL", wanted) for name, wanted in expected.items()]
+        return [self._compare(name, "EQUAL", value) for name, value in expected.items()]
 
     def _operation(self, key: str, value: bytes | None) -> dict[str, Any]:
         if value is None:
@@ -213,7 +208,7 @@ class EtcdControlStore:
         return reply
 
     async def _list(self, prefix: str, after: str, limit: int) -> tuple[int, Sequence[Item]]:
-        """Return the revision that the items show, and the items."""
+        """List items at one consistent revision, and return that revision with them."""
         for _ in range(LIST_ATTEMPTS - 1):
             try:
                 return await self._list_once(prefix, after, limit)
@@ -266,7 +261,7 @@ class EtcdControlStore:
         return [change for reply in replies for change in reply.changes(len(self._prefix))]
 
     async def _probe(self, stream: WatchStream) -> Sequence[Change] | None:
-        """Make sure that a quiet server still reaches a majority, which a read needs."""
+        """Check with a linearizable read that an idle watch's server still has a quorum. Return None if it does not."""
         try:
             await self._read_at(stream, 0)
         except Unavailable:
@@ -290,7 +285,7 @@ def _later_than(revision: int, changes: Sequence[Change]) -> Sequence[Change]:
 
 
 class _BackOff:
-    """Waits longer and longer between attempts, and gives up after a while without success."""
+    """Exponential backoff with jitter, which fails after `retry_timeout_s` without a success."""
 
     def __init__(self, retry_timeout_s: float, jitter: random.Random) -> None:
         self._retry_timeout_s = retry_timeout_s
@@ -299,12 +294,11 @@ class _BackOff:
         self._failing_since_s: float | None = None
 
     def reset(self) -> None:
-        """Take note of a success."""
         self._delay_s = BACK_OFF_MIN_S
         self._failing_since_s = None
 
     async def wait(self, error: Unavailable) -> None:
-        """Wait for the next attempt, or raise the error."""
+        """Sleep until the next attempt, or raise `error` if the retry timeout has expired."""
         now_s = asyncio.get_running_loop().time()
         if self._failing_since_s is None:
             self._failing_since_s = now_s

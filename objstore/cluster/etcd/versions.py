@@ -21,13 +21,13 @@ _RELEASE: Final = re.compile(r"(\d+)\.(\d+)\.(\d+)(?:\+[0-9A-Za-z.-]+)?", re.ASC
 _MAJOR: Final = 3
 _MINIMUM: Final = (3, 4, 22)
 _FIRST_GOOD: Final = {(3, 4): 22, (3, 5): 6}
-"""By minor version: the first patch without the inconsistency."""
+"""For each minor version, the first patch release without the data inconsistency bug."""
 _FIRST_CURRENT: Final = {(3, 4): 42, (3, 5): 28, (3, 6): 9}
-"""By minor version: the first patch without reads from the past."""
+"""For each minor version, the first patch release without the stale read bug."""
 
 
 def check_server_version(version: str, *, endpoint: str) -> None:
-    """Raise `ControlStoreUnfit` with what to do, unless a server of this version may be used."""
+    """Raise `ControlStoreUnfit`, with the remedy, if this etcd version is not supported."""
     found = _RELEASE.fullmatch(version)
     if found is None:
         raise ControlStoreUnfit(
@@ -49,9 +49,9 @@ def check_server_version(version: str, *, endpoint: str) -> None:
 
 
 def known_fault(version: str) -> str:
-    """Return what an operator should know of a server that may be used; empty where there is nothing."""
+    """Return a warning about a supported etcd version that has a known bug, or an empty string."""
     major, minor, patch = (int(number) for number in version.partition("+")[0].split("."))
-    wanted = _FIRST_CURRENT.get((major, minor), 0)
-    if patch >= wanted:
+    fixed_in = _FIRST_CURRENT.get((major, minor), 0)
+    if patch >= fixed_in:
         return ""
-    return f"this etcd version can return stale reads after a process pause; install {major}.{minor}.{wanted} or later"
+    return f"this etcd version can return stale reads after a process pause; install {major}.{minor}.{fixed_in} or later"

@@ -1,10 +1,10 @@
 """A pool of bulk connections to one node, opened on demand.
 
-Promises
-    * `exchange` returns the response, raises the error that the other side raised, or raises `Unavailable` when the connection is
-      lost or the deadline passes: then it is unknown whether the request was carried out, and it is never sent again.
-    * Cancelling a call stops the waiting, not the work.
-    * With all connections busy callers wait; after `RETRY_TIMEOUT_S` they get `SlowDown`, and nothing was sent.
+Guarantees
+    * `exchange` returns the response or raises the remote handler's error. If the connection is lost or the deadline passes, it
+      raises `Unavailable`: the outcome is unknown, and the request is not retried.
+    * Cancelling a call stops the wait, but not the request.
+    * If all connections are busy, a call waits. After `RETRY_TIMEOUT_S` it raises `SlowDown` without having sent anything.
 """
 
 from __future__ import annotations
@@ -37,18 +37,18 @@ __all__ = ["CONNECTIONS_MAX", "BulkPool", "BulkResponse"]
 CONNECTIONS_MAX: Final = 8
 RETRY_TIMEOUT_S: Final = 5.0
 _IDLE_S: Final = IDLE_S / 2
-"""The other side must not end a connection at the moment when it is used again."""
+"""Half the server's idle timeout, so that the server never closes a connection just as it is reused."""
 
 
 class BulkResponse(NamedTuple):
-    """What a bulk request returned."""
+    """The response to a bulk request."""
 
     body: bytes
     payload: memoryview
 
 
 class BulkPool:
-    """Asks one node. Use from one event loop; `close` ends it."""
+    """The bulk client for one node. Use it from one event loop, and `close` it afterwards."""
 
     def __init__(
         self,
@@ -59,13 +59,13 @@ class BulkPool:
         retry_timeout_s: float = RETRY_TIMEOUT_S,
         expected: Callable[[], str] = str,
     ) -> None:
-        """Make it; `expected` tells the id of the node that has to answer, or nothing for any."""
+        """`expected` returns the ID of the node that must be at this address, or an empty string to accept any node."""
         self._address = address
         self._local = local
-        self._take = take
+        self._allocate = take
         self._retry_timeout_s = retry_timeout_s
         self._expected = expected
-        self._places = asyncio.Semaphore(CONNECTIONS_MAX)
+        self._slots = asyncio.Semaphore(CONNECTIONS_MAX)
         self._threads = machine.ThreadPool(CONNECTIONS_MAX, thread_name_prefix="bulk")
         self._idle: list[tuple[float, BulkStream]] = []
         self._busy: set[BulkStream] = set()
@@ -74,20 +74,20 @@ class BulkPool:
     async def exchange(
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> BulkResponse:
-        """Ask the other node; see the module's promises for errors."""
+        """Send a request and return the response. The module docstring lists the errors."""
         try:
             async with asyncio.timeout(self._retry_timeout_s):
-                await self._places.acquire()
+                await self._slots.acquire()
         except TimeoutError:
             raise SlowDown from None
         if self._is_closed:
-            self._places.release()
+            self._slots.release()
             raise Unavailable("the node is no longer a peer; nothing was sent", peer=self._address)
         loop = asyncio.get_running_loop()
-        order = Order(method, body, sum(map(len, payload)), tracing.traceparent())
-        work = self._threads.submit(self._exchange, order, payload, monotonic() + deadline_s)
-        # The place is free when the thread is, however soon the caller goes.
-        work.add_done_callback(lambda _: loop.call_soon_threadsafe(self._places.release))
+        request = Order(method, body, sum(map(len, payload)), tracing.traceparent())
+        work = self._threads.submit(self._exchange, request, payload, monotonic() + deadline_s)
+        # Release the slot when the thread finishes, even if the caller was cancelled earlier.
+        work.add_done_callback(lambda _: loop.call_soon_threadsafe(self._slots.release))
         return await asyncio.wrap_future(work)
 
     async def close(self) -> None:
@@ -101,13 +101,13 @@ class BulkPool:
 
     # --- on a thread
 
-    def _exchange(self, order: Order, payload: Sequence[Buffer], until_s: float) -> BulkResponse:
+    def _exchange(self, request: Order, payload: Sequence[Buffer], until_s: float) -> BulkResponse:
         stream = self._idle_stream() or self._open()
         self._busy.add(stream)
         try:
             stream.set_timeout(max(until_s - monotonic(), 0.001))
-            stream.send(order, payload)
-            reply, received = stream.receive(Reply, self._take, until_s)
+            stream.send(request, payload)
+            reply, received = stream.receive(Reply, self._allocate, until_s)
         except (OSError, CorruptRecord) as error:
             stream.close()
             raise Unavailable(
@@ -130,11 +130,11 @@ class BulkPool:
 
     def _open(self) -> BulkStream:
         try:
-            return self._call()
+            return self._dial()
         except (OSError, CorruptRecord, NodeRefused) as error:
             raise Unavailable(f"cannot connect: {error}", peer=self._address) from error
 
-    def _call(self) -> BulkStream:
+    def _dial(self) -> BulkStream:
         for credentials in self._local.credentials:
             connected = socket.create_connection(self._local.endpoint(self._address), CONNECT_S)
             connected.settimeout(HANDSHAKE_S)
@@ -142,7 +142,7 @@ class BulkPool:
             stream = BulkStream(connected, credentials, is_caller=True)
             try:
                 stream.verify()
-                self._shake_hands(stream)
+                self._handshake(stream)
             except ssl.SSLCertVerificationError:
                 stream.close()
             except BaseException:
@@ -152,7 +152,7 @@ class BulkPool:
                 return stream
         raise self._local.stranger(self._address)
 
-    def _shake_hands(self, stream: BulkStream) -> None:
+    def _handshake(self, stream: BulkStream) -> None:
         sent_at = self._local.clock.now()
         stream.send_handshake(self._local.handshake())
         remote = stream.read_handshake()

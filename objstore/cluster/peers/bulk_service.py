@@ -38,7 +38,7 @@ _log = structlog.get_logger("objstore.peers")
 
 
 class BulkService:
-    """All bulk connections that other nodes opened; `close` ends them."""
+    """Serves the bulk connections that other nodes open, until `close`."""
 
     def __init__(
         self,
@@ -48,7 +48,7 @@ class BulkService:
     ) -> None:
         self._local = local
         self._router = router
-        self._take = take
+        self._allocate = take
         self._loop = asyncio.get_running_loop()
         self._threads: set[Thread] = set()
         self._streams: set[BulkStream] = set()
@@ -56,22 +56,22 @@ class BulkService:
         self._is_closing = False
 
     async def take(self, connected: socket.socket, credentials: Credentials) -> None:
-        """Serve a connection; return when its caller is known, or gone."""
-        known = asyncio.Event()
+        """Start a thread for a connection, and return when its handshake has succeeded or failed."""
+        authenticated = asyncio.Event()
         connected.setblocking(True)
         thread = Thread(
-            target=self._run, args=(connected, credentials, known), name="bulk", daemon=True
+            target=self._run, args=(connected, credentials, authenticated), name="bulk", daemon=True
         )
         self._threads.add(thread)
         try:
             thread.start()
-        except RuntimeError as error:  # a limit of processes, as containers have one
+        except RuntimeError as error:  # the thread limit is reached, as can happen in a container
             self._threads.discard(thread)
             raise ConnectionAbortedError("no thread is available") from error
-        await known.wait()
+        await authenticated.wait()
 
     async def close(self) -> None:
-        """Break off what is under way, and wait for its threads."""
+        """Abort the requests in flight, and wait for their threads."""
         self._is_closing = True
         for stream in tuple(self._streams):
             stream.break_off()
@@ -83,14 +83,14 @@ class BulkService:
     # --- on a thread
 
     def _run(
-        self, connected: socket.socket, credentials: Credentials, known: asyncio.Event
+        self, connected: socket.socket, credentials: Credentials, authenticated: asyncio.Event
     ) -> None:
         stream: BulkStream | None = None
         try:
             stream = BulkStream(connected, credentials, is_caller=False)
             self._streams.add(stream)
-            caller = self._let_in(stream)
-            self._loop.call_soon_threadsafe(known.set)
+            caller = self._handshake(stream)
+            self._loop.call_soon_threadsafe(authenticated.set)
             stream.set_timeout(IDLE_S)
             while not self._is_closing:
                 self._serve(stream, caller)
@@ -102,10 +102,10 @@ class BulkService:
             else:
                 self._streams.discard(stream)
                 stream.close()
-            self._loop.call_soon_threadsafe(known.set)
+            self._loop.call_soon_threadsafe(authenticated.set)
             self._threads.discard(current_thread())
 
-    def _let_in(self, stream: BulkStream) -> str:
+    def _handshake(self, stream: BulkStream) -> str:
         """Exchange handshakes and return the caller's node ID."""
         stream.set_timeout(HANDSHAKE_S)
         stream.verify()
@@ -118,29 +118,29 @@ class BulkService:
 
     def _serve(self, stream: BulkStream, caller: str) -> None:
         """Serve the next request."""
-        order, payload = stream.receive(Order, self._take)
+        request, payload = stream.receive(Order, self._allocate)
         if caller in self._local.expelled:
             raise ConnectionRefusedError("the caller was expelled from the cluster")
         try:
-            handling = self._handle(order, payload)
+            handling = self._handle(request, payload)
             body, parts = asyncio.run_coroutine_threadsafe(handling, self._loop).result()
         except ObjstoreError as error:
             stream.send(Reply(b"", 0, error.to_parts()))
-        except Exception as error:  # noqa: BLE001 - whatever it is, the caller must hear of it
-            bug = InvariantError(f"{order.method}: {error!r}")
+        except Exception as error:  # noqa: BLE001 - the caller must receive every error
+            bug = InvariantError(f"{request.method}: {error!r}")
             stream.send(Reply(b"", 0, bug.to_parts()))
         else:
             stream.send(Reply(body, sum(map(len, parts))), parts)
 
     # --- on the event loop again
 
-    async def _handle(self, order: Order, payload: memoryview) -> tuple[bytes, Sequence[Buffer]]:
+    async def _handle(self, request: Order, payload: memoryview) -> tuple[bytes, Sequence[Buffer]]:
         if self._is_closing:
             raise Draining
         task = cast("asyncio.Task[None]", asyncio.current_task())
         self._handlers.add(task)
         try:
-            with tracing.remote_span(order.method, order.traceparent):
-                return await self._router.handle_bulk(order.method, order.body, payload)
+            with tracing.remote_span(request.method, request.traceparent):
+                return await self._router.handle_bulk(request.method, request.body, payload)
         finally:
             self._handlers.discard(task)

@@ -1,10 +1,10 @@
-"""A bulk connection, used by one thread: each side in turn sends a small frame and then raw bytes of known length.
+"""A bulk connection, used by one thread: each side in turn sends a small frame and then a raw payload of known length.
 
     4 bytes     length of the frame, big endian
     frame       MessagePack of `Order` or `Reply`
-    payload     as many bytes as the frame says
+    payload     `payload_bytes` bytes
 
-It blocks. Encrypting and decrypting happens without the interpreter's lock, and bytes land where they are wanted.
+All calls block. TLS runs without the GIL, and payloads are read directly into the caller's buffer.
 """
 
 from __future__ import annotations
@@ -41,24 +41,24 @@ __all__ = [
 ]
 
 PAYLOAD_BYTES_MAX: Final = 128 * MIB
-"""Twice the largest block."""
+"""Twice the largest block size."""
 IDLE_S: Final = 600.0
-"""A connection that nobody uses for so long is ended by the side that was called."""
+"""The server closes a connection that is idle for this long."""
 _FRAME_BYTES_MAX: Final = MIB
 
 TakeBuffer = Callable[[int], memoryview]
-"""Returns writable memory for a payload of that size."""
+"""Allocates a writable buffer for a payload of the given size."""
 
 _Frame = TypeVar("_Frame", "Order", "Reply")
 
 
 def fresh_buffer(size: int) -> memoryview:
-    """Return memory that nobody uses again: a `TakeBuffer` for few and small payloads."""
+    """Allocate a new buffer. This `TakeBuffer` has no pool, so it suits only small or rare payloads."""
     return memoryview(bytearray(size))
 
 
 class Order(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
-    """What is asked for, and how many bytes follow."""
+    """The header of a bulk request. `payload_bytes` raw bytes follow it."""
 
     method: str
     body: bytes
@@ -68,16 +68,16 @@ class Order(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
 
 
 class Reply(msgspec.Struct, frozen=True, array_like=True):
-    """What came of it, and how many bytes follow."""
+    """The header of a bulk response. `payload_bytes` raw bytes follow it."""
 
     body: bytes
     payload_bytes: int
     error: tuple[str, str, dict[str, str | int]] | None = None
-    """`ObjstoreError.to_parts`."""
+    """The handler's error, as returned by `ObjstoreError.to_parts`."""
 
 
 class BulkStream:
-    """A connected socket under TLS. Methods raise `OSError` for a lost connection, and `CorruptRecord`; it is over then."""
+    """A blocking TLS connection. After a method raises `OSError` or `CorruptRecord`, the stream is unusable."""
 
     def __init__(
         self, connected: socket.socket, credentials: Credentials, *, is_caller: bool
@@ -92,24 +92,22 @@ class BulkStream:
         )
 
     def verify(self) -> None:
-        """Verify each other. Raises `ssl.SSLCertVerificationError` where the other side has another secret."""
+        """Perform the mutual TLS handshake. Raises `ssl.SSLCertVerificationError` if the peer has another cluster secret."""
         self._socket.do_handshake()
 
     def set_timeout(self, timeout_s: float) -> None:
-        """Let each step take so long at most."""
+        """Set the timeout of each socket operation."""
         self._socket.settimeout(timeout_s)
 
     @property
     def is_over(self) -> bool:
-        """Whether the other side ended an idle connection: it has nothing else to say between requests."""
+        """Whether the peer has closed an idle connection. It sends nothing else between requests."""
         return self._socket.pending() > 0 or bool(select.select([self._socket], (), (), 0)[0])
 
     def send_handshake(self, handshake: Handshake) -> None:
-        """Say who speaks."""
         self._socket.sendall(encode_handshake(handshake))
 
     def read_handshake(self) -> Handshake:
-        """Hear who speaks."""
         return decode_handshake(self._read(length_of(self._read(LENGTH_BYTES))))
 
     def send(self, frame: Order | Reply, payload: Sequence[Buffer] = ()) -> None:
@@ -124,7 +122,7 @@ class BulkStream:
     def receive(
         self, kind: type[_Frame], take: TakeBuffer, until_s: float | None = None
     ) -> tuple[_Frame, memoryview]:
-        """Return the next frame and its payload, by a monotonic time where there is one."""
+        """Read the next frame and its payload. `until_s` is an optional deadline on the monotonic clock."""
         length = int.from_bytes(self._read(LENGTH_BYTES), "big")
         if length > _FRAME_BYTES_MAX:
             raise CorruptRecord("a frame has an invalid length", size=length)
@@ -155,12 +153,11 @@ class BulkStream:
         return bytes(data)
 
     def break_off(self) -> None:
-        """End the connection from another thread: whoever waits in it hears of it at once."""
+        """Abort the connection from another thread. A thread that is blocked on it wakes immediately."""
         try:
             socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
         except OSError:
             return
 
     def close(self) -> None:
-        """Let go of the connection."""
         self._socket.close()

@@ -1,17 +1,17 @@
 """TLS certificates for peer connections, derived from the cluster secret alone.
 
-Every node derives the same authority from the secret (HKDF to an Ed25519 key) and signs a certificate for itself, anew at each
-start. Both sides of a connection verify the other's against that authority and nothing else. No certificate expires: it goes
-with the process that made it, a secret goes by being taken out of the file, and no clock that is wrong cuts a node off.
+Every node derives the same certificate authority (CA) from the secret, with HKDF and Ed25519, and issues itself a new certificate
+at each start. Both sides of a connection trust only that CA. Certificates never expire, so a wrong clock cannot cut a node off. A
+certificate's key exists only in its process, and a secret is revoked by removing it from the file.
 
     HKDF-SHA256(secret, info)     info
-    key of the authority          "objstore cluster authority 1"
+    private key of the CA         "objstore cluster authority 1"
     `secret_id`, 8 bytes          "objstore cluster id 1"
 
-A node that calls says the id in the clear, so that the other one answers with the right certificate while a secret is changed.
+The dialing node sends the secret ID in plaintext, so that the listener presents the matching certificate during a rotation.
 
-Another program, as etcd, has one certificate for all. While there are two secrets the authority of the first one signs it, that
-of the other one vouches for the first, and both are trusted: so it gets on with programs that know either of the two.
+etcd presents one certificate to all peers. During a rotation the first secret's CA signs it, the second CA cross-signs the first,
+and both are trusted. So it can connect to members that know either secret.
 """
 
 from __future__ import annotations
@@ -56,21 +56,21 @@ _FOR_EVER: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """One secret, ready for connections of both directions."""
+    """The client and server TLS contexts for one cluster secret."""
 
     secret_id: bytes
-    """Tells which secret is meant, and nothing about it."""
+    """Identifies the secret without revealing it."""
     calling: ssl.SSLContext
     answering: ssl.SSLContext
 
 
 def secret_id(secret: ClusterSecret) -> bytes:
-    """Return what a secret is called on the wire."""
+    """Return the public identifier of a secret, which is sent in the connection preamble."""
     return _derive(secret, _ID_INFO, SECRET_ID_BYTES)
 
 
 def credentials_of(secret: ClusterSecret) -> Credentials:
-    """Derive the authority and make a certificate of this process; takes a few milliseconds."""
+    """Derive the CA and issue a certificate for this process. Takes a few milliseconds."""
     trusted, chain = _authorities([secret], Encoding.DER), _chain([secret])
     calling, answering = (
         _context(protocol, trusted, chain)
@@ -80,12 +80,12 @@ def credentials_of(secret: ClusterSecret) -> Credentials:
 
 
 def files_for(secrets: Sequence[ClusterSecret], hosts: Sequence[str]) -> tuple[bytes, bytes]:
-    """Return the authorities, and a key with certificates, as PEM: for another program, which looks at the names in it, too."""
+    """Return the PEM files for etcd: the CA certificates, and a key with a certificate chain that is valid for `hosts`."""
     return _authorities(secrets, Encoding.PEM), _chain(secrets, hosts)
 
 
 def program_caller(secrets: Sequence[ClusterSecret]) -> ssl.SSLContext:
-    """Return what to call programs with that have such files."""
+    """Return the TLS client context for connecting to an etcd that uses the files of `files_for`."""
     return _context(ssl.PROTOCOL_TLS_CLIENT, _authorities(secrets, Encoding.DER), _chain(secrets))
 
 
@@ -96,11 +96,11 @@ def _authorities(secrets: Sequence[ClusterSecret], encoding: Encoding) -> bytes:
 
 
 def _chain(secrets: Sequence[ClusterSecret], hosts: Sequence[str] = ()) -> bytes:
-    """Return a new key with its certificate, and what the authorities of further secrets say for the one that signed it."""
+    """Return a new key and its certificate from the first secret's CA, followed by the other CAs' cross-signatures of it."""
     authority_key, *others = map(_authority_key, secrets)
     own_key = Ed25519PrivateKey.generate()
-    vouched = (_certificate(_AUTHORITY, authority_key.public_key(), other) for other in others)
-    chain = [_certificate(_NODE, own_key.public_key(), authority_key, hosts), *vouched]
+    cross_signed = (_certificate(_AUTHORITY, authority_key.public_key(), other) for other in others)
+    chain = [_certificate(_NODE, own_key.public_key(), authority_key, hosts), *cross_signed]
     key = own_key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     return key + b"".join(each.public_bytes(Encoding.PEM) for each in chain)
 
@@ -150,7 +150,7 @@ def _name_of(host: str) -> x509.GeneralName:
 def _context(protocol: int, trusted: bytes, chain: bytes) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    context.check_hostname = False  # who has the secret is a node, wherever it is
+    context.check_hostname = False  # the secret alone authenticates a node, at any address
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(cadata=trusted)
     _load_chain(context, chain)
@@ -158,7 +158,7 @@ def _context(protocol: int, trusted: bytes, chain: bytes) -> ssl.SSLContext:
 
 
 def _load_chain(context: ssl.SSLContext, chain: bytes) -> None:
-    """Hand over key and certificate, for which `ssl` wants a file: one in memory, so that no drive ever holds the key."""
+    """Load the key and certificate through an in-memory file. `ssl` requires a path, and the key must not reach a drive."""
     descriptor = machine.shared_memory(len(chain))
     try:
         os.pwrite(descriptor, chain, 0)

@@ -35,9 +35,9 @@ __all__ = [
 ]
 
 RPC_BYTES_MAX: Final = 1 << 20
-"""A larger frame would keep heartbeats waiting: what is large goes over bulk connections."""
+"""The largest RPC frame. Larger messages would delay heartbeats, so they use bulk connections."""
 CONNECT_S: Final = 2.0
-"""One lost packet is sent again after a second."""
+"""The TCP connect timeout. It allows for one retransmitted SYN, which takes a second."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,9 +51,9 @@ class Dialed:
 
 @asynccontextmanager
 async def dial(address: str, local: LocalNode) -> AsyncIterator[Dialed]:
-    """Open an RPC connection for the length of the block.
+    """Open an RPC connection for the duration of the `async with` block.
 
-    Raises `OSError` (`TimeoutError` is one), or `NodeRefused` if an operator must act first.
+    Raises `OSError`, which includes `TimeoutError`, or `NodeRefused` if an operator must act first.
     """
     stream: FrameStream | None = None
     try:
@@ -65,7 +65,7 @@ async def dial(address: str, local: LocalNode) -> AsyncIterator[Dialed]:
             remote = await read_handshake(reader)
         reading = ClockReading(sent_at, local.clock.now(), remote.clock)
         local.judge(remote, reading)
-        connection = FramedConnection(stream, address, _refuse, TransportLimits())
+        connection = FramedConnection(stream, address, _reject_request, TransportLimits())
         serving = asyncio.get_running_loop().create_task(connection.run())
         try:
             yield Dialed(connection, remote, reading)
@@ -78,7 +78,7 @@ async def dial(address: str, local: LocalNode) -> AsyncIterator[Dialed]:
 
 
 async def read_handshake(reader: asyncio.StreamReader) -> Handshake:
-    """Read one handshake. Raises `OSError` where none comes."""
+    """Read one handshake. Raises `OSError` if it is missing or malformed."""
     try:
         length = length_of(await reader.readexactly(LENGTH_BYTES))
         return decode_handshake(await reader.readexactly(length))
@@ -103,5 +103,5 @@ async def _open(address: str, local: LocalNode) -> Streams:
     raise local.stranger(address)
 
 
-async def _refuse(method: str, _body: bytes) -> bytes:
+async def _reject_request(method: str, _body: bytes) -> bytes:
     raise InvariantError(f"{method}: unexpected request on an outgoing connection")

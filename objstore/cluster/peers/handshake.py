@@ -44,91 +44,91 @@ __all__ = [
 ]
 
 PROTOCOLS: Final = (1, 1)
-"""The oldest and the newest protocol between nodes that this version speaks."""
-_WORD: Final = b"objpeer"
+"""The oldest and the newest version of the peer protocol that this release supports."""
+_MAGIC: Final = b"objpeer"
 _SECRET_ID_BYTES: Final = 8
-OPENING_BYTES: Final = len(_WORD) + 1 + _SECRET_ID_BYTES
+OPENING_BYTES: Final = len(_MAGIC) + 1 + _SECRET_ID_BYTES
 NAME_FOR_TLS: Final = "objstore"
-"""`ssl` wants one; nobody verifies it."""
+"""A placeholder server name. `ssl` requires one, but it is not verified."""
 HANDSHAKE_BYTES_MAX: Final = 64 * 1024
 LENGTH_BYTES: Final = 4
 CLOCK_ALARM_MS: Final = 1_000
-"""Clocks that differ by more make wrong dates, and are told."""
-_CLOCK_REFUSED_MS: Final = 60_000
-"""From here on signed requests and the ages of data go wrong: such a node does not join."""
+"""Clock skew above this is reported, because it makes timestamps wrong."""
+_CLOCK_SKEW_MAX_MS: Final = 60_000
+"""A node with this much clock skew cannot join, because signature expiry and object ages would be wrong."""
 
 
 class Kind(Enum):
-    """What a connection is for."""
+    """The type of a peer connection."""
 
     TALK = b"t"
-    """Many small requests at the same time: frames."""
+    """Many small concurrent requests, as frames."""
     BULK = b"b"
-    """One request after the other, with many bytes."""
+    """One request at a time, with a large payload."""
 
 
 def opening(kind: Kind, secret_id: bytes) -> bytes:
-    """Return what a caller says in the clear."""
-    return _WORD + kind.value + secret_id
+    """Return the plaintext preamble that the dialing node sends before TLS."""
+    return _MAGIC + kind.value + secret_id
 
 
 def read_opening(data: bytes) -> tuple[Kind, bytes]:
-    """Return the kind of a connection, and which secret is meant. Raises `CorruptRecord` for what no node says."""
+    """Decode the preamble into the connection type and secret ID. Raises `CorruptRecord` if the sender is not a node."""
     try:
-        kind = Kind(data[len(_WORD) : len(_WORD) + 1])
+        kind = Kind(data[len(_MAGIC) : len(_MAGIC) + 1])
     except ValueError:
         kind = None
-    if kind is None or not data.startswith(_WORD) or len(data) != OPENING_BYTES:
+    if kind is None or not data.startswith(_MAGIC) or len(data) != OPENING_BYTES:
         raise CorruptRecord("the peer is not an objstore node")
     return kind, data[-_SECRET_ID_BYTES:]
 
 
 class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Who speaks. New fields have a default; none is ever given another meaning."""
+    """A node's identity, exchanged on every connection. New fields need a default, and existing ones never change meaning."""
 
     protocol_min: int = PROTOCOLS[0]
     protocol_max: int = PROTOCOLS[1]
     level: int = 1
-    """Of features that all nodes of a cluster must have before one uses them."""
+    """The highest cluster feature level that the node supports."""
     node_id: str = ""
-    """Empty for somebody who only asks, such as a command."""
+    """Empty for a client that is not a node, such as the command line."""
     session: int = 0
-    """One life of the node: another number means that it was started again."""
+    """Identifies one run of the node's process. It changes at every restart."""
     connection: int = 0
-    """Talk connections of one session are numbered: a lower number that comes late means nothing."""
+    """The connection's sequence number within the session. A late connection with a lower number is ignored."""
     clock: Instant = Instant(0)
     address: str = ""
-    """Where the node listens for others, as the list of all nodes names it."""
+    """The node's peer address, as it appears in the node list."""
     zone: str = ""
     version: str = ""
-    """Of the program."""
+    """The node's objstore version."""
     nodes: tuple[str, ...] = ()
-    """The founders in its `--join` list. Empty once it knows a cluster, so that older nodes find no difference to theirs."""
+    """The founders in the node's `--join` list. Empty once it knows a cluster, so that older nodes see no mismatch."""
     objection: str = ""
-    """Why the node that was called does not go on."""
+    """The reason why the called node rejects the connection, or empty."""
     expels: bool = False
     """The objection is that `cluster recover` declared the caller lost, so the caller must stop."""
     cluster: str = ""
-    """The ID of its cluster; empty if it has none yet. Older nodes do not send it."""
+    """The node's cluster ID, or empty if it has none yet. Older nodes do not send it."""
 
     @property
     def name(self) -> str:
-        """What people know it by."""
+        """The sender's name in error messages."""
         return self.address or "a command"
 
     def is_after(self, other: Handshake) -> bool:
-        """Tell whether a node said this later than the other one, in the same life."""
+        """Return whether this handshake is later than `other` within the same session."""
         return self.session == other.session and self.connection > other.connection
 
 
-def encode_handshake(greeting: Handshake) -> bytes:
-    """Return the bytes of a greeting, with their length in front."""
-    content = msgspec.msgpack.encode(greeting)
+def encode_handshake(handshake: Handshake) -> bytes:
+    """Encode a handshake with its length prefix."""
+    content = msgspec.msgpack.encode(handshake)
     return len(content).to_bytes(LENGTH_BYTES, "big") + content
 
 
 def length_of(prefix: bytes) -> int:
-    """Return how many bytes of a greeting follow. Raises `CorruptRecord`."""
+    """Decode the length prefix of a handshake. Raises `CorruptRecord`."""
     length = int.from_bytes(prefix, "big")
     if not 0 < length <= HANDSHAKE_BYTES_MAX:
         raise CorruptRecord("the handshake has an invalid length", size=length)
@@ -136,7 +136,7 @@ def length_of(prefix: bytes) -> int:
 
 
 def decode_handshake(content: bytes) -> Handshake:
-    """Read what follows the length. Raises `CorruptRecord`."""
+    """Decode a handshake without its length prefix. Raises `CorruptRecord`."""
     try:
         return msgspec.msgpack.decode(content, type=Handshake)
     except msgspec.DecodeError as error:
@@ -147,7 +147,7 @@ def objection(own: Handshake, other: Handshake) -> str:
     """Return why two nodes must not connect, with the remedy, or an empty string."""
     newest = min(own.protocol_max, other.protocol_max)
     if newest < max(own.protocol_min, other.protocol_min):
-        older = min(own, other, key=lambda greeting: greeting.protocol_max)
+        older = min(own, other, key=lambda handshake: handshake.protocol_max)
         return (
             f"{_protocols(own)}, {_protocols(other)}: upgrade {older.name}, one release at a time"
         )
@@ -177,27 +177,27 @@ def lists_differ(own: Handshake, other: Handshake) -> str:
     )
 
 
-def _protocols(greeting: Handshake) -> str:
-    spoken = sorted({greeting.protocol_min, greeting.protocol_max})
-    return f"{greeting.name} (objstore {greeting.version}) supports protocol {' to '.join(map(str, spoken))}"
+def _protocols(handshake: Handshake) -> str:
+    versions = sorted({handshake.protocol_min, handshake.protocol_max})
+    return f"{handshake.name} (objstore {handshake.version}) supports protocol {' to '.join(map(str, versions))}"
 
 
 @dataclass(frozen=True, slots=True)
 class ClockReading:
-    """The clock of another node, read by asking: its answer was made between two moments here."""
+    """A reading of a peer's clock, with the local times at which the request was sent and the response arrived."""
 
-    asked: Instant
-    answered: Instant
+    sent_at: Instant
+    received_at: Instant
     theirs: Instant
 
     @property
     def ahead_ms(self) -> int:
-        """How far the other clock is ahead at least, below zero for behind; 0 where the wait may explain all of it."""
-        return max(self.theirs - self.answered, 0) + min(self.theirs - self.asked, 0)
+        """A lower bound on how far the peer's clock is ahead; negative if it is behind. 0 if the round trip explains the skew."""
+        return max(self.theirs - self.received_at, 0) + min(self.theirs - self.sent_at, 0)
 
     def objection(self, own: Handshake, other: Handshake) -> str:
-        """Say that two clocks are too far apart for one cluster."""
-        if abs(self.ahead_ms) < _CLOCK_REFUSED_MS:
+        """Return an error message if the clock skew is too large for one cluster, or an empty string."""
+        if abs(self.ahead_ms) < _CLOCK_SKEW_MAX_MS:
             return ""
         how = "ahead of" if self.ahead_ms > 0 else "behind"
         return (

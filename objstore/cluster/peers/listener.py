@@ -41,15 +41,15 @@ __all__ = ["PeerListener", "TakeBulk"]
 TakeBulk = Callable[[socket.socket, Credentials], Awaitable[None]]
 """Serves a bulk connection from its handshake to its end."""
 
-_STRANGERS_MAX: Final = 64
-_FULL_S: Final = 0.1
-"""How long to wait when the process has no descriptor left."""
+_UNAUTHENTICATED_MAX: Final = 64
+_ACCEPT_RETRY_S: Final = 0.1
+"""The delay before accepting again after an error, such as running out of file descriptors."""
 
 _log = structlog.get_logger("objstore.peers")
 
 
 class PeerListener:
-    """Listens for other nodes for as long as `run` runs."""
+    """Accepts connections from other nodes while `run` is running."""
 
     def __init__(
         self,
@@ -62,22 +62,22 @@ class PeerListener:
         self._local = local
         self._router = router
         self._take_bulk = take_bulk
-        self._strangers = asyncio.Semaphore(_STRANGERS_MAX)
-        self._guests: dict[str, dict[asyncio.Task[None], Handshake]] = {}
+        self._unauthenticated = asyncio.Semaphore(_UNAUTHENTICATED_MAX)
+        self._connections: dict[str, dict[asyncio.Task[None], Handshake]] = {}
         self.on_call: Callable[[Handshake], None] = lambda _handshake: None
-        """Told of each node that was let in."""
+        """Called with the handshake of each accepted RPC connection."""
 
     def callers(self) -> list[Handshake]:
         """Return the handshakes of the nodes that have an RPC connection to this one."""
         return [
             handshake
-            for node_id, guests in self._guests.items()
+            for node_id, connections in self._connections.items()
             if node_id
-            for handshake in guests.values()
+            for handshake in connections.values()
         ]
 
     async def run(self) -> None:
-        """Let others in until cancelled."""
+        """Accept connections until cancelled."""
         async with asyncio.TaskGroup() as group:
             for listening in self._listening:
                 group.create_task(self._accept(listening, group))
@@ -86,19 +86,19 @@ class PeerListener:
         loop = asyncio.get_running_loop()
         listening.setblocking(False)
         while True:
-            await self._strangers.acquire()
+            await self._unauthenticated.acquire()
             try:
                 connected, address = await loop.sock_accept(listening)
             except OSError as error:
-                self._strangers.release()
+                self._unauthenticated.release()
                 _log.warning("peer_not_accepted", cause=str(error))
-                await asyncio.sleep(_FULL_S)
+                await asyncio.sleep(_ACCEPT_RETRY_S)
                 continue
             group.create_task(self._serve(connected, str(address[0])))
 
     async def _serve(self, connected: socket.socket, caller: str) -> None:
         try:
-            guest = await self._let_in(connected, caller)
+            accepted = await self._authenticate(connected, caller)
         except (OSError, CorruptRecord) as error:
             _log.info("peer_not_let_in", caller=caller, cause=str(error) or repr(error))
             return
@@ -106,25 +106,28 @@ class PeerListener:
             _log.exception("peer_not_let_in", caller=caller)
             return
         finally:
-            self._strangers.release()
-        if guest is not None:
-            stream, handshake = guest
+            self._unauthenticated.release()
+        if accepted is not None:
+            stream, handshake = accepted
             try:
                 await self._serve_rpc(stream, handshake)
             finally:
                 await stream.end()
 
-    async def _let_in(
+    async def _authenticate(
         self, connected: socket.socket, caller: str
     ) -> tuple[FrameStream, Handshake] | None:
-        """See who it is; None for a bulk connection, which somebody else serves from here on."""
+        """Authenticate a connection and exchange handshakes.
+
+        Return None for a bulk connection, which is handed to `take_bulk`.
+        """
         try:
             async with asyncio.timeout(HANDSHAKE_S):
-                kind, credentials = await self._read_opening(connected, caller)
+                kind, credentials = await self._read_preamble(connected, caller)
             if kind is Kind.BULK:
                 await self._take_bulk(connected, credentials)
                 return None
-            reader, writer = await _secure(connected, credentials)
+            reader, writer = await _start_tls(connected, credentials)
         except BaseException:
             connected.close()
             raise
@@ -142,7 +145,7 @@ class PeerListener:
             raise ConnectionRefusedError(response.objection)
         return stream, handshake
 
-    async def _read_opening(
+    async def _read_preamble(
         self, connected: socket.socket, caller: str
     ) -> tuple[Kind, Credentials]:
         loop = asyncio.get_running_loop()
@@ -152,21 +155,23 @@ class PeerListener:
             if not piece:
                 raise ConnectionResetError("the peer closed the connection before the handshake")
             data += piece
-        kind, wanted = read_opening(data)
+        kind, secret_id = read_opening(data)
         for credentials in self._local.credentials:
-            if credentials.secret_id == wanted:
+            if credentials.secret_id == secret_id:
                 return kind, credentials
         _log.info("peer_has_another_secret", caller=caller)
-        return kind, self._local.credentials[0]  # TLS tells the caller, too
+        return kind, self._local.credentials[
+            0
+        ]  # the TLS handshake then fails, which informs the caller
 
     async def _serve_rpc(self, stream: FrameStream, handshake: Handshake) -> None:
         """Serve one node until its connection ends, or it opens another one."""
-        guests = self._guests.setdefault(handshake.node_id, {})
-        earlier = tuple(guests) if handshake.node_id else ()
-        if any(guests[task].is_after(handshake) for task in earlier):
+        connections = self._connections.setdefault(handshake.node_id, {})
+        earlier = tuple(connections) if handshake.node_id else ()
+        if any(connections[task].is_after(handshake) for task in earlier):
             return
         this_task = cast("asyncio.Task[None]", asyncio.current_task())
-        guests[this_task] = handshake
+        connections[this_task] = handshake
         try:
             for task in earlier:
                 task.cancel()
@@ -177,9 +182,9 @@ class PeerListener:
             handle = partial(self._handle, handshake.node_id, this_task)
             await FramedConnection(stream, handshake.name, handle, limits).run()
         finally:
-            del guests[this_task]
-            if not guests:
-                self._guests.pop(handshake.node_id, None)
+            del connections[this_task]
+            if not connections:
+                self._connections.pop(handshake.node_id, None)
 
     def _handle(
         self, node_id: str, connection: asyncio.Task[None], method: str, body: bytes
@@ -191,7 +196,7 @@ class PeerListener:
         return self._router.handle(method, body)
 
 
-async def _secure(
+async def _start_tls(
     connected: socket.socket, credentials: Credentials
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     loop = asyncio.get_running_loop()

@@ -19,68 +19,65 @@ from objstore.model.names import NodeId
 
 __all__ = ["LivenessMonitor"]
 
-_LOOK_S: Final = 0.2
-"""How often at least the own lateness is measured: a process that stood still must know it before it judges."""
+_POLL_S: Final = 0.2
+"""The longest interval between measurements of event loop lag. A paused process must notice that before it suspects peers."""
 
 _log = structlog.get_logger("objstore.peers")
 
 
 class LivenessMonitor:
-    """What this node thinks of the others, for as long as `run` runs."""
+    """Tracks the health of this node's peers while `run` is running."""
 
     def __init__(self, clock: Clock, settings: DetectorSettings) -> None:
         self._clock = clock
         self._detector = FailureDetector(settings)
-        self._news = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self.on_change: Callable[[Transition], None] = lambda _transition: None
-        """Told of every change of mind."""
+        """Called for every change in a peer's health."""
 
     def add(self, node: NodeId) -> None:
-        """Begin to watch a node."""
         self._detector.add(node, self._now())
 
     def remove(self, node: NodeId) -> None:
-        """Stop watching a node."""
         self._detector.remove(node)
 
     def health(self, node: NodeId) -> Health:
-        """Return what is thought of a node."""
         return self._detector.health(node)
 
     def heard(self, node: NodeId, round_trip_ms: float | None = None) -> None:
-        """Take note of an answer."""
+        """Record a response from a node as a heartbeat."""
         for transition in self._detector.heartbeat(node, self._now(), round_trip_ms):
-            self._tell(transition)
+            self._report(transition)
 
     def refused(self, node: NodeId) -> None:
-        """Take note that nobody listens where a node should be."""
+        """Record that a node refused a connection."""
         self._detector.connection_refused(node, self._now())
-        self._news.set()
+        self._wakeup.set()
 
     async def run(self) -> None:
-        """Come to verdicts until cancelled. They are made here alone, where lateness has been noticed before."""
+        """Run the detector's timers until cancelled. Peers are downgraded only here, after the event loop lag was measured."""
         while True:
-            self._news.clear()
+            self._wakeup.clear()
             planned = self._clock.monotonic_s() + self._pause_s()
             try:
                 async with asyncio.timeout(self._pause_s()):
-                    await self._news.wait()
+                    await self._wakeup.wait()
             except TimeoutError:
                 pass
-            late_ms = (self._clock.monotonic_s() - planned) * 1000
-            self._detector.loop_lag(self._now(), max(0.0, late_ms))
+            lag_ms = (self._clock.monotonic_s() - planned) * 1000
+            self._detector.loop_lag(self._now(), max(0.0, lag_ms))
             for transition in self._detector.handle_timer(self._now()):
-                self._tell(transition)
+                self._report(transition)
 
     def _pause_s(self) -> float:
         deadline = self._detector.next_deadline()
         if deadline is None:
-            return _LOOK_S
-        return min(max((deadline - self._now()) / 1000, 0.001), _LOOK_S)
+            return _POLL_S
+        return min(max((deadline - self._now()) / 1000, 0.001), _POLL_S)
 
-    def _tell(self, transition: Transition) -> None:
-        tell = _log.info if transition.after is Health.ALIVE else _log.warning
-        tell(
+    def _report(self, transition: Transition) -> None:
+        log = _log.info if transition.after is Health.ALIVE else _log.warning
+        log(
             f"node_{transition.after.name.lower()}",
             node=transition.peer,
             reason=transition.reason.name.lower(),

@@ -15,18 +15,18 @@ from objstore.model.instant import Clock
 __all__ = ["DIFFERENT_SECRETS", "LocalNode", "NodeRefused", "Route"]
 
 DIFFERENT_SECRETS = "have different cluster secrets"
-"""Part of the refusal that `LocalNode.stranger` returns. It does not say which of the two nodes is misconfigured."""
+"""Part of the error message of `LocalNode.stranger`. It does not say which of the two nodes is misconfigured."""
 
 Route = Callable[[str], str]
-"""Returns where a node of the list is reached from here: the same address, unless something stands in between."""
+"""Maps a node's peer address to the address to dial. The two differ only if a proxy is in between."""
 
 
 class NodeRefused(Exception):
-    """Two nodes must not talk until somebody does what the text says."""
+    """A peer handshake was rejected, and an operator must fix the cause that the message names."""
 
-    def __init__(self, why: str, *, is_copy: bool = False, is_expelled: bool = False) -> None:
-        """Take the text; `is_copy` says that one of the two has the other's drives a second time."""
-        super().__init__(why)
+    def __init__(self, reason: str, *, is_copy: bool = False, is_expelled: bool = False) -> None:
+        """`is_copy` means that one of the two nodes runs on a clone of the other's drives."""
+        super().__init__(reason)
         self.is_copy = is_copy
         self.is_expelled = is_expelled
 
@@ -64,20 +64,20 @@ class LocalNode:
         )
 
     def endpoint(self, address: str) -> tuple[str, int]:
-        """Return host and port at which to call a node."""
+        """Return the host and port to dial for a peer address."""
         host, _, port = self.route(address).rpartition(":")
         return host.strip("[]"), int(port)
 
     def judge(self, remote: Handshake, reading: ClockReading) -> None:
-        """Raise `NodeRefused` when the two must not go on, whoever of them says so."""
-        why = remote.objection or self._objection(remote)
-        if why := why or reading.objection(self.about, remote):
+        """Validate a peer's handshake response. Raises `NodeRefused` if either side objects to the connection."""
+        reason = remote.objection or self._objection(remote)
+        if reason := reason or reading.objection(self.about, remote):
             is_copy = self.about.node_id == remote.node_id != ""
             is_copy = is_copy and self.about.session != remote.session
-            raise NodeRefused(why, is_copy=is_copy, is_expelled=remote.expels)
+            raise NodeRefused(reason, is_copy=is_copy, is_expelled=remote.expels)
 
     def stranger(self, address: str) -> NodeRefused:
-        """Return what to raise for a node that none of the own secrets opens."""
+        """Return the error for a node that shares no cluster secret with this one."""
         return NodeRefused(
             f"{address} and {self.about.name} have different cluster secrets: copy "
             "the cluster_secret_file from one to the other"

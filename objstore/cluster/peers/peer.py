@@ -28,11 +28,11 @@ __all__ = ["BEAT", "Beat", "NodeView", "Peer", "explain"]
 
 _BEAT_S: Final = 0.5
 _SILENT_S: Final = 10.0
-"""A connection on which nothing is answered for so long is given up: a new one may find another way."""
+"""A connection with no heartbeat response for this long is closed, because a new one may take another route."""
 _PAUSE_FIRST_S: Final = 0.1
 _PAUSE_MAX_S: Final = 1.0
-_REFUSED_PAUSE_S: Final = 2.0
-"""Somebody has to do something first."""
+_REJECTED_PAUSE_S: Final = 2.0
+"""The redial delay after a rejected handshake. It is longer because an operator has to fix the cause."""
 
 _log = structlog.get_logger("objstore.peers")
 
@@ -42,25 +42,25 @@ class Beat(msgspec.Struct, frozen=True, omit_defaults=True):
 
     clock: Instant
     control_position: tuple[int, ...] = ()
-    """How far the node's control-store mirror is. Older nodes do not report it."""
+    """The position of the node's control store mirror. Older nodes do not report it."""
 
 
 BEAT: Final = Method[None, Beat]("beat", _SILENT_S)
 
 
 class NodeView(msgspec.Struct, frozen=True, kw_only=True):
-    """What one node knows of another, or of itself."""
+    """The status of one node, as the reporting node sees it."""
 
     address: str
     state: str
-    """`self`, `alive`, `suspect`, `down`, `out`, `refused`, or `unreached` where it was never heard."""
+    """`self`, `alive`, `suspect`, `down`, `out`, `refused`, or `unreached` if it has never responded."""
     node_id: str = ""
     zone: str = ""
     version: str = ""
     clock_ahead_ms: int = 0
-    """Against the node that says it; 0 where the time of the answer explains it."""
+    """Clock skew relative to the reporting node. 0 if the round-trip time explains the difference."""
     problem: str = ""
-    """What somebody should do something about."""
+    """A problem that needs an operator's attention, or empty."""
 
 
 class Peer:
@@ -71,28 +71,28 @@ class Peer:
     ) -> None:
         self.address = address
         self.tried = asyncio.Event()
-        """Set when the first call has had its outcome."""
+        """Set when the first connection attempt has succeeded or failed."""
         self.refusal = ""
-        """Why the two do not talk; empty where they do, or where nobody answers."""
+        """Why the handshake was rejected. Empty if the peer is connected or unreachable."""
         self.is_copy = False
-        """Whether it is refused because one of the two has a copy of the other's drives."""
+        """Whether the handshake was rejected because one node runs on a clone of the other's drives."""
         self.expels = False
-        """Whether it refuses this node because `cluster recover` declared this node lost."""
+        """Whether the peer rejects this node because `cluster recover` declared this node lost."""
         self.control_position: tuple[int, ...] = ()
-        """From its last heartbeat."""
+        """The position of the peer's control store mirror, from its last heartbeat."""
         self._local = local
-        self._watch = watch
+        self._liveness = watch
         self._handshake: Handshake | None = None
         self._connection: FramedConnection | None = None
         self._problem = ""
         self._ahead_ms = 0
         self._is_dropped = False
-        self._called = asyncio.Event()
+        self._redial = asyncio.Event()
         self._bulk = BulkPool(address, local, take, expected=lambda: self.node_id)
 
     @property
     def node_id(self) -> NodeId:
-        """The id that it said last; empty before."""
+        """The node ID in the peer's last handshake, or empty before the first."""
         return NodeId("" if self._handshake is None else self._handshake.node_id)
 
     @property
@@ -102,7 +102,7 @@ class Peer:
 
     @property
     def objection(self) -> str:
-        """Why a node that starts should not go on: a refusal, or another list of nodes."""
+        """Why this node should not start: a rejected handshake, or a conflicting `--join` list. Empty if there is no reason."""
         if self.refusal or self._handshake is None:
             return self.refusal
         return lists_differ(self._local.about, self._handshake)
@@ -113,7 +113,7 @@ class Peer:
         return self._connection is not None
 
     def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> Awaitable[bytes]:
-        """See `Client`. Also raises `Unavailable` while there is no connection."""
+        """Send an RPC request. Raises `Unavailable` immediately if the peer is not connected."""
         if self._connection is None:
             raise Unavailable("not connected; nothing was sent", peer=self.address)
         return self._connection.call(method, body, deadline_s=deadline_s)
@@ -121,17 +121,17 @@ class Peer:
     def exchange(
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> Awaitable[BulkResponse]:
-        """Send or fetch many bytes; see `BulkPool`."""
+        """Send a request with a large payload or response over a bulk connection."""
         return self._bulk.exchange(method, body, payload, deadline_s=deadline_s)
 
     def has_called(self) -> None:
-        """Take note that the node is there, so that it need not be waited for."""
-        self._called.set()
+        """Record that the peer has connected to this node, so that it is redialed without delay."""
+        self._redial.set()
 
     def view(self) -> NodeView:
-        """Return what is known of it."""
+        """Return the peer's status."""
         handshake = self._handshake or Handshake()
-        state = self._watch.health(self.node_id).name.lower() if self._handshake else "unreached"
+        state = self._liveness.health(self.node_id).name.lower() if self._handshake else "unreached"
         if self.refusal:
             state = "refused"
         return NodeView(
@@ -147,7 +147,7 @@ class Peer:
     def drop(self) -> None:
         """Disconnect permanently, which ends `keep`."""
         self._is_dropped = True
-        self._called.set()
+        self._redial.set()
         if self._connection is not None:
             self._connection.close()
 
@@ -156,51 +156,51 @@ class Peer:
         pause_s = _PAUSE_FIRST_S
         try:
             while not self._is_dropped:
-                self._called.clear()
+                self._redial.clear()
                 try:
                     async with dial(self.address, self._local) as dialed:
                         pause_s = 0.0
-                        await self._listen(dialed)
+                        await self._send_heartbeats(dialed)
                 except NodeRefused as refusal:
                     self.is_copy, self.expels = refusal.is_copy, refusal.is_expelled
-                    self._refuse(str(refusal))
+                    self._on_rejected(str(refusal))
                 except (OSError, ObjstoreError) as error:
-                    self._miss(error)
+                    self._on_dial_failed(error)
                 finally:
                     self._connection = None
                     self.tried.set()
-                await self._pause(_REFUSED_PAUSE_S if self.refusal else pause_s)
+                await self._pause(_REJECTED_PAUSE_S if self.refusal else pause_s)
                 pause_s = min(max(2 * pause_s, _PAUSE_FIRST_S), _PAUSE_MAX_S)
         finally:
             self.tried.set()
             await self._bulk.close()
 
     async def _pause(self, pause_s: float) -> None:
-        """Wait, or until it calls itself."""
+        """Sleep before redialing, but wake early if the peer connects to this node."""
         try:
-            async with asyncio.timeout(pause_s * random.uniform(0.8, 1.2)):  # noqa: S311 - not all at once
-                await self._called.wait()
+            async with asyncio.timeout(pause_s * random.uniform(0.8, 1.2)):  # noqa: S311 - jitter
+                await self._redial.wait()
         except TimeoutError:
             return
 
-    # --- what comes of calling it
+    # --- connection events
 
-    async def _listen(self, dialed: Dialed) -> None:
+    async def _send_heartbeats(self, dialed: Dialed) -> None:
         """Send heartbeats until the connection ends. Raises `Unavailable` if one gets no response."""
         if self._is_dropped:
             return
-        self._meet(dialed.handshake)
+        self._on_connected(dialed.handshake)
         self._read_clock(dialed.reading)
         connection = self._connection = dialed.connection
         self.tried.set()
         clock = self._local.clock
         while not connection.closed.is_set():
-            sent_at, begun_s = clock.now(), clock.monotonic_s()
+            sent_at, started_s = clock.now(), clock.monotonic_s()
             beat = await BEAT.call(connection, None)
-            took_s = clock.monotonic_s() - begun_s
+            took_s = clock.monotonic_s() - started_s
             # The peer at this node's former address may have removed it from the monitor.
-            self._watch.add(self.node_id)
-            self._watch.heard(self.node_id, took_s * 1000)
+            self._liveness.add(self.node_id)
+            self._liveness.heard(self.node_id, took_s * 1000)
             self.control_position = beat.control_position
             self._read_clock(ClockReading(sent_at, clock.now(), beat.clock))
             try:
@@ -209,13 +209,13 @@ class Peer:
             except TimeoutError:
                 continue
 
-    def _meet(self, handshake: Handshake) -> None:
+    def _on_connected(self, handshake: Handshake) -> None:
         if self.node_id != handshake.node_id:
-            self._watch.remove(self.node_id)
-            self._watch.add(NodeId(handshake.node_id))
+            self._liveness.remove(self.node_id)
+            self._liveness.add(NodeId(handshake.node_id))
         self._handshake = handshake
         self.refusal = self._problem = ""
-        self._watch.heard(self.node_id)
+        self._liveness.heard(self.node_id)
         _log.info("node_connected", address=self.address, node=self.node_id)
         if self.objection:
             _log.warning("node_has_another_list", address=self.address, cause=self.objection)
@@ -226,14 +226,14 @@ class Peer:
         if is_new:
             _log.warning("node_clock_differs", address=self.address, ahead_ms=reading.ahead_ms)
 
-    def _refuse(self, why: str) -> None:
-        if why != self.refusal:
-            _log.error("node_refused", address=self.address, cause=why)
-        self.refusal = why
+    def _on_rejected(self, reason: str) -> None:
+        if reason != self.refusal:
+            _log.error("node_refused", address=self.address, cause=reason)
+        self.refusal = reason
 
-    def _miss(self, error: Exception) -> None:
+    def _on_dial_failed(self, error: Exception) -> None:
         if isinstance(error, ConnectionRefusedError):
-            self._watch.refused(self.node_id)
+            self._liveness.refused(self.node_id)
         self.refusal = ""
         self._problem = explain(error)
 

@@ -30,9 +30,9 @@ __all__ = ["DISCOVER", "VIEWS", "Peers"]
 VIEWS: Final = Method[None, list[NodeView]]("nodes", 10.0)
 """Returns a node's `Peers.views`."""
 DISCOVER: Final = Method[None, Report]("cluster.discover", 5.0)
-"""Returns what a node knows about the members or the founders of the cluster."""
+"""Returns the cluster's members as the node knows them, or the nodes that will bootstrap it."""
 
-_USUAL: Final = DetectorSettings()
+_DEFAULT_DETECTOR: Final = DetectorSettings()
 _log = structlog.get_logger("objstore.peers")
 
 
@@ -46,7 +46,7 @@ class Peers:
         self,
         local: LocalNode,
         listening: Sequence[socket.socket],
-        detector: DetectorSettings = _USUAL,
+        detector: DetectorSettings = _DEFAULT_DETECTOR,
         take: TakeBuffer = fresh_buffer,
         roster: Roster | None = None,
     ) -> None:
@@ -69,14 +69,14 @@ class Peers:
         self.addresses: Sequence[str] = ()
         """The addresses of all nodes, including this one. Replaced on each change."""
         self.surveyed: Mapping[str, str] = {}
-        """The addresses that the seeds announced in the last survey, by node ID."""
+        """The addresses that the seeds announced in the last discovery round, by node ID."""
         self.control_position: Callable[[], tuple[int, ...]] = tuple
         """Returns what heartbeats report about the local control-store mirror."""
         self.expelled = local.expelled
-        """See `LocalNode`. Adding a node ID also ends that node's open connections."""
+        """The IDs of the nodes that were declared lost. Adding one also ends that node's open connections."""
         self.callers: Callable[[], Sequence[Handshake]] = tuple
         """Returns the handshakes of the nodes that are connected to the listener."""
-        self._take = take
+        self._allocate = take
         self._listening = listening
         self._added: asyncio.Queue[Peer] = asyncio.Queue()
         self._stack = AsyncExitStack()
@@ -127,7 +127,7 @@ class Peers:
                 self.watch.remove(peer.node_id)
 
     def _add(self, address: str) -> Peer:
-        peer = Peer(address, self.local, self.watch, self._take)
+        peer = Peer(address, self.local, self.watch, self._allocate)
         self._added.put_nowait(peer)
         return peer
 
@@ -147,8 +147,8 @@ class Peers:
     async def first_contact(self, retry_timeout_s: float) -> tuple[str, ...]:
         """Wait until every peer was dialed once, or until the timeout. Return the reasons why this node must not start.
 
-        One peer that accepts this node is enough, and an offline peer does not object. A copy of a running node is always
-        refused, because both would vote under one ID.
+        One peer that accepts this node is enough, and an offline peer does not object. A clone of a running node is always
+        rejected, because both would vote under one ID.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(retry_timeout_s):
@@ -163,11 +163,11 @@ class Peers:
         return tuple(peer.objection for peer in self.others if peer.objection)
 
     async def _run(self) -> None:
-        service = BulkService(self.local, self.router, self._take)
+        service = BulkService(self.local, self.router, self._allocate)
         try:
             async with asyncio.TaskGroup() as group:
                 listener = PeerListener(self._listening, self.local, self.router, service.take)
-                listener.on_call, self.callers = self._note_call, listener.callers
+                listener.on_call, self.callers = self._on_incoming, listener.callers
                 group.create_task(listener.run())
                 group.create_task(self.watch.run())
                 while True:
@@ -179,7 +179,7 @@ class Peers:
         finally:
             await service.close()
 
-    def _note_call(self, handshake: Handshake) -> None:
+    def _on_incoming(self, handshake: Handshake) -> None:
         self.refresh()
         for peer in self.others:
             if peer.address == handshake.address:

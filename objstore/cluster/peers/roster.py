@@ -1,17 +1,17 @@
 """The roster: which nodes belong to the cluster, and which nodes may bootstrap a new one. Pure.
 
 The members are the nodes whose record in the control store is not marked as removed. A node that has no records yet uses
-*provisional* addresses instead: the founders of a new cluster, or the members that a seed reported.
+*provisional* addresses instead: the *founders*, which bootstrap a new cluster, or the members that a seed reported.
 
-A node that finds its own address in `--join` takes that list as the founders. Any other node surveys its seeds. It joins if a
-seed belongs to a cluster. Otherwise it becomes a founder only if
+A node that finds its own address in `--join` takes that list as the founders. Any other node runs discovery against its seeds. It
+joins if a seed belongs to a cluster. Otherwise it becomes a founder only if
 
     * the seeds resolve to this node too, and every address responds, so no silent address can hide a cluster,
     * at least three of the responding nodes have directories, and
     * it has published the set of responding nodes, and each of them reports the same set.
 
-A node publishes one set at a time and never changes it after it became a founder. So two sets that contain each other, as when
-addresses are added to a DNS name one by one, cannot both be confirmed. The other nodes adopt the founders that were confirmed.
+A node publishes one set at a time and never changes it after it became a founder. So a set and its superset, as when addresses
+are added to a DNS name one by one, cannot both be confirmed. The other nodes adopt the founders that were confirmed.
 """
 
 from __future__ import annotations
@@ -27,25 +27,25 @@ from objstore.cluster.nodes import REMOVED, NodeRecord
 __all__ = ["FOUNDERS_MIN", "Report", "Roster", "Survey"]
 
 FOUNDERS_MIN: Final = 3
-"""The number of nodes with directories that bootstrap a cluster which `--join` does not list node by node."""
+"""The minimum number of nodes with directories to bootstrap a cluster, unless `--join` lists each node explicitly."""
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A node's response to a survey."""
+    """A node's response to a discovery request."""
 
     members: tuple[str, ...] = ()
     """The addresses of all members, if the node's own directories or control store show that a cluster exists."""
     founders: tuple[str, ...] = ()
     seen: tuple[str, ...] = ()
-    """The nodes that responded to its last complete survey, including itself."""
+    """The nodes that responded in this node's last complete discovery round, including itself."""
     has_directories: bool = False
 
 
 class Survey(NamedTuple):
-    """The result of calling every address of the seeds once."""
+    """The result of one discovery round, which calls every address of the seeds once."""
 
     reports: Mapping[str, Report]
-    """By peer address. Includes the surveying node if a seed resolves to it."""
+    """The responses by peer address, including this node's own if a seed resolves to it."""
     failures: Mapping[str, str]
     """The cause for each seed that did not resolve, and for each address that did not respond."""
 
@@ -102,7 +102,7 @@ class Roster:
         ]
 
     def report(self, addresses: Sequence[str]) -> Report:
-        """Return the response to another node's survey, given the current `addresses`."""
+        """Return the response to another node's discovery request, given the current `addresses`."""
         if self.has_cluster:
             return Report(members=tuple(addresses))
         return Report(
@@ -112,9 +112,9 @@ class Roster:
         )
 
     def learn(self, survey: Survey, *, is_isolated: bool = False) -> str:
-        """Update the roster from a survey. Return what this node waits for, or an empty string if it can continue.
+        """Update the roster from a discovery round. Return what this node waits for, or an empty string if it can continue.
 
-        Records take precedence unless the node `is_isolated`: all members may have been replaced while it was offline.
+        Node records take precedence unless the node `is_isolated`: all members may have been replaced while it was offline.
         """
         if not is_isolated and any(record.address for record in self.records):
             return ""

@@ -1,9 +1,9 @@
-"""The cluster secret, which authenticates a machine as a node of the cluster.
+"""The cluster secret, which authenticates a machine as a node of the cluster. Pure.
 
-    objstore-cluster-<64 hex digits: 32 random bytes><8 hex digits: beginning of their SHA-256>
+    objstore-cluster-<64 hex digits: 32 random bytes><8 hex digits: start of their SHA-256>
 
-A file holds one on a line; blank lines and those that begin with `#` mean nothing. While a secret is changed the file holds the
-old one and the new one: two nodes talk as soon as they have one in common. Pure, but for the random bytes of `new_secret`.
+A secret file has one secret per line. Blank lines and lines that start with `#` are ignored. During a rotation the file holds
+both the old and the new secret, and two nodes can connect if they have any secret in common.
 """
 
 from __future__ import annotations
@@ -16,28 +16,28 @@ from typing import Final
 __all__ = ["SECRETS_MAX", "ClusterSecret", "new_secret", "read_secrets"]
 
 SECRETS_MAX: Final = 4
-"""A node that calls another tries them one after the other."""
+"""The limit on secrets in a file, because a dialing node tries each in turn."""
 
 _SECRET_BYTES: Final = 32
-_SUM_BYTES: Final = 4
+_CHECKSUM_BYTES: Final = 4
 _PREFIX: Final = "objstore-cluster-"
 _DIGITS: Final = re.compile(r"[0-9a-f]*", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterSecret:
-    """32 bytes that all nodes of a cluster have and nobody else; they show in no `repr`."""
+    """The 32-byte secret that the nodes of a cluster share. `repr` does not show it."""
 
     value: bytes = field(repr=False)
 
     @property
     def text(self) -> str:
-        """The line of a file that says it."""
-        return f"{_PREFIX}{(self.value + _sum_of(self.value)).hex()}"
+        """The secret as a line of a secret file."""
+        return f"{_PREFIX}{(self.value + _checksum(self.value)).hex()}"
 
 
 def new_secret(entropy: bytes) -> ClusterSecret:
-    """Make a secret of 32 random bytes."""
+    """Create a secret from 32 random bytes."""
     if len(entropy) != _SECRET_BYTES:
         msg = f"a secret has {_SECRET_BYTES} bytes"
         raise ValueError(msg)
@@ -45,7 +45,7 @@ def new_secret(entropy: bytes) -> ClusterSecret:
 
 
 def read_secrets(text: str) -> tuple[ClusterSecret, ...]:
-    """Return the secrets of a file, the first line first. Raises ValueError that says what is wrong, and shows none."""
+    """Parse a secret file and return its secrets in order. Raises `ValueError` with a message that reveals no secret."""
     found: dict[ClusterSecret, int] = {}
     for number, line in enumerate(text.splitlines(), 1):
         content = line.strip()
@@ -65,17 +65,17 @@ def _read(content: str, where: str) -> ClusterSecret:
     if len(digits) == len(content) or _DIGITS.fullmatch(digits) is None:
         msg = f"{where} is not a cluster secret, which consists of `{_PREFIX}` and hex digits"
         raise ValueError(msg)
-    wanted = 2 * (_SECRET_BYTES + _SUM_BYTES)
-    if len(digits) != wanted:
-        msg = f"{where} has {len(digits)} of the {wanted} digits of a cluster secret: copy the file again"
+    expected = 2 * (_SECRET_BYTES + _CHECKSUM_BYTES)
+    if len(digits) != expected:
+        msg = f"{where} has {len(digits)} of the {expected} digits of a cluster secret: copy the file again"
         raise ValueError(msg)
     data = bytes.fromhex(digits)
     value = data[:_SECRET_BYTES]
-    if data[_SECRET_BYTES:] != _sum_of(value):
+    if data[_SECRET_BYTES:] != _checksum(value):
         msg = f"{where} has a cluster secret with an invalid checksum: copy the file again"
         raise ValueError(msg)
     return ClusterSecret(value)
 
 
-def _sum_of(value: bytes) -> bytes:
-    return hashlib.sha256(value).digest()[:_SUM_BYTES]
+def _checksum(value: bytes) -> bytes:
+    return hashlib.sha256(value).digest()[:_CHECKSUM_BYTES]

@@ -1,4 +1,4 @@
-"""What is remembered of drives: also what earlier versions wrote."""
+"""Drive records, including those that earlier releases wrote."""
 
 from __future__ import annotations
 
@@ -7,15 +7,14 @@ import msgspec
 from objstore.cluster.drive_records import DriveRecord, same_directory, slot_of
 
 
-def test_a_record_of_before_has_the_name_of_its_drive_for_a_slot():
-    """Stores with one and two directories had no more than a drive and its path."""
+def test_record_without_a_slot_uses_the_drive_id():
     record = msgspec.json.decode(b'{"drive_id":"d","path":"/mnt/a"}', type=DriveRecord)
     assert slot_of(record) == "d"
     assert not record.is_doubted
 
 
-def test_a_directory_is_the_same_only_as_long_as_it_is_that_one(tmp_path):
-    """Another one in its place is a missing mount; nothing that was never opened is the same."""
+def test_same_directory_is_false_for_a_replaced_or_missing_directory(tmp_path):
+    """Another directory at the same path indicates a missing mount."""
     status = tmp_path.stat()
     assert same_directory(tmp_path, status.st_dev, status.st_ino)
     assert not same_directory(tmp_path, status.st_dev, status.st_ino + 1)

@@ -1,4 +1,4 @@
-"""The failure detector, case by case. What holds for all traces stands in tests/properties."""
+"""The failure detector, by example. tests/properties has the properties that hold for all traces."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ def step(detector):
     return due, [(each.before, each.after, each.reason) for each in detector.handle_timer(due)]
 
 
-def test_silence_is_judged_in_three_steps():
-    """The plain limits hold for a steady peer: 1.5 s, 3 s, 15 min."""
+def test_silent_peer_becomes_suspect_then_down_then_out():
+    """A regular peer gets the fixed limits: 1.5 s, 3 s and 15 minutes."""
     detector = regular()
     assert step(detector) == (21_500, [(Health.ALIVE, Health.SUSPECT, Reason.SILENCE)])
     assert step(detector) == (23_000, [(Health.SUSPECT, Health.DOWN, Reason.SILENCE)])
@@ -41,8 +41,7 @@ def test_silence_is_judged_in_three_steps():
 
 
 @pytest.mark.parametrize("after", [Health.SUSPECT, Health.DOWN, Health.OUT])
-def test_a_heartbeat_ends_every_verdict(after):
-    """A peer that speaks lives, whatever was thought of it."""
+def test_heartbeat_makes_a_peer_alive_from_any_state(after):
     detector = regular()
     while detector.health("p") < after:
         due, _ = step(detector)
@@ -52,15 +51,14 @@ def test_a_heartbeat_ends_every_verdict(after):
     assert detector.health("p") is Health.ALIVE
 
 
-def test_nothing_is_decided_early():
-    """A timer that fires early, as timers do, must not make a verdict early."""
+def test_early_timer_causes_no_transition():
     detector = regular()
     assert detector.handle_timer(21_499) == []
     assert detector.health("p") is Health.ALIVE
 
 
-def test_an_unsteady_peer_gets_more_time_but_bounded():
-    """A bad link must not move leaders all day; a dead peer behind one must still be noticed."""
+def test_irregular_peer_gets_a_longer_but_bounded_timeout():
+    """A bad link must not cause constant leader changes, but a dead peer must still be detected."""
     steady, unsteady = regular(), FailureDetector(DetectorSettings())
     unsteady.add("p", 0)
     now = 0
@@ -74,15 +72,13 @@ def test_an_unsteady_peer_gets_more_time_but_bounded():
     assert 3_000 < unsteady.next_deadline() - now <= 6_000
 
 
-def test_a_slow_round_trip_buys_time():
-    """Across an ocean a heartbeat comes late without anything being wrong."""
+def test_long_round_trip_extends_the_timeout():
     settings = DetectorSettings(suspect_ms=1_050)
     near, far = (regular(rtt_ms=rtt_ms, settings=settings) for rtt_ms in (1.0, 400.0))
     assert near.next_deadline() < far.next_deadline() <= 20_000 + 2_100
 
 
-def test_a_refused_connection_is_faster_than_silence():
-    """The kernel of the peer's machine says that the process is gone: no need to wait for 3 s."""
+def test_refused_connection_downgrades_faster_than_silence():
     detector = regular()
     detector.connection_refused("p", 20_100)
     assert step(detector) == (20_100, [(Health.ALIVE, Health.SUSPECT, Reason.REFUSED)])
@@ -92,8 +88,8 @@ def test_a_refused_connection_is_faster_than_silence():
     assert step(detector) == (20_600, [(Health.SUSPECT, Health.DOWN, Reason.REFUSED)])
 
 
-def test_a_process_that_is_back_after_one_refusal_is_not_down():
-    """A restart takes less than the time that refusals must last."""
+def test_peer_that_returns_after_one_refused_connection_is_not_down():
+    """A restart is shorter than `refused_down_ms`."""
     detector = regular()
     detector.connection_refused("p", 20_100)
     step(detector)
@@ -103,8 +99,8 @@ def test_a_process_that_is_back_after_one_refusal_is_not_down():
     assert detector.next_deadline() == 20_300 + 3_000
 
 
-def test_who_was_late_accuses_nobody_until_it_has_read_its_mail():
-    """After a pause of the own process all peers look silent; their heartbeats wait in the sockets."""
+def test_local_lag_starts_a_grace_period():
+    """After a local pause all peers look silent, because their heartbeats are still in the socket buffers."""
     detector = regular()
     detector.loop_lag(30_000, 9_500)
     assert detector.is_doubting(30_000)
@@ -114,8 +110,7 @@ def test_who_was_late_accuses_nobody_until_it_has_read_its_mail():
     assert detector.next_deadline() == 30_200 + 1_500
 
 
-def test_silence_that_goes_on_after_the_doubt_counts():
-    """Doubt is a delay, not an excuse: a dead peer is named as soon as it is over."""
+def test_silent_peer_is_downgraded_when_the_grace_period_ends():
     detector = regular()
     detector.loop_lag(30_000, 9_500)
     due, found = step(detector)
@@ -123,23 +118,22 @@ def test_silence_that_goes_on_after_the_doubt_counts():
     assert [after for _, after, _ in found] == [Health.SUSPECT, Health.DOWN]
 
 
-def test_being_called_late_is_doubt_enough():
-    """The first thing after a pause may be the detector's own timer, before anybody measured the lag."""
+def test_late_timer_starts_a_grace_period():
+    """After a pause, the detector's timer may run before the lag is measured."""
     detector = regular()
     assert detector.handle_timer(30_000) == []
     assert detector.is_doubting(30_500)
     assert detector.next_deadline() == 31_000
 
 
-def test_a_little_lag_is_no_reason_to_doubt():
-    """Otherwise a busy node would never notice a death."""
+def test_small_lag_starts_no_grace_period():
+    """Otherwise a busy node would never detect a failure."""
     detector = regular()
     detector.loop_lag(21_400, 500)
     assert step(detector) == (21_500, [(Health.ALIVE, Health.SUSPECT, Reason.SILENCE)])
 
 
-def test_a_refusal_waits_for_the_end_of_doubt():
-    """Nothing gets worse in doubt, not even on good evidence."""
+def test_refused_connection_has_no_effect_during_a_grace_period():
     detector = regular()
     detector.loop_lag(20_050, 600)
     detector.connection_refused("p", 20_100)
@@ -147,8 +141,7 @@ def test_a_refusal_waits_for_the_end_of_doubt():
     assert step(detector) == (21_050, [(Health.ALIVE, Health.SUSPECT, Reason.REFUSED)])
 
 
-def test_an_outage_teaches_nothing():
-    """After an hour of absence the next silence must not be waited for at length."""
+def test_outage_does_not_change_the_interval_estimate():
     detector = regular()
     for _ in range(2):
         step(detector)
@@ -156,15 +149,14 @@ def test_an_outage_teaches_nothing():
     assert detector.next_deadline() == 3_601_500
 
 
-def test_time_that_steps_back_changes_nothing():
-    """A caller's clock must not make a silence negative or a verdict late."""
+def test_clock_stepping_back_changes_nothing():
     detector = regular()
     detector.heartbeat("p", 100)
     assert detector.next_deadline() == 21_500
 
 
-def test_strangers_and_those_removed_have_no_say():
-    """Messages of a node that left may still be on their way."""
+def test_events_for_unknown_or_removed_peers_are_ignored():
+    """Messages from a removed node may still be in flight."""
     detector = regular()
     detector.remove("p")
     assert detector.heartbeat("p", 20_100) == ()
@@ -174,16 +166,15 @@ def test_strangers_and_those_removed_have_no_say():
     assert detector.all_health() == {}
 
 
-def test_adding_twice_does_not_count_as_a_heartbeat():
-    """Membership is told again and again; it must not keep a dead peer alive."""
+def test_adding_a_peer_twice_is_not_a_heartbeat():
+    """Repeated membership updates must not keep a dead peer alive."""
     detector = regular()
     detector.add("p", 21_400)
     assert detector.next_deadline() == 21_500
     assert detector.all_health() == {"p": Health.ALIVE}
 
 
-def test_phi_is_the_logarithm_of_the_odds():
-    """At the mean the odds are even; far out, phi must grow and not overflow."""
+def test_phi_is_log10_of_2_at_the_mean_and_grows_without_overflow():
     detector = regular()
     assert detector.phi("p", 20_500) == pytest.approx(math.log10(2), rel=0.01)
     assert detector.phi("p", 20_000) < 1e-6
@@ -201,7 +192,6 @@ def test_phi_is_the_logarithm_of_the_odds():
         {"weight": 1.0},
     ],
 )
-def test_settings_that_contradict_each_other_are_refused(wrong):
-    """A detector that suspects after every heartbeat is worse than none."""
+def test_contradictory_settings_are_rejected(wrong):
     with pytest.raises(InvariantError):
         DetectorSettings(**wrong)

@@ -1,4 +1,4 @@
-"""What nodes know of each other: nobody's change is lost, and what was written once is read for ever."""
+"""Node records: concurrent updates and format compatibility."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ class Interrupted:
         return getattr(self._store, name)
 
 
-def test_two_who_change_a_record_at_once_both_have_their_way(tmp_path):
-    """A node that notes its address must not take back the zone that an operator gave it meanwhile."""
+def test_concurrent_updates_of_a_node_record_both_apply(tmp_path):
+    """A node that records its address must not undo an operator's zone change."""
 
     async def story():
         def in_zone(record):
@@ -52,8 +52,7 @@ def test_two_who_change_a_record_at_once_both_have_their_way(tmp_path):
     asyncio.run(story())
 
 
-def test_a_record_of_version_1_is_read():
-    """Nodes of different versions read each other's records."""
+def test_node_record_of_version_1_is_decoded():
     old = bytes.fromhex(
         "0132bfc9c328287b7295a26e31ad31302e302e302e313a39303032a67a6f6e652d3192a767617465776179a773"
         "746f7261676501"

@@ -1,4 +1,4 @@
-"""Publishing rings: of two who do it at once one wins, and the other goes by what the winner said."""
+"""Publishing rings: validation and concurrent publishers."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ def wants(drive):
     return decide
 
 
-def test_nodes_that_publish_at_once_agree_in_the_end(tmp_path):
-    """With two tables under one number each node would look for data where the other one never put it."""
+def test_concurrent_publishers_agree_on_each_ring_version(tmp_path):
+    """With two tables under one version, nodes would look for data in different places."""
 
     async def story():
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:

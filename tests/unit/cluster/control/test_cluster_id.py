@@ -1,4 +1,4 @@
-"""One cluster, whoever comes first; data of another one stays out."""
+"""The cluster ID: the first writer wins, and a node with another cluster's data is rejected."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.model.errors import OtherCluster
 
 
-def test_whoever_comes_first_founds_and_all_others_join(tmp_path):
-    """Blank nodes start at the same time; one of them with data of a store that grows gives its name to the cluster."""
+def test_concurrent_joins_agree_on_the_first_cluster_id(tmp_path):
+    """A node with the data of a standalone store gives the cluster that store's ID."""
 
     async def scenario():
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
@@ -26,8 +26,8 @@ def test_whoever_comes_first_founds_and_all_others_join(tmp_path):
     asyncio.run(scenario())
 
 
-def test_a_node_with_data_of_another_cluster_is_refused_and_told_both(tmp_path):
-    """Its shards and names would be mixed into those of the others, or taken for left-overs and removed."""
+def test_join_with_data_of_another_cluster_fails_and_names_both_ids(tmp_path):
+    """Otherwise its shards would be mixed with the cluster's, or deleted as orphans."""
 
     async def scenario():
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:

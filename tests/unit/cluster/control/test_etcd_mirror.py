@@ -1,4 +1,4 @@
-"""The control store of a node in a cluster: what it knows while etcd is there, away, forgetful, or another one."""
+"""The etcd mirror while etcd is healthy, down, compacted, rolled back or replaced."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ async def until(holds):
         await asyncio.sleep(0.01)
 
 
-def test_what_is_known_is_found_without_asking_anybody(tmp_path):
-    """Each request looks its bucket up: a majority of etcd on that way would cost more than the request."""
+def test_get_of_a_mirrored_item_does_not_call_etcd(tmp_path):
+    """Every request looks up its bucket, and a quorum read would cost more than the request."""
 
     async def scenario():
         etcd = MemoryEtcd()
@@ -48,8 +48,8 @@ def test_what_is_known_is_found_without_asking_anybody(tmp_path):
     run_in_virtual_time(scenario())
 
 
-def test_what_is_not_known_is_asked_of_etcd_once(tmp_path):
-    """A bucket that was made on one node is written to on another in the next moment."""
+def test_get_of_a_missing_item_calls_etcd_once(tmp_path):
+    """A client may create a bucket on one node and immediately write to it on another."""
 
     async def scenario():
         etcd = MemoryEtcd()
@@ -68,8 +68,8 @@ def test_what_is_not_known_is_asked_of_etcd_once(tmp_path):
     run_in_virtual_time(scenario())
 
 
-def test_whoever_was_refused_finds_what_refused_him(tmp_path):
-    """A change is tried again with what the store shows then: the old value would be refused for ever."""
+def test_failed_compare_and_set_waits_until_the_mirror_has_the_conflict(tmp_path):
+    """A retry with the stale value would fail forever."""
 
     async def scenario():
         etcd = MemoryEtcd()
@@ -85,8 +85,8 @@ def test_whoever_was_refused_finds_what_refused_him(tmp_path):
     run_in_virtual_time(scenario())
 
 
-def test_a_day_without_etcd_changes_nothing_that_was_known(tmp_path):
-    """Reads and writes of what exists go on for as long as it takes, over restarts, too; then everything is caught up with."""
+def test_mirror_serves_reads_during_an_etcd_outage_and_catches_up(tmp_path):
+    """This must also hold across restarts of the node."""
 
     async def scenario():
         etcd = MemoryEtcd()
@@ -117,8 +117,8 @@ def test_a_day_without_etcd_changes_nothing_that_was_known(tmp_path):
     run_in_virtual_time(scenario())
 
 
-def test_a_history_that_etcd_forgot_is_made_up_for(tmp_path):
-    """etcd compacts each hour; a node that was cut off for longer must not stay at what it knew, and watches are told."""
+def test_mirror_reloads_after_etcd_compacts_its_history(tmp_path):
+    """etcd compacts hourly. A node that was cut off for longer must catch up and notify its watches."""
 
     async def scenario():
         etcd = MemoryEtcd()
@@ -144,8 +144,8 @@ def test_a_history_that_etcd_forgot_is_made_up_for(tmp_path):
 
 
 @pytest.mark.parametrize("other", [None, b"other"])
-def test_an_etcd_of_another_cluster_never_replaces_what_is_known(tmp_path, other):
-    """An emptied etcd, or a wrong address, must not take the names of all buckets with it: this may be the last copy."""
+def test_etcd_of_another_cluster_never_replaces_the_mirror(tmp_path, other):
+    """The mirror may be the last copy of the bucket records."""
 
     async def scenario():
         async with following(tmp_path, MemoryEtcd()) as store:
@@ -166,8 +166,8 @@ def test_an_etcd_of_another_cluster_never_replaces_what_is_known(tmp_path, other
     run_in_virtual_time(scenario())
 
 
-def test_other_processes_read_the_file_as_that_of_one_machine(tmp_path):
-    """Workers, `check` and `inspect` open it with what they have; nothing is to be taught a second format."""
+def test_mirror_file_is_readable_as_a_standalone_control_store(tmp_path):
+    """`check` and `inspect` read it without knowing a second format."""
 
     async def scenario():
         async with following(tmp_path, MemoryEtcd()) as store:
@@ -178,8 +178,8 @@ def test_other_processes_read_the_file_as_that_of_one_machine(tmp_path):
     run_in_virtual_time(scenario())
 
 
-def test_a_drive_that_fails_is_told_and_ends_the_following(tmp_path):
-    """A file that stays behind for ever, unnoticed, would serve buckets that are long gone."""
+def test_drive_failure_stops_the_mirror_and_calls_on_fatal(tmp_path):
+    """A mirror that silently stayed behind would serve deleted buckets."""
 
     async def scenario():
         failures = []
@@ -199,7 +199,7 @@ def test_a_drive_that_fails_is_told_and_ends_the_following(tmp_path):
     run_in_virtual_time(scenario())
 
 
-def test_a_view_follows_items_whose_revisions_a_recovery_has_lowered(tmp_path):
+def test_view_follows_items_whose_revisions_a_recovery_lowered(tmp_path):
     async def scenario():
         etcd = MemoryEtcd()
         await etcd.put(CLUSTER_KEY, b"own")
@@ -217,7 +217,7 @@ def test_a_view_follows_items_whose_revisions_a_recovery_has_lowered(tmp_path):
     run_in_virtual_time(scenario())
 
 
-def test_no_write_reaches_a_restored_etcd_before_the_watch_notices(tmp_path):
+def test_write_to_a_rolled_back_etcd_fails_before_the_watch_notices(tmp_path):
     async def scenario():
         etcd = MemoryEtcd()
         await etcd.put(CLUSTER_KEY, b"own")

@@ -1,4 +1,4 @@
-"""The control store of a process that may read no file: what it remembers is never older than what others were told."""
+"""The control store proxy of a worker, whose cache is never stale."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ def run(tmp_path, scenario):
     asyncio.run(play())
 
 
-def test_what_is_known_is_forgotten_with_the_next_change(tmp_path):
-    """A right that was taken away must not go on in one process; a look-up for each request would cost as much as the request."""
+def test_cached_item_is_dropped_when_the_generation_changes(tmp_path):
+    """A revoked permission must not survive in one worker."""
 
     async def scenario(store, owned, words, asked):
         await owned.put("a", b"1")
@@ -42,8 +42,8 @@ async def begin_to_write(words):
     words[STATE_WORD] = 0
 
 
-def test_nothing_is_remembered_while_the_owner_writes(tmp_path):
-    """What is read then may be what was before, and others may be told the new already."""
+def test_nothing_is_cached_during_a_write(tmp_path):
+    """Such a read may return the old value after other processes have seen the new one."""
 
     async def scenario(store, owned, words, _asked):
         for state in (0, 7):
@@ -56,8 +56,7 @@ def test_nothing_is_remembered_while_the_owner_writes(tmp_path):
     run(tmp_path, scenario)
 
 
-def test_a_listing_is_whole_however_long_it_is(tmp_path, monkeypatch):
-    """Names of many buckets are more than one answer takes."""
+def test_listing_larger_than_one_response_is_complete(tmp_path, monkeypatch):
     monkeypatch.setattr(proxy_store, "SLICE_COUNT", 3)
     monkeypatch.setattr(proxy_store, "SLICE_BYTES", 5)
 

@@ -1,4 +1,4 @@
-"""The control store over several drives: what the loss of a drive may and may not change."""
+"""The replicated control store with lost, offline and full drives."""
 
 from __future__ import annotations
 
@@ -39,8 +39,7 @@ def lose(directory, name):
 
 
 @pytest.mark.parametrize("lost", NAMES)
-def test_any_one_copy_may_be_lost(tmp_path, lost):
-    """Names of buckets must outlive the loss of any one directory, also of the first."""
+def test_loss_of_any_one_replica_loses_no_item(tmp_path, lost):
 
     async def scenario():
         async with store_over(tmp_path) as store:
@@ -60,8 +59,8 @@ def test_any_one_copy_may_be_lost(tmp_path, lost):
     asyncio.run(scenario())
 
 
-def test_a_minority_does_not_start(tmp_path):
-    """Two of three copies lost: what is left may be older than what was answered (trap T2)."""
+def test_startup_with_a_minority_of_replicas_fails(tmp_path):
+    """The remaining replica may lack acknowledged writes (trap T2)."""
 
     async def scenario():
         async with store_over(tmp_path) as store:
@@ -75,8 +74,8 @@ def test_a_minority_does_not_start(tmp_path):
     asyncio.run(scenario())
 
 
-def test_a_change_that_one_copy_took_before_a_crash_never_returns(tmp_path):
-    """Its revision was given to another change meanwhile: the later term is right, not the file that has it."""
+def test_uncommitted_write_on_one_replica_never_reappears(tmp_path):
+    """Another write has reused its revision, and the higher term wins."""
 
     async def scenario():
         async with store_over(tmp_path) as store:
@@ -95,8 +94,8 @@ def test_a_change_that_one_copy_took_before_a_crash_never_returns(tmp_path):
     asyncio.run(scenario())
 
 
-def test_copies_that_are_away_are_waited_for(tmp_path):
-    """One costs nothing. Without a majority nothing is written, and so nothing is unknown: it goes on when one is back."""
+def test_writes_are_rejected_without_a_majority_and_resume_with_it(tmp_path):
+    """A rejected write reaches no replica, so its outcome is known."""
     failures = []
 
     async def scenario():
@@ -117,8 +116,8 @@ def test_copies_that_are_away_are_waited_for(tmp_path):
     assert failures == []
 
 
-def test_a_majority_that_fails_under_a_change_ends_the_process(tmp_path, monkeypatch):
-    """Nobody knows whether the change counts: only a start finds out."""
+def test_majority_lost_during_a_write_calls_on_fatal(tmp_path, monkeypatch):
+    """The outcome is unknown until the next start."""
     failures, append = [], ControlCopy.append
 
     async def fail(copy, change):
@@ -138,8 +137,8 @@ def test_a_majority_that_fails_under_a_change_ends_the_process(tmp_path, monkeyp
     asyncio.run(scenario())
 
 
-def test_a_new_drive_takes_the_place_of_a_lost_one(tmp_path):
-    """After that another one may be lost: the new copy holds everything."""
+def test_replacement_replica_receives_all_items(tmp_path):
+    """The store then survives the loss of another replica."""
 
     async def scenario():
         async with store_over(tmp_path) as store:
@@ -162,8 +161,7 @@ def test_a_new_drive_takes_the_place_of_a_lost_one(tmp_path):
     asyncio.run(reopened())
 
 
-def test_a_store_of_one_drive_grows(tmp_path):
-    """Directories are added to a store that had one: nothing is lost, and the new copies count."""
+def test_single_file_store_becomes_replicated_when_drives_are_added(tmp_path):
 
     async def scenario():
         async with SqliteControlStore.open(tmp_path / "a.sqlite") as single:
@@ -206,8 +204,8 @@ async def adopt_what_was_full(store, directory):
                 await store.adopt(name, path, instead_of=name)
 
 
-def test_full_drives_refuse_and_go_on_when_there_is_room(tmp_path, monkeypatch):
-    """Somebody else filled two of three: no process may end for that, and no change may half happen."""
+def test_full_drives_reject_writes_until_space_is_freed(tmp_path, monkeypatch):
+    """The process must keep running, and no write may be partly applied."""
 
     async def scenario():
         room = Room(monkeypatch)
@@ -230,8 +228,8 @@ def test_full_drives_refuse_and_go_on_when_there_is_room(tmp_path, monkeypatch):
     asyncio.run(scenario())
 
 
-def test_what_full_drives_refused_never_overtakes_what_was_written_later(tmp_path, monkeypatch):
-    """One copy has the refused change when its drive goes away; others go on; it must not be right when it comes back."""
+def test_write_rejected_by_full_drives_never_overrides_a_later_write(tmp_path, monkeypatch):
+    """One replica goes offline with the rejected write. It must not win when it returns."""
 
     async def scenario():
         room = Room(monkeypatch)
@@ -265,8 +263,8 @@ def without_blocks(operation):
 
 
 @pytest.mark.parametrize("kind", ["file", "index"])
-def test_a_full_drive_is_full_whatever_sqlite_calls_it(tmp_path, monkeypatch, kind):
-    """No process ends because somebody else filled its drives, and no file is opened again where there is no room for that."""
+def test_every_out_of_space_error_of_sqlite_counts_as_a_full_drive(tmp_path, monkeypatch, kind):
+    """The process keeps running, and does not reopen files on the full drives."""
 
     async def scenario():
         fatal, opened = [], []
@@ -293,8 +291,7 @@ def test_a_full_drive_is_full_whatever_sqlite_calls_it(tmp_path, monkeypatch, ki
     asyncio.run(scenario())
 
 
-def test_a_copy_goes_on_with_the_room_that_it_kept(tmp_path, monkeypatch):
-    """Buckets are made on full drives as long as that lasts."""
+def test_replica_on_a_full_drive_releases_its_ballast_and_keeps_writing(tmp_path, monkeypatch):
 
     async def scenario():
         fatal = []

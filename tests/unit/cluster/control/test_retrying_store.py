@@ -1,4 +1,4 @@
-"""A node starts although the control store has no majority for a moment."""
+"""Startup retries while the control store has no quorum."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ class Away:
         return call
 
 
-def test_what_cannot_be_written_now_is_written_again(tmp_path, monkeypatch):
-    """The second of two machines that start after a power cut would give up otherwise."""
+def test_write_is_retried_while_the_store_is_unavailable(tmp_path, monkeypatch):
+    """Otherwise a node would exit when several machines start after a power failure."""
     monkeypatch.setattr(patient_store, "RETRY_S", 0.0)
 
     async def scenario():

@@ -1,4 +1,4 @@
-"""What is particular to the control store on SQLite: damage, bounded history."""
+"""Behavior specific to the SQLite control store: corruption, I/O errors and the bounded history."""
 
 from __future__ import annotations
 
@@ -15,8 +15,7 @@ from objstore.cluster.control.store import VALUE_BYTES_MAX
 from objstore.model.errors import CorruptRecord, DriveUnavailable, HistoryForgotten
 
 
-def test_a_damaged_item_is_reported_not_served(tmp_path):
-    """A flipped bit in a policy or key must not pass as what was written."""
+def test_read_of_a_corrupt_item_raises_corrupt_record(tmp_path):
     path = tmp_path / "control.sqlite"
 
     async def write():
@@ -37,8 +36,7 @@ def test_a_damaged_item_is_reported_not_served(tmp_path):
     asyncio.run(read())
 
 
-def test_a_watch_that_comes_too_late_is_told_so(tmp_path, monkeypatch):
-    """History is bounded; a gap must be an error, never silence."""
+def test_watch_from_a_pruned_revision_raises_history_forgotten(tmp_path, monkeypatch):
     monkeypatch.setattr(sqlite_store, "HISTORY_COUNT", 5)
     monkeypatch.setattr(writer, "PRUNE_EVERY", 10)
 
@@ -54,8 +52,8 @@ def test_a_watch_that_comes_too_late_is_told_so(tmp_path, monkeypatch):
     asyncio.run(scenario())
 
 
-def test_large_values_do_not_fill_the_history(tmp_path, monkeypatch):
-    """What is charted is written every hour: with all its old values a store at rest would fill drive and memory."""
+def test_history_of_large_values_is_limited_by_size(tmp_path, monkeypatch):
+    """Metrics records are rewritten hourly, and their old values would fill the drive and memory."""
     monkeypatch.setattr(writer, "LARGE_BYTES", 10)
     monkeypatch.setattr(writer, "HISTORY_BYTES", 50)
 

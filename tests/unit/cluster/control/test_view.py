@@ -1,4 +1,4 @@
-"""The view of the control store that the data plane looks into: it keeps up, and it keeps what it knows."""
+"""`ControlView` follows the control store, and keeps its contents during an outage."""
 
 from __future__ import annotations
 
@@ -84,8 +84,8 @@ def brisk(monkeypatch):
     monkeypatch.setattr("objstore.cluster.control.view.RETRY_MAX_S", 0.001)
 
 
-def test_a_view_shows_what_was_there_and_what_comes(tmp_path):
-    """Every change is told once, in order, and is visible when it is told."""
+def test_view_loads_existing_items_and_follows_changes(tmp_path):
+    """Each change is reported once, in order, after it has become visible."""
 
     async def scenario():
         async with following(tmp_path) as (store, _, view, told):
@@ -104,8 +104,8 @@ def test_a_view_shows_what_was_there_and_what_comes(tmp_path):
     asyncio.run(scenario())
 
 
-def test_what_is_known_stays_while_the_store_is_away(tmp_path):
-    """Layouts freeze, service goes on (trap T14); back again, only what changed is told."""
+def test_view_keeps_its_items_during_an_outage(tmp_path):
+    """Requests continue (trap T14). After the outage, only the differences are reported."""
 
     async def scenario():
         async with following(tmp_path) as (store, faulty, view, told):
@@ -128,8 +128,7 @@ def test_what_is_known_stays_while_the_store_is_away(tmp_path):
     asyncio.run(scenario())
 
 
-def test_forgotten_history_is_read_again(tmp_path, monkeypatch):
-    """A view that was away for longer than history is kept must not stay behind for ever."""
+def test_view_reloads_after_the_history_is_pruned(tmp_path, monkeypatch):
     monkeypatch.setattr(sqlite_store, "HISTORY_COUNT", 5)
     monkeypatch.setattr(writer, "PRUNE_EVERY", 10)
 
@@ -149,8 +148,7 @@ def test_forgotten_history_is_read_again(tmp_path, monkeypatch):
     asyncio.run(scenario())
 
 
-def test_changes_during_the_listing_are_neither_missed_nor_told_twice(tmp_path):
-    """Between taking the revision and watching, others write: the one moment where a cache goes wrong silently."""
+def test_changes_during_the_listing_are_reported_exactly_once(tmp_path):
 
     async def scenario():
         async with following(tmp_path) as (store, faulty, view, told):
@@ -167,8 +165,7 @@ def test_changes_during_the_listing_are_neither_missed_nor_told_twice(tmp_path):
     asyncio.run(scenario())
 
 
-def test_a_store_put_back_to_an_earlier_state_counts(tmp_path):
-    """After a restore from a backup revisions are smaller; what is there now is the truth."""
+def test_view_follows_a_store_restored_to_a_lower_revision(tmp_path):
 
     async def scenario():
         async with following(tmp_path) as (store, faulty, view, told):
@@ -213,7 +210,7 @@ def test_wait_for_returns_only_when_the_write_is_visible(tmp_path):
     asyncio.run(scenario())
 
 
-def test_a_late_response_to_a_put_does_not_undo_a_delete(tmp_path):
+def test_late_response_to_a_put_does_not_undo_a_delete(tmp_path):
     """Another process can delete the item before this one resumes after its put."""
 
     async def scenario():
@@ -228,8 +225,7 @@ def test_a_late_response_to_a_put_does_not_undo_a_delete(tmp_path):
     asyncio.run(scenario())
 
 
-def test_damage_ends_a_view(tmp_path):
-    """An error that waiting does not cure must reach whoever owns the view, not be retried for ever."""
+def test_corrupt_record_ends_follow_without_a_retry(tmp_path):
 
     async def scenario():
         async with following(tmp_path) as (_, faulty, view, _):

@@ -1,4 +1,4 @@
-"""The client of etcd against a server that answers by script: what a real one does too rarely to wait for."""
+"""The etcd client against a scripted server, for faults that are rare with a real one."""
 
 from __future__ import annotations
 
@@ -96,8 +96,8 @@ async def opened(*scripts, **settings):
 
 
 @pytest.mark.parametrize("fault", [HANG, DROP, GARBAGE])
-def test_a_write_is_never_sent_twice(fault):
-    """It may have been carried out: a second one could hand out an epoch twice or undo somebody's change (T7)."""
+def test_write_is_never_sent_twice(fault):
+    """The first attempt may have succeeded. A retry could issue an epoch twice or undo a later change (trap T7)."""
     scripts = [Script(kv_put=fault), Script(kv_put=RANGE)]
 
     async def scenario():
@@ -112,8 +112,8 @@ def test_a_write_is_never_sent_twice(fault):
 @pytest.mark.parametrize(
     "fault", [HANG, DROP, GARBAGE, refusal(14, "etcdserver: no leader"), {"header": {}, "kvs": 3}]
 )
-def test_a_read_goes_to_the_next_server(fault):
-    """Losing one server of three loses nothing, however it is lost; but nonsense is not asked for twice."""
+def test_read_fails_over_to_the_next_server(fault):
+    """Any kind of server failure causes a failover, but a malformed response does not."""
     scripts = [Script(kv_range=fault), Script()]
 
     async def scenario():
@@ -129,8 +129,8 @@ def test_a_read_goes_to_the_next_server(fault):
     assert [script.count("kv/range") for script in scripts] == [1, 2]
 
 
-def test_a_write_goes_to_the_first_server_that_can_be_reached():
-    """Nothing was sent to the one that hung before it told its version."""
+def test_write_goes_to_the_first_reachable_server():
+    """The write was never sent to the server that hung in the version check."""
     scripts = [Script(version=HANG), Script(kv_put=RANGE)]
 
     async def scenario():
@@ -141,8 +141,8 @@ def test_a_write_goes_to_the_first_server_that_can_be_reached():
     assert [script.count("kv/put") for script in scripts] == [0, 1]
 
 
-def test_a_bad_server_gets_no_request():
-    """Not even a read: what it answers may be wrong already. The text tells the operator what to do."""
+def test_server_with_a_bad_version_gets_no_request():
+    """Even its reads may be wrong. The error names the remedy."""
     bad = Script(version={"etcdserver": "3.5.4"})
 
     async def scenario():
@@ -158,8 +158,8 @@ def test_a_bad_server_gets_no_request():
     assert {path for path, _ in bad.asked} == {"version"}
 
 
-def test_the_check_at_start_looks_at_every_server():
-    """A bad member takes part in the majority, whichever server is asked; one that is away is not a reason to refuse."""
+def test_startup_check_covers_every_server():
+    """An unfit member takes part in every quorum. An offline one does not prevent the start."""
     good, away = Script(), Script(version=HANG)
     bad = Script(version={"etcdserver": "3.5.0"})
 
@@ -175,8 +175,8 @@ def test_the_check_at_start_looks_at_every_server():
     asyncio.run(scenario())
 
 
-def test_a_server_that_was_replaced_is_asked_again():
-    """A downgrade needs a restart, and a restart breaks the connections."""
+def test_server_is_checked_again_after_a_reconnect():
+    """It may have been downgraded during the restart."""
     script = Script()
 
     async def scenario():
@@ -194,8 +194,8 @@ def test_a_server_that_was_replaced_is_asked_again():
     asyncio.run(scenario())
 
 
-def test_a_member_of_another_cluster_is_passed_over():
-    """Endpoints mixed up in a file must not become one store with two truths."""
+def test_member_of_another_etcd_cluster_is_skipped():
+    """A misconfigured endpoint list must not split the store."""
     other = {"header": {"cluster_id": "8"}}
     scripts = [Script(), Script(cluster_member_list=other)]
 
@@ -212,8 +212,8 @@ def test_a_member_of_another_cluster_is_passed_over():
 
 @pytest.mark.parametrize("code", [14, 9])
 @pytest.mark.parametrize("path", ["cluster_member_list", "auth_authenticate"])
-def test_a_learner_is_passed_over(path, code):
-    """A new member has no vote for some time and refuses everything: a write that is sent there would fail, each time."""
+def test_learner_is_skipped(path, code):
+    """A learner rejects all requests until it is promoted."""
     refused = refusal(code, "etcdserver: rpc not supported for learner")
     token = {"auth_authenticate": {"token": "t"}}
     scripts = [Script(**token | {path: refused}), Script(**token, kv_put=RANGE)]
@@ -227,8 +227,8 @@ def test_a_learner_is_passed_over(path, code):
     assert scripts[0].count("kv/put") == 0
 
 
-def test_a_port_for_grpc_alone_is_told():
-    """With --listen-client-http-urls the usual port hangs up on everything that is asked here."""
+def test_grpc_only_port_is_named_in_the_error():
+    """With --listen-client-http-urls, the usual port closes every HTTP connection."""
 
     async def scenario():
         async with opened(Script(version=DROP)) as store:
@@ -238,14 +238,13 @@ def test_a_port_for_grpc_alone_is_told():
     asyncio.run(scenario())
 
 
-def test_an_ipv6_address_keeps_its_brackets():
-    """A Host header without them names another host and port; a gateway in front refuses it."""
+def test_host_header_keeps_the_brackets_of_an_ipv6_address():
     assert parse_endpoint("http://[::1]:2379").authority == "[::1]:2379"
     assert parse_endpoint("https://etcd.test").authority == "etcd.test:2379"
 
 
-def test_something_else_on_the_port_is_refused():
-    """A proxy's welcome page must not be taken for an empty store."""
+def test_server_that_is_not_etcd_is_rejected():
+    """A proxy's welcome page must not be mistaken for an empty store."""
 
     async def scenario():
         async with opened(Script(version=["hello"])) as store:
@@ -255,8 +254,7 @@ def test_something_else_on_the_port_is_refused():
     asyncio.run(scenario())
 
 
-def test_a_full_server_says_so():
-    """Waiting does not make room: the operator has to."""
+def test_full_server_raises_storage_full():
     full = refusal(8, "etcdserver: mvcc: database space exceeded", 429)
 
     async def scenario():
@@ -267,8 +265,8 @@ def test_a_full_server_says_so():
     asyncio.run(scenario())
 
 
-def test_calls_beyond_the_limit_wait_and_are_bounded_by_their_deadline():
-    """A hanging store must not collect connections and callers without end."""
+def test_calls_above_the_connection_limit_wait_until_their_deadline():
+    """A hung etcd must not accumulate connections and callers."""
     script = Script(kv_range=HANG)
 
     async def scenario():
@@ -281,8 +279,8 @@ def test_calls_beyond_the_limit_wait_and_are_bounded_by_their_deadline():
     assert script.count("kv/range") <= 6
 
 
-def test_a_refused_token_is_renewed_once():
-    """Tokens expire after minutes; the request was refused before anything was done, so it may be sent again."""
+def test_expired_token_is_renewed_once():
+    """The rejected request never ran, so it is safe to send again."""
 
     def put(script):
         token = script.asked[-1][1]["_head"].partition("Authorization: ")[2].split("\r\n")[0]
@@ -303,8 +301,8 @@ def test_a_refused_token_is_renewed_once():
     assert script.count("kv/put") == 3
 
 
-def test_a_server_that_tells_strangers_nothing_is_checked_all_the_same():
-    """Who is in the cluster may be for users alone; a token from before a restart must not lock the node out."""
+def test_server_check_authenticates_if_the_member_list_requires_it():
+    """A token from before a restart must not lock the node out."""
 
     def members(script):
         head = script.asked[-1][1]["_head"]
@@ -337,8 +335,7 @@ def event(key, revision):
     return {"kv": {"key": encoded(f"p/{key}"), "mod_revision": str(revision), "value": ""}}
 
 
-def test_events_that_come_with_the_first_answer_are_not_lost():
-    """The server may put the confirmation and the first events into one packet."""
+def test_watch_delivers_events_that_arrive_with_its_confirmation():
     created = {"result": {"created": True, "header": {"revision": "9"}}}
     events = {"result": {"events": [event("a", 6), event("b", 7)]}}
     script = Script(watch=[created, events])
@@ -357,8 +354,8 @@ def test_events_that_come_with_the_first_answer_are_not_lost():
     )
 
 
-def test_a_server_that_repeats_itself_is_not_believed():
-    """Some servers go back in time when they catch up from a snapshot; a cache must not follow them."""
+def test_watch_drops_repeated_events():
+    """Some servers resend old events after they install a snapshot."""
     events = {"result": {"events": [event("a", revision) for revision in (6, 7, 5, 6, 7, 8)]}}
 
     async def scenario():
@@ -379,8 +376,7 @@ def test_a_server_that_repeats_itself_is_not_believed():
         "not an object",
     ],
 )
-def test_a_watch_that_is_ended_begins_again_where_it_was(end):
-    """Whatever ends it: the next one starts after the last change that was given."""
+def test_interrupted_watch_resumes_after_its_last_change(end):
     created = {"result": {"created": True}}
 
     def watch(script):
@@ -400,8 +396,8 @@ def test_a_watch_that_is_ended_begins_again_where_it_was(end):
     assert [request["start_revision"] for request in asked] == [6, 7]
 
 
-def test_a_quiet_watch_on_a_server_without_majority_is_left():
-    """Such a server would stay quiet for ever: a read, which needs the majority, finds it out."""
+def test_idle_watch_leaves_a_server_without_quorum():
+    """Such a server stays silent forever. A linearizable read detects it."""
     created = {"result": {"created": True}}
     cut_off = Script(watch=[created])
     healthy = Script(watch=[created, {"result": {"events": [event("a", 6)]}}])
@@ -419,8 +415,7 @@ def test_a_quiet_watch_on_a_server_without_majority_is_left():
     asyncio.run(scenario())
 
 
-def test_compacted_history_ends_a_watch():
-    """A gap is told, whether it is found at the start or later."""
+def test_compaction_ends_a_watch_with_history_forgotten():
     compacted = [
         {"result": {"created": True}},
         {"result": {"canceled": True, "compact_revision": "9"}},
@@ -435,13 +430,11 @@ def test_compacted_history_ends_a_watch():
 
 
 @pytest.mark.parametrize("url", ["", "etcd:2379", "ftp://h:1", "http://", "http://h:1/path"])
-def test_what_is_not_an_endpoint_is_refused(url):
-    """A forgotten scheme is the usual slip; it must not become a connection somewhere else."""
+def test_malformed_endpoint_is_rejected(url):
     with pytest.raises(ValueError, match="not a valid etcd URL"):
         parse_endpoint(url)
 
 
-def test_an_endpoint_has_a_default_port():
-    """2379 is where etcd listens unless told otherwise."""
+def test_endpoint_port_defaults_to_2379():
     assert parse_endpoint("https://h").port == 2379
     assert parse_endpoint("https://h").is_tls

@@ -1,4 +1,4 @@
-"""Who runs etcd, and when blank nodes may found one."""
+"""The choice of etcd members, and the conditions under which nodes without data may bootstrap etcd."""
 
 from __future__ import annotations
 
@@ -23,8 +23,7 @@ BLANK, FOUNDING, MEMBER = MemberState.BLANK, MemberState.FOUNDING, MemberState.M
 @pytest.mark.parametrize(
     ("nodes", "members"), [(1, 1), (2, 1), (3, 3), (4, 3), (5, 5), (6, 5), (7, 5)]
 )
-def test_an_odd_number_of_the_first_nodes_runs_etcd(nodes, members):
-    """All nodes derive the same members from the same list; an even number would survive no more."""
+def test_initial_members_are_an_odd_number_of_the_first_nodes(nodes, members):
     assert first_members(NODES[:nodes]) == tuple(NODES[:members])
 
 
@@ -41,12 +40,12 @@ def test_an_odd_number_of_the_first_nodes_runs_etcd(nodes, members):
         (2, [0, 1, 2], [], 3),  # a member whose drive was replaced
     ],
 )
-def test_a_node_takes_only_a_vacant_seat(node, members, candidates, seats):
+def test_node_joins_etcd_only_below_the_target_size(node, members, candidates, seats):
     members, candidates = ([NODES[n] for n in numbers] for numbers in (members, candidates))
     assert seats_for(NODES[node], members, candidates) == seats
 
 
-def test_a_vacant_seat_names_the_node_that_should_take_it():
+def test_missing_members_names_the_node_that_should_join():
     assert missing_members(NODES[:4], NODES[:2], NODES[:2]) == (NODES[2],)
     assert missing_members(NODES[:5], NODES[:3], NODES[:3]) == ()
 
@@ -69,8 +68,8 @@ def test_a_vacant_seat_names_the_node_that_should_take_it():
         (1, [BLANK], Step.FOUND),
     ],
 )
-def test_a_blank_node_founds_only_where_nobody_can_know_a_cluster(count, told, step):
-    """A replaced drive must never lead to a second cluster beside the first."""
+def test_blank_node_bootstraps_only_if_no_node_can_know_a_cluster(count, told, step):
+    """A replaced drive must never lead to a second cluster."""
     nodes = NODES[:count]
     founding = founding_list(nodes)
     answers = {node: Part(each, founding) for node, each in zip(nodes, told, strict=True) if each}
@@ -81,22 +80,20 @@ def test_a_blank_node_founds_only_where_nobody_can_know_a_cluster(count, told, s
     ("count", "serving", "missing"),
     [(3, 3, 0), (3, 2, 1), (5, 4, 0), (5, 3, 2), (2, 1, 0)],
 )
-def test_a_member_is_missed_where_the_next_one_would_end_the_majority(count, serving, missing):
-    """Five do without two of them, three without one; the only one of two nodes cannot be had twice."""
+def test_member_is_reported_missing_if_another_failure_would_lose_quorum(count, serving, missing):
     nodes = NODES[:count]
     assert len(missing_members(nodes, first_members(nodes), nodes[:serving])) == missing
 
 
-def test_nodes_with_other_lists_found_nothing_together():
-    """A typo in one of the lists must be told, and not end in members that wait for each other for ever."""
+def test_nodes_with_different_lists_do_not_bootstrap():
+    """A typo must be reported, instead of leaving members that wait for each other forever."""
     nodes, others = NODES[:3], [*NODES[:2], NODES[4]]
     told = {node: Part(BLANK, founding_list(nodes)) for node in nodes}
     told[nodes[0]] = Part(FOUNDING, founding_list(others))
     assert next_step(nodes, told) is Step.COMPARE
 
 
-def test_ports_of_etcd_follow_from_the_address_that_nodes_know():
-    """There is one address to type and one range to open in a firewall; IPv6 stands in brackets."""
+def test_etcd_urls_are_derived_from_the_peer_address():
     node = NodeAddress("fd00::1", 9002)
     assert (node.client_url, node.member_url) == (
         "https://[fd00::1]:9003",

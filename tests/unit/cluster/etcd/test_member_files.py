@@ -1,4 +1,4 @@
-"""What outlives a crash of a node whose etcd was about to begin."""
+"""The marker files of a managed etcd member, which survive a crash."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from objstore.cluster.etcd.member_files import MemberFiles
 OWN = NodeAddress("10.0.0.1", 9002)
 
 
-def test_a_founding_that_was_cut_off_goes_on_as_the_one_that_it_was(tmp_path):
-    """With other members, or under another name, there would be two clusters of etcd."""
+def test_interrupted_bootstrap_resumes_with_the_same_options(tmp_path):
+    """Other members or another token would create a second etcd cluster."""
     files = MemberFiles(tmp_path, OWN)
     begun = files.begin_founding("a=1,b=2")
     assert MemberFiles(tmp_path, OWN).founding_options() == begun
@@ -18,8 +18,8 @@ def test_a_founding_that_was_cut_off_goes_on_as_the_one_that_it_was(tmp_path):
     assert files.has_served
 
 
-def test_a_member_that_nobody_finds_cannot_serve(tmp_path):
-    """Where all machines got new addresses no member finds another: etcd may begin anew, as if its data were lost."""
+def test_member_with_a_changed_address_cannot_serve(tmp_path):
+    """If all nodes have moved, no member finds another, so recovery may treat etcd as lost."""
     files = MemberFiles(tmp_path, OWN)
     log = files.data / "member" / "wal" / "0.wal"
     assert not files.can_serve()
@@ -38,8 +38,8 @@ def test_a_member_that_nobody_finds_cannot_serve(tmp_path):
     assert moved.can_serve()
 
 
-def test_an_etcd_that_begins_anew_leaves_what_was_there_to_be_looked_at(tmp_path):
-    """Somebody may find out why it was lost, or what was in it; the new one has another name, so that the old is refused."""
+def test_recovery_keeps_the_old_data_and_uses_a_new_cluster_token(tmp_path):
+    """An operator can inspect the old data, and the old members are rejected."""
     files = MemberFiles(tmp_path / "etcd", OWN)
     for number in range(2):
         log = files.data / "member" / "wal" / f"{number}.wal"
@@ -55,7 +55,7 @@ def test_an_etcd_that_begins_anew_leaves_what_was_there_to_be_looked_at(tmp_path
         assert "--initial-cluster=10.0.0.1:9002=https://10.0.0.1:9004" in files.founding_options()
 
 
-def test_a_member_joins_without_leftovers_and_a_failed_join_keeps_the_old_data(tmp_path):
+def test_join_starts_without_old_data_and_a_failed_join_preserves_it(tmp_path):
     files = MemberFiles(tmp_path, OWN)
     for content in ("served", "never served"):
         files.data.mkdir()

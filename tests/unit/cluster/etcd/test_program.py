@@ -1,4 +1,4 @@
-"""The etcd of the machine: found, refused in plain words, ended with its starter."""
+"""Finding the etcd executable, checking its version, and stopping it with its parent."""
 
 from __future__ import annotations
 
@@ -30,15 +30,13 @@ def program_that_says(directory, words):
         ("good morning", "does not report its version"),
     ],
 )
-def test_a_missing_or_bad_program_is_told_with_the_remedy(tmp_path, words, reason):
-    """Whoever starts a first cluster has no etcd yet, and must not have to search for what to do."""
+def test_missing_or_unsupported_etcd_is_reported_with_the_remedy(tmp_path, words, reason):
     path = program_that_says(tmp_path, words) if words else str(tmp_path)
     with pytest.raises(ControlStoreUnfit, match=reason):
         asyncio.run(find_program(path))
 
 
-def test_a_good_program_is_taken(tmp_path):
-    """Its version decides how one of its options is called."""
+def test_supported_etcd_is_found_with_the_options_of_its_version(tmp_path):
     program = asyncio.run(find_program(program_that_says(tmp_path, "etcd Version: 3.5.28")))
     assert (program.version, program.path) == ("3.5.28", tmp_path / "etcd")
     assert program.trusting_option == "--experimental-peer-skip-client-san-verification"
@@ -52,8 +50,8 @@ def test_proxy_and_etcd_variables_are_not_inherited():
     assert child_environment(kept | dict.fromkeys(dropped, "x")) == kept
 
 
-def test_the_program_ends_with_a_starter_that_is_killed():
-    """An etcd that is left behind would hold its port and its files against the next start."""
+def test_etcd_exits_when_its_parent_is_killed():
+    """An orphaned etcd would hold its ports and files, and block the next start."""
     code = (
         "import subprocess, time; from pathlib import Path\n"
         "from objstore.cluster.etcd.program import EtcdProgram\n"

@@ -1,4 +1,4 @@
-"""Which etcd servers are refused: every border of the bad ranges."""
+"""Supported etcd versions, at every boundary of the rejected ranges."""
 
 from __future__ import annotations
 
@@ -11,16 +11,15 @@ from objstore.model.errors import ControlStoreUnfit
 @pytest.mark.parametrize(
     "version", ["3.4.22", "3.4.23", "3.4.100", "3.5.6", "3.5.21", "3.6.0", "3.10.1", "3.5.9+git.1"]
 )
-def test_good_servers_are_taken(version):
-    """A comparison as text would refuse 3.10 and take 3.4.3."""
+def test_supported_versions_are_accepted(version):
+    """A string comparison would reject 3.10 and accept 3.4.3."""
     check_server_version(version, endpoint="e")
 
 
 @pytest.mark.parametrize(
     "version", ["3.5.0", "3.5.5", "3.4.0", "3.4.3", "3.4.21", "3.3.27", "3.2.0", "2.3.8"]
 )
-def test_servers_that_can_lose_consistency_are_refused(version):
-    """Members killed at the wrong moment come up with different data, and nothing repairs it."""
+def test_versions_with_the_inconsistency_bug_are_rejected(version):
     with pytest.raises(ControlStoreUnfit) as refused:
         check_server_version(version, endpoint="http://e")
     assert version in str(refused.value)
@@ -30,8 +29,7 @@ def test_servers_that_can_lose_consistency_are_refused(version):
 @pytest.mark.parametrize(
     "version", ["", "3.5", "3.6.0-rc.1", "3.5.6-alpha", "4.0.0", "x", "3.5.6 "]
 )
-def test_what_is_not_a_known_release_is_refused(version):
-    """A pre-release of 3.5.6 has not got its repair; of other majors nothing is known."""
+def test_prereleases_and_other_major_versions_are_rejected(version):
     with pytest.raises(ControlStoreUnfit):
         check_server_version(version, endpoint="e")
 
@@ -48,7 +46,7 @@ def test_what_is_not_a_known_release_is_refused(version):
         ("3.7.0", ""),
     ],
 )
-def test_servers_with_a_known_fault_are_told(version, newer):
-    """Distributions ship them, so they are taken; the operator hears what to install."""
+def test_versions_with_the_stale_read_bug_get_a_warning(version, newer):
+    """Distributions ship them, so they are accepted."""
     assert (f"install {newer} or later" in known_fault(version)) == bool(newer)
     assert bool(known_fault(version)) == bool(newer)

@@ -1,4 +1,4 @@
-"""Bulk requests between nodes over real sockets and TLS: many bytes both ways, and what happens when there is no answer."""
+"""Bulk requests between nodes over real sockets and TLS."""
 
 from __future__ import annotations
 
@@ -38,8 +38,7 @@ class Gate:
         return body, [payload]
 
 
-def test_bytes_come_back_as_they_went() -> None:
-    """Payloads of any length share few connections, and land in the memory that the caller chose."""
+def test_payloads_round_trip_into_the_callers_buffer() -> None:
 
     async def scenario():
         async def turn(body, payload):
@@ -74,8 +73,8 @@ def test_bytes_come_back_as_they_went() -> None:
     asyncio.run(scenario())
 
 
-def test_errors_arrive_as_they_were_raised_and_spare_the_connection() -> None:
-    """A missing shard is an answer; rebuilding it must not wait for a new connection."""
+def test_remote_error_is_raised_and_keeps_the_connection() -> None:
+    """A missing shard is a normal response, and its rebuild must not wait for a new connection."""
 
     async def scenario():
         async def refuse(_body, _payload):
@@ -99,8 +98,8 @@ def test_errors_arrive_as_they_were_raised_and_spare_the_connection() -> None:
     asyncio.run(scenario())
 
 
-def test_a_full_pool_makes_callers_wait_and_then_slow_down() -> None:
-    """Memory and threads stay bounded; who is told to slow down knows that nothing was sent."""
+def test_full_pool_makes_callers_wait_and_then_raises_slow_down() -> None:
+    """Memory and threads stay bounded, and `SlowDown` means that nothing was sent."""
 
     async def scenario():
         gate = Gate()
@@ -130,8 +129,8 @@ def test_a_full_pool_makes_callers_wait_and_then_slow_down() -> None:
     asyncio.run(scenario())
 
 
-def test_no_answer_is_an_unknown_outcome() -> None:
-    """The shard may be on the drive: `Unavailable`, never a refusal (trap T7)."""
+def test_missing_response_raises_unavailable() -> None:
+    """The shard may have been written, so the outcome is unknown (trap T7)."""
 
     async def scenario():
         gate = Gate()
@@ -150,8 +149,8 @@ def test_no_answer_is_an_unknown_outcome() -> None:
     asyncio.run(scenario())
 
 
-def test_an_idle_connection_that_ended_is_not_used_again() -> None:
-    """After a restart of a node the first request to it must succeed."""
+def test_idle_connection_closed_by_the_peer_is_not_reused() -> None:
+    """The first request after a peer's restart must succeed."""
 
     async def scenario():
         async def echo(body, _payload):
@@ -168,8 +167,7 @@ def test_an_idle_connection_that_ended_is_not_used_again() -> None:
     asyncio.run(scenario())
 
 
-def test_who_is_refused_hears_why() -> None:
-    """Bulk connections have the same door as all others."""
+def test_rejected_bulk_connection_reports_the_reason() -> None:
 
     async def scenario():
         with silent_address() as silent:

@@ -1,4 +1,4 @@
-"""What one thread reads from a bulk connection when the other side goes wrong."""
+"""Reading from a bulk connection whose peer misbehaves."""
 
 from __future__ import annotations
 
@@ -47,16 +47,14 @@ def framed(content):
         framed(msgspec.msgpack.encode(Order("m", b"", -1))),
     ],
 )
-def test_lengths_out_of_bounds_reserve_no_memory(pair, said) -> None:
-    """A node of another version, or a bit that flipped, must not end this process."""
+def test_invalid_lengths_are_rejected_before_memory_is_allocated(pair, said) -> None:
     near, far = pair
     near._socket.sendall(said)
     with pytest.raises(CorruptRecord):
         far.receive(Order, lambda size: pytest.fail(f"{size} bytes"))
 
 
-def test_an_end_in_the_middle_is_told(pair) -> None:
-    """Half a block must never be taken for a whole one."""
+def test_truncated_payload_raises_an_error(pair) -> None:
     near, far = pair
     near.send(Reply(b"", 10), [b"half"])
     near.break_off()

@@ -1,4 +1,4 @@
-"""Certificates from the secret alone: right secret in, every other one out, on both sides."""
+"""TLS certificates derived from the cluster secret."""
 
 from __future__ import annotations
 
@@ -39,16 +39,15 @@ def shake_hands(calling, answering):
     return client
 
 
-def test_two_starts_with_one_secret_trust_each_other() -> None:
-    """Nothing but one file is copied, so each node makes the authority anew."""
+def test_processes_with_the_same_secret_trust_each_other() -> None:
     connection = shake_hands(credentials_of(SECRET).calling, credentials_of(SECRET).answering)
     assert connection.version() == "TLSv1.3"
 
 
 @pytest.mark.parametrize("there", [[SECRET], [SECRET, OTHER], [OTHER, SECRET], [OTHER]])
 @pytest.mark.parametrize("here", [[SECRET, OTHER], [OTHER, SECRET]])
-def test_programs_of_nodes_get_on_while_a_secret_is_changed(tmp_path, here, there) -> None:
-    """Nodes are restarted one by one, first with both secrets, then without the old one: etcd needs its majority all the time."""
+def test_etcd_certificates_stay_compatible_during_a_secret_rotation(tmp_path, here, there) -> None:
+    """Nodes restart one by one, first with both secrets and then with the new one. etcd needs a quorum throughout."""
     for one, other in ((here, there), (there, here)):
         authorities, chain = files_for(other, ["10.0.0.1"])
         (tmp_path / "chain").write_bytes(chain)
@@ -61,8 +60,7 @@ def test_programs_of_nodes_get_on_while_a_secret_is_changed(tmp_path, here, ther
 
 
 @pytest.mark.parametrize("is_caller_wrong", [True, False])
-def test_another_secret_is_refused_by_either_side(is_caller_wrong) -> None:
-    """A node must not send data to a stranger any more than take orders from one."""
+def test_different_secret_is_rejected_by_client_and_server(is_caller_wrong) -> None:
     own, other = credentials_of(SECRET), credentials_of(OTHER)
     lenient = (other.calling, other.answering)[not is_caller_wrong]
     lenient.verify_mode = ssl.CERT_NONE
@@ -71,16 +69,15 @@ def test_another_secret_is_refused_by_either_side(is_caller_wrong) -> None:
         shake_hands(*pair)
 
 
-def test_a_caller_without_a_certificate_is_refused() -> None:
-    """Any TLS client can connect; only nodes may be heard."""
+def test_client_without_a_certificate_is_rejected() -> None:
     bare = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     bare.check_hostname, bare.verify_mode = False, ssl.CERT_NONE
     with pytest.raises(ssl.SSLError, match="PEER_DID_NOT_RETURN_A_CERTIFICATE"):
         shake_hands(bare, credentials_of(SECRET).answering)
 
 
-def test_the_authority_of_a_secret_never_changes() -> None:
-    """Nodes of two versions would lose each other in the middle of an upgrade."""
+def test_ca_of_a_secret_is_stable_across_releases() -> None:
+    """Otherwise nodes could not connect during a rolling upgrade."""
     (authority,) = credentials_of(SECRET).calling.get_ca_certs(binary_form=True)
     key = load_der_x509_certificate(authority).public_key()
     public = key.public_bytes(Encoding.Raw, PublicFormat.Raw).hex()

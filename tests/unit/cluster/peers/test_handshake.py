@@ -1,4 +1,4 @@
-"""What two nodes say first: who may go on, and what people read where they may not."""
+"""The peer handshake: which nodes may connect, and the errors for those that may not."""
 
 from __future__ import annotations
 
@@ -24,15 +24,14 @@ OWN = Handshake(node_id="a", session=1, address="10.0.0.1:9002", version="1.0")
 OTHER = Handshake(node_id="b", session=2, address="10.0.0.2:9002", version="1.4")
 
 
-def test_nodes_of_neighbouring_versions_go_on() -> None:
-    """An upgrade restarts one node after the other, so two versions must serve side by side."""
+def test_nodes_with_overlapping_protocol_versions_may_connect() -> None:
     newer = msgspec.structs.replace(OTHER, protocol_min=1, protocol_max=3)
     assert objection(OWN, newer) == objection(newer, OWN) == ""
 
 
 @pytest.mark.parametrize("is_own_older", [True, False])
-def test_versions_too_far_apart_are_refused_by_both_names(is_own_older) -> None:
-    """Whoever reads the log of either machine must know which one to upgrade."""
+def test_incompatible_protocol_versions_are_rejected_with_both_names(is_own_older) -> None:
+    """The log of either node must show which one to upgrade."""
     newer = msgspec.structs.replace(OTHER, protocol_min=2, protocol_max=3)
     text = objection(OWN, newer) if is_own_older else objection(newer, OWN)
     for part in (
@@ -43,8 +42,7 @@ def test_versions_too_far_apart_are_refused_by_both_names(is_own_older) -> None:
         assert part in text
 
 
-def test_a_copied_node_and_a_doubled_name_are_told_apart() -> None:
-    """One machine was cloned, or one has two names in the list: the remedies are different ones."""
+def test_cloned_node_and_duplicate_address_get_different_errors() -> None:
     assert "copy of the other's directories" in objection(
         OWN, msgspec.structs.replace(OTHER, node_id="a")
     )
@@ -63,8 +61,8 @@ def test_a_copied_node_and_a_doubled_name_are_told_apart() -> None:
         (900_000, -100_000, True),
     ],
 )
-def test_clocks_are_judged_by_what_waiting_cannot_explain(theirs, ahead_ms, is_refused) -> None:
-    """A process that stood still for a minute must not be taken for one with a wrong clock."""
+def test_clock_skew_excludes_the_round_trip_time(theirs, ahead_ms, is_refused) -> None:
+    """A process that was paused must not appear to have a wrong clock."""
     reading = ClockReading(Instant(1_000_000), Instant(1_001_000), Instant(theirs))
     assert reading.ahead_ms == ahead_ms
     assert bool(reading.objection(OWN, OTHER)) is is_refused
@@ -72,8 +70,8 @@ def test_clocks_are_judged_by_what_waiting_cannot_explain(theirs, ahead_ms, is_r
     assert slow.ahead_ms == 0
 
 
-def test_a_greeting_of_another_version_is_read() -> None:
-    """The refusal of a much newer node has to be understood, whatever else it says."""
+def test_handshake_with_unknown_fields_is_decoded() -> None:
+    """The rejection from a much newer node must remain readable."""
     data = msgspec.msgpack.encode({"node_id": "b", "objection": "too old", "new": {"x": [1]}})
     greeting = decode_handshake(data)
     assert (greeting.node_id, greeting.objection, greeting.level) == ("b", "too old", 1)
@@ -85,8 +83,7 @@ def test_a_greeting_of_another_version_is_read() -> None:
 @pytest.mark.parametrize(
     "data", [b"", b"GET / HTTP/1.1\r\n", b"objpeerx12345678", b"objpeert1234567"]
 )
-def test_what_is_no_node_is_turned_away(data) -> None:
-    """Browsers and port scanners come by."""
+def test_data_from_a_client_that_is_not_a_node_is_rejected(data) -> None:
     with pytest.raises(CorruptRecord):
         read_opening(data)
     for nonsense in (b"\xff\xff\xff\xff", bytes(4)):

@@ -1,4 +1,4 @@
-"""Talk connections over real sockets and TLS: who comes in, who is refused with which words, what a restart ends."""
+"""The peer listener's RPC connections, over real sockets and TLS."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ async def echo(body):
     return body
 
 
-def test_a_node_with_the_secret_is_answered() -> None:
-    """The whole way: opening, TLS, greetings, requests, and errors by name."""
+def test_node_with_the_secret_is_served() -> None:
+    """Covers the preamble, TLS, handshakes, requests and remote errors."""
 
     async def scenario():
         async with open_door(node("b", zone="cellar"), {"echo": echo}) as (address, door):
@@ -40,8 +40,8 @@ def test_a_node_with_the_secret_is_answered() -> None:
     asyncio.run(scenario())
 
 
-def test_large_messages_are_refused_and_the_connection_stays() -> None:
-    """They would hold up heartbeats; the mistake of one caller must not cut off the others."""
+def test_oversized_message_is_rejected_and_the_connection_stays_open() -> None:
+    """It would delay heartbeats, but one caller's mistake must not disconnect the others."""
 
     async def scenario():
         async def large(_body):
@@ -70,8 +70,7 @@ def test_large_messages_are_refused_and_the_connection_stays() -> None:
         ({"name": "a", "now_ms": 1}, "the clock of b:9002 is .* ahead of the clock of a:9002"),
     ],
 )
-def test_who_must_not_join_hears_why(caller, why) -> None:
-    """Somebody reads this at a terminal in the night."""
+def test_rejected_node_receives_the_reason(caller, why) -> None:
 
     async def scenario():
         async with open_door(node("b")) as (address, _):
@@ -83,8 +82,7 @@ def test_who_must_not_join_hears_why(caller, why) -> None:
 
 
 @pytest.mark.parametrize(("caller", "called"), [((1, 2), (2,)), ((1,), (2, 1)), ((2, 1), (1, 2))])
-def test_one_common_secret_is_enough(caller, called) -> None:
-    """While a secret is changed, nodes that have both talk to those that still, or only, have one."""
+def test_nodes_with_one_secret_in_common_connect(caller, called) -> None:
 
     async def scenario():
         async with (
@@ -114,8 +112,7 @@ async def knock(address, said):
     return heard
 
 
-def test_a_stranger_gets_no_byte() -> None:
-    """Not even the greeting may leave before the caller has proved that he has the secret."""
+def test_unauthenticated_client_receives_no_data() -> None:
 
     async def scenario():
         named = opening(Kind.TALK, node("b").credentials[0].secret_id)
@@ -126,8 +123,8 @@ def test_a_stranger_gets_no_byte() -> None:
     asyncio.run(scenario())
 
 
-def test_a_new_connection_of_a_node_ends_the_earlier_one_first() -> None:
-    """What a former life of a node asked for must not be done after what its present life says."""
+def test_new_connection_ends_the_earlier_one_before_it_is_served() -> None:
+    """A request from before a restart must not run after a request from after it."""
 
     async def scenario():
         steps, began = [], asyncio.Event()
@@ -163,8 +160,8 @@ def test_a_new_connection_of_a_node_ends_the_earlier_one_first() -> None:
     asyncio.run(scenario())
 
 
-def test_a_late_connection_does_not_end_a_newer_one() -> None:
-    """A node that stood still finds both in its queue when it wakes, in any order."""
+def test_late_connection_does_not_end_a_newer_one() -> None:
+    """A node that was paused accepts both in any order."""
 
     async def scenario():
         late, present = node("a"), node("a")
@@ -180,8 +177,8 @@ def test_a_late_connection_does_not_end_a_newer_one() -> None:
     asyncio.run(scenario())
 
 
-def test_nobody_there_is_an_error_of_the_network() -> None:
-    """A refused connection tells the failure detector more than silence does."""
+def test_dialing_a_closed_port_raises_connection_refused() -> None:
+    """For the failure detector, this is stronger evidence than silence."""
 
     async def scenario():
         with silent_address() as address, pytest.raises(ConnectionRefusedError):

@@ -1,4 +1,4 @@
-"""The failure detector with a clock and a task: who is judged when, and who judges nobody."""
+"""`LivenessMonitor`: the failure detector driven by a clock and a task."""
 
 from __future__ import annotations
 
@@ -35,8 +35,7 @@ async def wake(watch):
         await asyncio.sleep(0)
 
 
-def test_refused_connections_are_judged_at_once() -> None:
-    """A killed node must not keep clients waiting for as long as a silent one."""
+def test_refused_connections_downgrade_a_peer_immediately() -> None:
 
     async def scenario():
         clock = SetClock()
@@ -56,8 +55,8 @@ def test_refused_connections_are_judged_at_once() -> None:
     asyncio.run(scenario())
 
 
-def test_who_stood_still_accuses_nobody() -> None:
-    """A machine that slept for an hour would otherwise take all others for dead, and move what they lead."""
+def test_paused_process_does_not_downgrade_its_peers() -> None:
+    """Otherwise a machine that was suspended would reassign all their partitions."""
 
     async def scenario():
         clock = SetClock()

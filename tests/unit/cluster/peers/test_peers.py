@@ -1,4 +1,4 @@
-"""Whole nodes in one event loop: they find each other, lose each other, and say the same of all."""
+"""Several nodes in one event loop: connecting, detecting failures and reporting status."""
 
 from __future__ import annotations
 
@@ -45,8 +45,7 @@ async def changed(peers):
     return await change
 
 
-def test_nodes_show_the_same_list_and_notice_a_death() -> None:
-    """Whichever node somebody asks: the same nodes, in the same order, and who is gone."""
+def test_nodes_report_the_same_list_and_detect_a_failure() -> None:
 
     async def scenario():
         cluster = Cluster()
@@ -70,8 +69,7 @@ def test_nodes_show_the_same_list_and_notice_a_death() -> None:
     asyncio.run(scenario())
 
 
-def test_requests_go_over_both_kinds_of_connections() -> None:
-    """Drives, catalogue and control store plug in here: a name and a function on one side, a call on the other."""
+def test_requests_work_over_rpc_and_bulk_connections() -> None:
 
     async def scenario():
         async def small(body):
@@ -101,8 +99,8 @@ def test_requests_go_over_both_kinds_of_connections() -> None:
         ({}, "use the same --join on all nodes"),
     ],
 )
-def test_the_first_contact_finds_what_is_wrong(wrong, why) -> None:
-    """A node that starts must hear it before it formats anything."""
+def test_first_contact_reports_configuration_errors(wrong, why) -> None:
+    """A starting node must learn of them before it formats any drive."""
 
     async def scenario(right, typo):
         cluster = Cluster("ab")
@@ -118,8 +116,8 @@ def test_the_first_contact_finds_what_is_wrong(wrong, why) -> None:
         asyncio.run(scenario(right, typo))
 
 
-def test_a_copy_of_a_node_is_refused_though_others_would_take_it() -> None:
-    """A machine made from the image of another has its drives, too: both would answer for the same data, and each lose half."""
+def test_cloned_node_is_rejected_even_if_other_peers_accept_it() -> None:
+    """Both would serve the same drives, and each would miss half of the writes."""
 
     async def scenario():
         cluster = Cluster()
@@ -134,8 +132,7 @@ def test_a_copy_of_a_node_is_refused_though_others_would_take_it() -> None:
     asyncio.run(scenario())
 
 
-def test_a_command_asks_for_the_list_and_is_no_node() -> None:
-    """`cluster status` must not be taken for a node that came and went."""
+def test_command_line_client_can_list_nodes_without_becoming_one() -> None:
 
     async def scenario():
         cluster = Cluster("ab")
@@ -150,15 +147,15 @@ def test_a_command_asks_for_the_list_and_is_no_node() -> None:
     asyncio.run(scenario())
 
 
-def test_a_cluster_may_grow_list_by_list() -> None:
-    """One node after the other gets the longer list; a typo in one of them is something else."""
+def test_join_lists_conflict_unless_one_contains_the_other() -> None:
+    """A cluster grows by giving each node the longer list in turn."""
     small, large, typo = (node("a", nodes=tuple(nodes)).about for nodes in ("ab", "abc", "abx"))
     assert lists_differ(small, large) == lists_differ(large, small) == ""
     assert "lists c in --join, but a:9002 lists x" in lists_differ(large, typo)
 
 
-def test_who_was_never_reached_is_told_with_a_cause() -> None:
-    """A typo in an address looks like this: the node is not dead, nobody has ever seen it."""
+def test_unreached_node_is_reported_with_a_cause() -> None:
+    """A mistyped address must not look like a failed node."""
 
     async def scenario():
         with silent_address() as address:
@@ -190,7 +187,7 @@ def test_a_crash_of_the_peer_tasks_stops_the_node() -> None:
     assert raised.group_contains(RuntimeError)
 
 
-def test_nodes_of_different_clusters_refuse_each_other() -> None:
+def test_nodes_of_different_clusters_reject_each_other() -> None:
     async def scenario():
         cluster = Cluster("ab")
         async with cluster.node("a", cluster="one"), cluster.node("b", cluster="two") as b:

@@ -1,4 +1,4 @@
-"""The roster: who counts as a node, and that surveys never bootstrap two clusters."""
+"""The roster: which nodes are members, and that discovery never bootstraps two clusters."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from objstore.cluster.nodes import GATEWAY, REMOVED, STORAGE, NodeRecord
 from objstore.cluster.peers.roster import Report, Roster, Survey
 
 
-def test_members_come_from_the_records_and_founders_count_while_they_start() -> None:
+def test_members_are_the_recorded_nodes_and_starting_founders() -> None:
     roster = Roster(address="b", node_id="B", seeds="cbaxy", provisional="abcxy")
     roster.records = [
         NodeRecord("A", "a", roles=(STORAGE,)),
@@ -33,22 +33,22 @@ def test_members_come_from_the_records_and_founders_count_while_they_start() -> 
         ({name: Report(has_directories=name != "c") for name in "abc"}, "found 2"),
     ],
 )
-def test_a_node_that_cannot_bootstrap_says_why(reports, cause) -> None:
+def test_node_that_cannot_bootstrap_reports_the_reason(reports, cause) -> None:
     roster = Roster(address="b", node_id="B", has_directories=True)
     for _ in range(3):
         assert cause in roster.learn(Survey(reports, {}))
     assert not roster.founders
 
 
-def test_a_running_cluster_is_joined_although_other_seeds_are_silent() -> None:
+def test_node_joins_a_running_cluster_although_other_seeds_are_down() -> None:
     roster = Roster(address="d", node_id="D")
     assert roster.learn(Survey({"a": Report(members=("a", "b"))}, {"c": "no answer"})) == ""
     assert (roster.is_joining, roster.founders, roster.addresses({})) == (True, (), [*"abd"])
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_addresses_that_appear_one_by_one_lead_to_one_list_of_founders(seed) -> None:
-    """Each node has a DNS cache of its own, and the calls of different surveys interleave or fail."""
+def test_addresses_that_appear_one_by_one_yield_one_founder_list(seed) -> None:
+    """Each node has its own DNS cache, and the calls of different discovery rounds interleave or fail."""
     chance = Random(seed)
     names = chance.sample("abcdefg", 7)
     rosters = {name: Roster(address=name, node_id=name, has_directories=True) for name in names}

@@ -1,4 +1,4 @@
-"""The cluster secret as a text: what it says for ever, and what happens to it on its way to another machine."""
+"""The text format of the cluster secret."""
 
 from __future__ import annotations
 
@@ -13,8 +13,7 @@ VALUE = bytes(range(32))
 OTHER = new_secret(bytes(32)).text
 
 
-def test_a_file_of_today_means_the_same_for_ever() -> None:
-    """A node of the next version must still find the others with the file that is there."""
+def test_secret_file_format_is_stable() -> None:
     assert read_secrets(f"{OF_TODAY}\n") == (ClusterSecret(VALUE),)
     assert new_secret(VALUE).text == OF_TODAY
 
@@ -28,13 +27,11 @@ def test_a_file_of_today_means_the_same_for_ever() -> None:
         f"{OF_TODAY}\n{OF_TODAY}\n",
     ],
 )
-def test_what_editors_and_copies_add_means_nothing(text) -> None:
-    """A machine must not stay out of the cluster for a blank that nobody sees."""
+def test_whitespace_and_comments_in_a_secret_file_are_ignored(text) -> None:
     assert read_secrets(text) == (ClusterSecret(VALUE),)
 
 
-def test_a_new_secret_stands_beside_the_old_one() -> None:
-    """A secret can only be changed without an outage where nodes know both for a while."""
+def test_secret_file_can_hold_two_secrets_during_a_rotation() -> None:
     assert [secret.value for secret in read_secrets(f"{OF_TODAY}\n{OTHER}\n")] == [VALUE, bytes(32)]
 
 
@@ -51,15 +48,13 @@ def test_a_new_secret_stands_beside_the_old_one() -> None:
         ("\n".join(new_secret(bytes([n]) * 32).text for n in range(5)), "contains 5 secrets"),
     ],
 )
-def test_a_damaged_secret_is_told_and_not_shown(text, why) -> None:
-    """With a wrong digit a node would only say that the others refuse it; logs must not learn the rest of them."""
+def test_damaged_secret_is_reported_without_revealing_it(text, why) -> None:
     with pytest.raises(ValueError, match=why) as refused:
         read_secrets(text)
     assert "0001020304" not in str(refused.value)
 
 
-def test_no_repr_shows_a_secret() -> None:
-    """Tracebacks and logs go to many places."""
+def test_repr_does_not_show_a_secret() -> None:
     assert "\\x01" not in repr(new_secret(VALUE))
     with pytest.raises(ValueError, match="32 bytes"):
         new_secret(b"short")
