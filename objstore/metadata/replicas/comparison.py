@@ -29,20 +29,20 @@ _CURSORS = "SELECT partition, applied, state_hash FROM partitions WHERE partitio
 
 
 class ReplicaReading(NamedTuple):
-    """One replica as its file shows it."""
+    """The state of one replica, as read from its catalog file."""
 
     applied: int
     state_hash: bytes
     rows: bytes
     """Digest of all rows."""
     damage: str = ""
-    """What is wrong with a row; empty if all are intact, apart from superseded damage."""
+    """A description of the first damaged row. Empty if there is none, or the damage is superseded."""
     end: LogEnd | None = None
-    """Where its log ends; None in the file of a log of one replica."""
+    """The end of the replica's log. None in an unreplicated catalog."""
 
 
 class Agreement(Enum):
-    """What the replicas of a partition are to each other."""
+    """The result of comparing the replicas of a partition."""
 
     SAME = "the same"
     BEHIND = "behind"
@@ -57,7 +57,7 @@ def read_replicas(
     partitions: Collection[PartitionId] | None = None,
     history: DamageHistory | None = None,
 ) -> dict[PartitionId, ReplicaReading]:
-    """Return the replicas in a file, all or some; raises `apsw.Error` or `UnknownFormat` where it cannot be opened."""
+    """Read the replicas of all or some partitions in a file. Raises `apsw.Error` or `UnknownFormat` if it cannot be opened."""
     with closing(open_catalog_reader(path)) as connection:
         cursors: list[Any] = connection.execute(_CURSORS).fetchall()
         ends = log_ends(connection) if connection.table_exists("main", "replicas") else {}
@@ -73,7 +73,7 @@ def read_replicas(
 def _read(
     connection: apsw.Connection, partition: PartitionId, history: DamageHistory
 ) -> ReplicaReading:
-    """Read one replica in one snapshot."""
+    """Read one replica within a single read transaction."""
     connection.execute("BEGIN")
     applied, state_hash = 0, b""
     digest = SliceDigest()
@@ -95,11 +95,11 @@ def _read(
 
 
 def judge(
-    homes: Mapping[PartitionId, frozenset[DriveId]],
+    placement: Mapping[PartitionId, frozenset[DriveId]],
     readings: Mapping[DriveId, Mapping[PartitionId, ReplicaReading]],
 ) -> Iterator[tuple[PartitionId, Agreement, str]]:
-    """Yield what the replicas of each partition are to each other, and which drive or why; a fresh partition has none."""
-    for partition, drives in sorted(homes.items()):
+    """Compare the replicas of each partition. Yield the result with the affected drives, and skip partitions never written to."""
+    for partition, drives in sorted(placement.items()):
         found = {
             drive: readings[drive][partition]
             for drive in sorted(drives)
@@ -113,7 +113,7 @@ def judge(
 
 
 def _voters(readings: Iterable[ReplicaReading]) -> frozenset[DriveId]:
-    """Return whose votes count, as the best log says; nothing where there is none."""
+    """Return the voters according to the most up-to-date log, or an empty set if there is no log."""
     ends = [reading.end for reading in readings if reading.end is not None]
     best = max(ends, key=lambda end: end[:2], default=None)
     return frozenset(() if best is None else map(DriveId, best.membership.voters))

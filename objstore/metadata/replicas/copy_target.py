@@ -1,4 +1,4 @@
-"""Targets of a partition snapshot copy: a local store, or a store on another node (`metadata.nodes.copies`)."""
+"""Receivers of a partition snapshot: a local store, or a store on another node (`metadata.nodes.copies`)."""
 
 from __future__ import annotations
 
@@ -16,23 +16,23 @@ from objstore.model.names import PartitionId
 __all__ = ["STAGE_S", "CopyTarget", "LocalTarget", "StagingStore", "staged_digest"]
 
 STAGE_S: Final = 30.0
-"""How long a target may take for one slice."""
+"""The timeout for a receiver to write one slice."""
 
 
 class CopyTarget(Protocol):
-    """The receiver of a snapshot copy. Methods are called on a thread, block, and may raise `Unavailable`."""
+    """The receiver of a snapshot transfer. Its methods block, run on a thread, and may raise `Unavailable`."""
 
     def stage(self, partition: PartitionId, copy: CopyId, piece: Slice | None) -> bool:
-        """Have a slice written (None: a copy begins); tell whether it is kept, or another copy has displaced this one."""
+        """Write one slice, or start a transfer if `piece` is None. Return False if a newer transfer has replaced this one."""
         ...
 
     def digest(self, partition: PartitionId) -> bytes:
-        """Return the digest of all that was written."""
+        """Return the digest of the slices that were staged for a partition."""
         ...
 
 
 class StagingStore(Protocol):
-    """The part of a replica store that a snapshot copy uses."""
+    """The part of a replica store that a snapshot transfer uses."""
 
     @property
     def path(self) -> Path:
@@ -40,18 +40,17 @@ class StagingStore(Protocol):
         ...
 
     def post(self, event: Event) -> None:
-        """Queue an event; from any thread."""
+        """Queue an event. Safe to call from any thread."""
         ...
 
 
 class LocalTarget:
-    """A store of this process."""
+    """A snapshot receiver in this process."""
 
     def __init__(self, store: StagingStore) -> None:
         self._store = store
 
     def stage(self, partition: PartitionId, copy: CopyId, piece: Slice | None) -> bool:
-        """See `CopyTarget`."""
         settled: Future[bool] = Future()
         self._store.post(Stage(partition, copy, piece, settled.set_result))
         try:
@@ -60,11 +59,10 @@ class LocalTarget:
             raise DriveUnavailable("the snapshot's target replica does not respond") from None
 
     def digest(self, partition: PartitionId) -> bytes:
-        """See `CopyTarget`."""
         return staged_digest(self._store.path, partition)
 
 
 def staged_digest(path: Path, partition: PartitionId) -> bytes:
-    """Return the digest of what waits in a file to be installed."""
+    """Return the digest of the snapshot that is staged in a file for a partition."""
     with closing(open_catalog_reader(path)) as connection:
         return digest_of(connection, staged(partition))

@@ -1,8 +1,8 @@
-"""Background snapshot copies of partitions from a local catalog file to other replicas.
+"""Background snapshot transfers of partitions, from a local catalog file to other replicas.
 
 The read transaction begins on the leader's writer thread, between two write transactions, so it sees exactly the index that the
-log specifies. Reading, sending and verifying then run on a separate thread. Only a few copies run at a time; a queued copy takes
-its snapshot when it starts. A copy whose digest differs at the target is discarded.
+log specifies. Reading, sending and verifying then run on a separate thread. Only a few transfers run at a time, and a queued one
+takes its snapshot when it starts. A snapshot whose digest differs at the target is discarded.
 """
 
 from __future__ import annotations
@@ -39,13 +39,13 @@ DAMAGE_RETRY_S: Final = 1.0
 """The pause after a repeated failure to read a partition. The leader retries a failed transfer immediately."""
 
 _NUMBERS: Final = count()
-"""One row for all stores of the process: a store that returned must not be taken for the one before it."""
+"""Transfer numbers are unique per process, so that a reopened store never reuses those of its predecessor."""
 
 _Post = Callable[[Event], None]
 
 
 class _SourceError(Exception):
-    """The rows cannot be copied from this file."""
+    """The local file is damaged or unreadable, so it cannot be the source of a snapshot."""
 
     def __init__(self, cause: Exception) -> None:
         super().__init__(str(cause))
@@ -53,7 +53,7 @@ class _SourceError(Exception):
 
 
 class SnapshotCopies:
-    """The copies that one store makes. `start` and `ended` are called on its writer thread."""
+    """The outgoing snapshot transfers of one store. `start` and `ended` are called on its writer thread."""
 
     def __init__(self, path: Path, replica: ReplicaId, transport: LocalTransport) -> None:
         self._path = path
@@ -68,7 +68,7 @@ class SnapshotCopies:
         """Rows sent so far (for metrics)."""
 
     def close(self) -> None:
-        """Begin no more copies."""
+        """Cancel the transfers that have not started."""
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     def note_repaired(self, partition: PartitionId) -> None:
@@ -79,7 +79,7 @@ class SnapshotCopies:
     def start(
         self, partition: PartitionId, target: ReplicaId, point: Snapshot, post: _Post
     ) -> None:
-        """Copy the state as it is now, or put the copy into the queue; one that is under way goes on."""
+        """Start a transfer of the partition's current state, or queue it. Does nothing if that transfer is already running."""
         if (partition, target) in self._running:
             return
         if len(self._running) >= COPIES_MAX:
@@ -88,7 +88,7 @@ class SnapshotCopies:
             return
         connection = open_catalog_reader(self._path)
         connection.execute("BEGIN")
-        # The first read fixes what the transaction sees.
+        # The first read establishes the transaction's snapshot.
         connection.execute("SELECT 1 FROM partitions WHERE partition=?", (partition,)).fetchall()
         self._running.add((partition, target))
         self._threads.submit(self._copy, connection, partition, target, point, post)
@@ -100,7 +100,7 @@ class SnapshotCopies:
         point_of: Callable[[PartitionId], Snapshot | None],
         post: _Post,
     ) -> None:
-        """A copy has ended: begin one that waits."""
+        """Record that a transfer has ended, and start the next queued one."""
         self._running.discard((partition, target))
         while self._waiting and len(self._running) < COPIES_MAX:
             partition, target = self._waiting.popleft()
@@ -150,13 +150,13 @@ class SnapshotCopies:
 
 
 def _stage(store: CopyTarget, partition: PartitionId, copy: CopyId, piece: Slice | None) -> None:
-    """Have a slice written, and wait: one slice is under way, so that memory stays bounded."""
+    """Send one slice and wait until it is written. Having only one in flight bounds memory use."""
     if not store.stage(partition, copy, piece):
         raise DriveUnavailable("a newer snapshot transfer replaced this one")
 
 
 def _read(connection: apsw.Connection, partition: PartitionId) -> Iterator[Slice]:
-    """Yield the rows of a partition, each of them whole: a damaged one must not become two."""
+    """Yield the rows of a partition in slices, verifying their checksums so that damage is never replicated."""
     try:
         for piece in read_slices(connection, partition):
             verify(piece)

@@ -16,32 +16,32 @@ from objstore.model.names import PartitionId
 
 __all__ = ["Picture", "Steps", "missing_leaders", "next_steps"]
 
-ALIGNED_AT_ONCE: Final = 16
+STEPS_MAX: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
 class Picture:
-    """What is known of the replicas at a moment."""
+    """A coordinator's current view of the replicas of all partitions."""
 
     leader_of: Callable[[PartitionId], ReplicaId]
-    """Who was named last."""
+    """Returns the most recently assigned leader of a partition."""
     members: Mapping[PartitionId, Membership]
     wanted: Mapping[PartitionId, Sequence[ReplicaId]]
-    """Who is to hold the partitions."""
+    """The target members of each partition."""
     serving: Container[PartitionId]
-    """Partitions whose named leader serves."""
+    """The partitions whose assigned leader is serving."""
     eligible: Callable[[PartitionId, Collection[ReplicaId]], Collection[ReplicaId]]
-    """Returns who of the voters may lead a partition."""
+    """Returns the voters of a partition that are eligible to lead it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Steps:
-    """What brings members nearer to those that are wanted."""
+    """The next actions that move memberships toward their targets."""
 
     moves: dict[PartitionId, ReplicaId] = field(default_factory=dict)
-    """Leaders that give way, because nobody wants them there."""
+    """New leaders for the partitions whose current leader is not a target member."""
     aligning: dict[PartitionId, tuple[ReplicaId, ...]] = field(default_factory=dict)
-    """Partitions whose leader is to change the members, and the voters that are gone for good."""
+    """The partitions whose leader should propose a membership change, each with its permanently lost voters."""
 
 
 def missing_leaders(
@@ -50,18 +50,18 @@ def missing_leaders(
     is_late: Callable[[PartitionId], bool],
     full: Collection[ReplicaId] = (),
 ) -> dict[PartitionId, ReplicaId]:
-    """Choose leaders for the partitions whose leader is not usable, or did not begin to serve in time.
+    """Choose new leaders for the partitions whose leader is unusable or did not start serving in time.
 
-    A leader without room stays where a majority of the voters has none: another one would help nobody.
+    A leader on a full drive stays if a majority of the voters is full too, because no other leader could write either.
     """
     load: dict[ReplicaId, int] = {}
     missing = []
     for partition, membership in sorted(picture.members.items()):
         leader, voters = picture.leader_of(partition), membership.voters
         is_serving = partition in picture.serving
-        is_well = leader in picture.eligible(partition, voters)
+        is_eligible = leader in picture.eligible(partition, voters)
         may_stay = leader in full and len({*full} & {*voters}) * 2 > len(voters)
-        if (is_well and (is_serving or not is_late(partition))) or (may_stay and is_serving):
+        if (is_eligible and (is_serving or not is_late(partition))) or (may_stay and is_serving):
             load[leader] = load.get(leader, 0) + 1
         elif voters:
             missing.append(partition)
@@ -88,9 +88,9 @@ def next_steps(
     usable: Collection[ReplicaId],
     kept: Collection[ReplicaId],
 ) -> Steps:
-    """Take steps towards the wanted members; a leader that is not wanted gives way when the others are there.
+    """Return the next membership steps. A leader outside the target is replaced only after all target members are voters.
 
-    `kept` are the replicas that may come back.
+    `kept` has the replicas that are in use or may return. All other voters count as permanently lost.
     """
     steps = Steps()
     for partition in unaligned:
@@ -103,6 +103,6 @@ def next_steps(
             steps.moves[partition] = better[partition % len(better)]
         else:
             steps.aligning[partition] = tuple(voter for voter in voters if voter not in kept)
-        if len(steps.moves) + len(steps.aligning) == ALIGNED_AT_ONCE:
+        if len(steps.moves) + len(steps.aligning) == STEPS_MAX:
             break
     return steps

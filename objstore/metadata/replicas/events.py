@@ -43,7 +43,7 @@ __all__ = [
 
 
 class Proposal(msgspec.Struct, frozen=True):
-    """A command; `ticket` is handed back with its answer."""
+    """A client command for a partition. `ticket` is returned with its result."""
 
     partition: PartitionId
     command: Command
@@ -52,20 +52,20 @@ class Proposal(msgspec.Struct, frozen=True):
 
 
 class Deliver(msgspec.Struct, frozen=True):
-    """Messages of peers, each with its partition."""
+    """Consensus messages from other replicas, each with its partition."""
 
     messages: Sequence[tuple[PartitionId, Message]]
 
 
 class Lead(msgspec.Struct, frozen=True):
-    """The control store named this replica leader of an epoch."""
+    """The coordinator has assigned this replica as the leader of an epoch."""
 
     partition: PartitionId
     epoch: Epoch
 
 
 class Told(msgspec.Struct, frozen=True):
-    """The control store named somebody else."""
+    """The coordinator has assigned another replica as the leader of an epoch."""
 
     partition: PartitionId
     epoch: Epoch
@@ -73,25 +73,25 @@ class Told(msgspec.Struct, frozen=True):
 
 
 class Align(msgspec.Struct, frozen=True):
-    """These replicas are wanted: take the next step towards them, if this replica leads."""
+    """If this replica leads, propose the next membership change toward the target members, `wanted`."""
 
     partition: PartitionId
     wanted: tuple[ReplicaId, ...]
     gone: tuple[ReplicaId, ...] = ()
-    """Members whose store will not come back."""
+    """Members whose store is permanently lost."""
     offline: tuple[ReplicaId, ...] = ()
-    """Replicas that cannot be reached at the moment."""
+    """Replicas that are currently unreachable."""
 
 
 class HandOver(msgspec.Struct, frozen=True):
-    """Another replica is to lead, without haste: nothing new is taken until it has everything."""
+    """Start a leadership transfer. The leader accepts no new commands until the target has caught up."""
 
     partition: PartitionId
     target: ReplicaId
 
 
 class Rejoined(msgspec.Struct, frozen=True):
-    """A peer began anew with what its file has, be that less than it confirmed: a leader finds out, and tells what it lacks."""
+    """A peer has restarted, possibly with fewer entries than it acknowledged. The leader must probe its log again."""
 
     partition: PartitionId
     replica: ReplicaId
@@ -111,34 +111,34 @@ class Resume(msgspec.Struct, frozen=True):
 
 
 class Found(msgspec.Struct, frozen=True):
-    """These partitions are created, with these founding members; call back when that is durable."""
+    """Create partitions with these initial members, and call `done` when that is durable."""
 
     memberships: Mapping[PartitionId, Membership]
     done: Callable[[], None]
 
 
 class Stage(msgspec.Struct, frozen=True):
-    """A slice of a snapshot for this file (None: a copy begins); call back when that is settled."""
+    """Stage one slice of an incoming snapshot, and call `done` afterwards. A `piece` of None starts a new transfer."""
 
     partition: PartitionId
     copy: CopyId
     piece: Slice | None
     done: Callable[[bool], None]
-    """Takes whether the slice is in the file: it is not where another copy has displaced this one."""
+    """Receives False if a newer transfer has replaced this one, so that the slice was discarded."""
 
 
 class SnapshotRead(msgspec.Struct, frozen=True):
-    """The copy for a follower is complete and verified, or it failed (no snapshot)."""
+    """A snapshot transfer to a follower has ended. `snapshot` is None if it failed."""
 
     partition: PartitionId
     target: ReplicaId
     snapshot: Snapshot | None
     damage: Exception | None = None
-    """Why this file cannot be copied from, if that is why it failed."""
+    """The error, if the transfer failed because the local file is damaged or unreadable."""
 
 
 class Survey(msgspec.Struct, frozen=True):
-    """Somebody wants to look at the logs of this file; `look` is called between two rounds and must not keep them."""
+    """Call `look` with this file's partition logs, between two rounds. It must not keep references to them."""
 
     look: Callable[[Mapping[PartitionId, PartitionLog]], None]
 
@@ -161,7 +161,7 @@ Event: TypeAlias = (
 
 
 class Serving(msgspec.Struct, frozen=True):
-    """The replica leads the epoch and has applied all that was acknowledged before it."""
+    """The replica leads the epoch and has applied all writes acknowledged in earlier epochs, so it can serve requests."""
 
     partition: PartitionId
     epoch: Epoch
@@ -169,14 +169,14 @@ class Serving(msgspec.Struct, frozen=True):
 
 
 class SteppedDown(msgspec.Struct, frozen=True):
-    """The replica leads no longer."""
+    """The replica is no longer the leader."""
 
     partition: PartitionId
     epoch: Epoch
 
 
 class HandOverReady(msgspec.Struct, frozen=True):
-    """The target of a hand-over has everything: it may be named."""
+    """The target of a leadership transfer has caught up, so it can be assigned as leader."""
 
     partition: PartitionId
     epoch: Epoch
@@ -184,7 +184,7 @@ class HandOverReady(msgspec.Struct, frozen=True):
 
 
 class NotLed(msgspec.Struct, frozen=True):
-    """The replica cannot lead the epoch that it was named for; it has promised `promised`."""
+    """The replica cannot lead the epoch that it was assigned. `promised` is the highest epoch that it has promised."""
 
     partition: PartitionId
     epoch: Epoch
@@ -192,7 +192,7 @@ class NotLed(msgspec.Struct, frozen=True):
 
 
 class Aligned(msgspec.Struct, frozen=True):
-    """Who the members of a partition are now, and the learners that still copy."""
+    """The leader's response to `Align`: the partition's current voters and learners."""
 
     partition: PartitionId
     membership: Membership
@@ -206,20 +206,20 @@ class Reconfigured(msgspec.Struct, frozen=True):
 
 
 class Damaged(msgspec.Struct, frozen=True):
-    """A replica met a damaged row of its own, or another history: it takes part no longer."""
+    """A replica has stopped participating, because it found a damaged row or its state has diverged."""
 
     partition: PartitionId
     cause: str
 
 
 class Resumed(msgspec.Struct, frozen=True):
-    """A damaged replica takes part again."""
+    """A replica that had stopped because of damage is participating again."""
 
     partition: PartitionId
 
 
 class Unreadable(msgspec.Struct, frozen=True):
-    """A copy met a damaged row, or one that cannot be read: another replica should lead, and be copied from."""
+    """A snapshot transfer found a damaged or unreadable row, so another replica should lead and be the source."""
 
     partition: PartitionId
     cause: Exception
@@ -242,17 +242,17 @@ class Outlet(Protocol):
     """Receives the effects of a `ReplicaMachine`. Methods are called on the machine's thread and must not block."""
 
     def send(self, partition: PartitionId, message: Message) -> None:
-        """Pass a message to its target."""
+        """Send a consensus message to its target replica."""
         ...
 
     def answer(self, ticket: object, answer: Answer) -> None:
-        """Tell what became of a command."""
+        """Deliver the result or error of a command."""
         ...
 
     def report(self, report: Report) -> None:
-        """Send reports to the replica host."""
+        """Send a report to the replica host."""
         ...
 
     def copy(self, partition: PartitionId, target: ReplicaId, point: Snapshot) -> None:
-        """Begin to copy the state as it is in the file now; `SnapshotRead` tells the end."""
+        """Start a snapshot transfer of the partition's current state. A `SnapshotRead` event reports its end."""
         ...

@@ -19,32 +19,32 @@ from objstore.model.names import PartitionId
 __all__ = ["LogHistory"]
 
 KEPT_BYTES_MAX: Final = 1024 * 1024 * 1024
-"""Of entries that a file keeps for replicas that are missed."""
+"""The limit on the log entries that one file retains for offline replicas."""
 
 
 class LogHistory:
-    """What the file of a machine keeps of its logs. Used on the machine's thread."""
+    """Decides which log entries a catalog file retains. Used only on the store's writer thread."""
 
     def __init__(self, replica: ReplicaId, log: ReplicaLog) -> None:
         self.missed: frozenset[ReplicaId] = frozenset()
-        """Replicas that were away lately; others replace it."""
+        """The recently offline replicas for which entries are retained. Other threads replace the set."""
         self._replica = replica
         self._log = log
         self._surplus: dict[PartitionId, tuple[PartitionReplica, int, int]] = {}
-        """Logs that are longer in the file than they have to be: up to where, and how many bytes that is."""
+        """The logs with retained entries: the replica, the index up to which it could be compacted, and the retained bytes."""
 
     def compact(self, replica: PartitionReplica) -> None:
-        """Remove what the log has moved past, in the open transaction, unless it is kept."""
-        _, _, kept_bytes = self._surplus.get(replica.partition, (replica, 0, 0))
-        kept = (replica, replica.compact_to, kept_bytes + replica.added_bytes)
-        self._surplus[replica.partition] = kept
-        if not self._is_kept(replica):
+        """Compact a replica's log in the open transaction, unless its entries are retained for an offline replica."""
+        _, _, retained_bytes = self._surplus.get(replica.partition, (replica, 0, 0))
+        retained = (replica, replica.compact_to, retained_bytes + replica.added_bytes)
+        self._surplus[replica.partition] = retained
+        if not self._is_retained(replica):
             self._shorten(replica.partition)
 
     def send(
         self, replica: PartitionReplica, wanted: Sequence[EntriesWanted], now: Instant
     ) -> None:
-        """Give the log what followers lack."""
+        """Read the entries that lagging followers need from the file, and pass them to the log for sending."""
         log = replica.log
         for want in wanted:
             epoch, entries = self._log.entries_after(
@@ -54,20 +54,20 @@ class LogHistory:
 
     @property
     def has_surplus(self) -> bool:
-        """Tell whether `shorten` has something to do."""
+        """Whether any retained entries are no longer needed."""
         return self._next() is not None
 
     def shorten(self) -> None:
-        """Remove a slice of what nobody needs any more, in the open transaction."""
+        """Delete one batch of entries that are no longer needed, in the open transaction."""
         partition = self._next()
         if partition is not None:
             self._shorten(partition)
 
     def _next(self) -> PartitionId | None:
-        kept = self._surplus.items()
-        return next((p for p, (replica, _, _) in kept if not self._is_kept(replica)), None)
+        retained = self._surplus.items()
+        return next((p for p, (replica, _, _) in retained if not self._is_retained(replica)), None)
 
-    def _is_kept(self, replica: PartitionReplica) -> bool:
+    def _is_retained(self, replica: PartitionReplica) -> bool:
         if self.missed.isdisjoint(replica.log.membership.peers_of(self._replica)):
             return False
         return sum(size for _, _, size in self._surplus.values()) <= KEPT_BYTES_MAX

@@ -1,10 +1,10 @@
-"""The replica host: tracks which store of a node serves each partition, and which stores are suspect.
+"""The replica host: tracks which replica store of a node serves each partition, and which stores are suspect.
 
 Leaders are assigned elsewhere: by the `local_coordinator` on a standalone node, or by the cluster coordinator (see
 `metadata.nodes.host`).
 
 A store becomes suspect after an error, when its drive is full, or when a drive operation takes more than 1 second (longer on a
-busy machine: see `scheduling_lag`). Suspicion only decides which replica may try to lead; the log provides safety.
+busy machine: see `scheduling_lag`). Suspicion only decides which replica may try to lead. The replicated log provides safety.
 """
 
 from __future__ import annotations
@@ -52,13 +52,13 @@ __all__ = ["RETRY_TIMEOUT_S", "Names", "ReplicaHost"]
 RETRY_TIMEOUT_S: Final = 15.0
 """How long a command may wait for a majority."""
 STALLED_S: Final = 1.0
-"""An operation of a drive that takes longer makes its store suspect."""
+"""A drive operation that takes longer than this makes its store suspect."""
 SUSPECT_S: Final = 10.0
-"""How long a store that stalled leads nothing after it answers again."""
+"""How long a stalled store remains ineligible for leadership after it responds again."""
 FULL_S: Final = 0.8
-"""A store that finds no room for so long, after it gave back what it can, counts as full."""
+"""A store counts as full if its writes fail for this long after it has released its reserved space."""
 CONDEMNED_S: Final = 15.0
-"""How long the scrub's request to replace a store is valid. The scrub repeats it while the other replicas can take over."""
+"""How long the scrub's request to replace a store stays valid. The scrub renews it while other replicas can take over."""
 
 _log = structlog.get_logger("objstore.replicas")
 
@@ -66,13 +66,11 @@ _log = structlog.get_logger("objstore.replicas")
 class Names(Protocol):
     """The latest leader assignment of each partition."""
 
-    def __getitem__(self, partition: PartitionId, /) -> LeaderAssignment:
-        """Return the name of a partition."""
-        ...
+    def __getitem__(self, partition: PartitionId, /) -> LeaderAssignment: ...
 
 
 class ReplicaHost:
-    """Who serves which partition. Use from one event loop."""
+    """Maps each partition to the local store that serves it as leader. Use from one event loop."""
 
     def __init__(self, names: Names, wanted: Mapping[PartitionId, Sequence[ReplicaId]]) -> None:
         self.retry_timeout_s = RETRY_TIMEOUT_S
@@ -88,14 +86,14 @@ class ReplicaHost:
         self._trust = ReplicaTrust()
         self._absence = OfflineReplicas()
         self._handed_over: dict[PartitionId, ReplicaId] = {}
-        """Partitions whose next leader has everything, and is to be named."""
+        """Leadership transfers whose target has caught up and can now be assigned."""
         self._hanging: set[ReplicaStore] = set()
         self._scheduling_lag = SchedulingLag()
         self._low = LowDrives()
         self._stuck: frozenset[PartitionId] = frozenset()
-        """Partitions in which nothing can be written for lack of room."""
+        """Partitions that reject all writes because drives are full."""
         self._unnamed: frozenset[PartitionId] = frozenset()
-        """Partitions that need another leader while the control store has no room to name one."""
+        """Partitions that need a new leader, but cannot get one because the control store is full."""
         self._changed = asyncio.Event()
         self._wake = asyncio.Event()
         self._show: Callable[[PartitionId, ReplicaStore | None], None] = _ignore
@@ -104,7 +102,7 @@ class ReplicaHost:
     # --- stores
 
     def add(self, store: ReplicaStore) -> None:
-        """Take a started store into the group."""
+        """Register a store that has been started."""
         self._stores[store.replica] = store
         self._absence.come_back(store.replica, monotonic())
         self._members.find(store.log_ends)
@@ -112,65 +110,71 @@ class ReplicaHost:
         self._wake.set()
 
     def _announce(self, store: ReplicaStore) -> None:
-        """Let a store that came back hear from whoever leads what it holds."""
+        """Notify the leaders of a returning store's partitions, so that they bring it up to date."""
         for partition, membership in self._voters.items():
             leader = self._stores.get(self._names[partition].leader)
             if leader is not None and leader is not store and store.replica in membership.members:
                 leader.post(Rejoined(partition, store.replica))
 
     def remove(self, replica: ReplicaId) -> ReplicaStore | None:
-        """Take a store out: nothing is asked of it any more."""
+        """Unregister a store and stop serving its partitions. Return the store, if it was registered."""
         store = self._stores.pop(replica, None)
         if store is not None:
             self._trust.forget(replica)
             self._absence.leave(replica, monotonic())
-            self._retain_entries()  # Now, because the coordinator may be waiting for a slow drive.
+            self._retain_entries()  # Do not wait for the coordinator, which may be blocked on a slow drive.
             self._stop_serving(p for p, at in list(self._serving.items()) if at is store)
         self._wake.set()
         return store
 
     def _retain_entries(self) -> None:
-        """Tell every store that has enough free space to retain log entries for the offline replicas."""
+        """Make every store that has enough free space retain log entries for the offline replicas."""
         missed = self._absence.missed(monotonic())
         for store in self.stores:
             store.miss(missed if store.replica not in self._low else frozenset())
 
     def want(self, wanted: Mapping[PartitionId, Sequence[ReplicaId]]) -> None:
-        """Change which replicas are to hold the partitions."""
+        """Set the target members of each partition."""
         self._members.want(wanted)
         self._wake.set()
 
     async def suspect(
         self, store: object, partitions: Sequence[PartitionId], error: Exception
     ) -> bool:
-        """See `Replicas`: a store that cannot be read goes out of service, one that is damaged hands over what it serves."""
-        own = next((own for own in self.stores if own is store), None)
-        if own is None or isinstance(error, apsw.ConnectionClosedError | apsw.BusyError):
+        """Handle a failed read of a store, and return whether a retry may succeed on another replica.
+
+        A store that cannot be read at all goes out of service. A damaged one gives up the leadership of the affected partitions.
+        """
+        local = next((local for local in self.stores if local is store), None)
+        if local is None or isinstance(error, apsw.ConnectionClosedError | apsw.BusyError):
             return True
         if is_seal_error(error):  # Every replica has the same sealed record.
             return False
         if not isinstance(error, Corrupt):
-            self._look_at(own)
-        if own.failure is not None or not is_unreadable(error):
+            self._probe(local)
+        if local.failure is not None or not is_unreadable(error):
             return True
-        doubted = [p for p in partitions if self._serving.get(p) is own]
-        are_better = [self._doubt(own, partition, error) for partition in doubted]
-        return all(are_better)
+        served = [p for p in partitions if self._serving.get(p) is local]
+        have_alternative = [self._doubt(local, partition, error) for partition in served]
+        return all(have_alternative)
 
     def _doubt(self, store: ReplicaStore, partition: PartitionId, error: Exception) -> bool:
-        """Let another replica lead a partition, if there may be a better one."""
+        """Mark a replica as unreadable. If another voter may be intact, stop serving the partition and return True."""
         _log.error("replica_unreadable", drive=store.replica, partition=partition, cause=str(error))
         others = self._answering().intersection(self._voters[partition].voters) - {store.replica}
-        is_better = self._trust.note_unreadable(
+        has_alternative = self._trust.note_unreadable(
             store.replica, partition, error, others=others, now=monotonic()
         )
-        if is_better:
+        if has_alternative:
             self._stop_serving([partition])
             self._wake.set()
-        return is_better
+        return has_alternative
 
     def condemn(self, replica: ReplicaId) -> None:
-        """Have a damaged store replaced. Until then it votes but does not lead, so its rows are not copied to other replicas."""
+        """Request the replacement of a damaged store.
+
+        Until then it votes but does not lead, so its rows are not copied to other replicas.
+        """
         self._condemned_until[replica] = monotonic() + CONDEMNED_S
         self._wake.set()
 
@@ -178,7 +182,7 @@ class ReplicaHost:
         return monotonic() < self._condemned_until.get(replica, 0.0)
 
     def limit(self, replica: ReplicaId, *, lacks_room: bool) -> None:
-        """Take note whether the drive of a store has reached its reserve."""
+        """Record whether a store's drive has reached its free-space reserve, and update the partitions that reject new data."""
         if not lacks_room and not self._low.replicas:
             return
         self._low.note(replica, monotonic(), lacks_room=lacks_room)
@@ -188,25 +192,28 @@ class ReplicaHost:
             store.without_room = without
 
     def hangs(self, store: Store) -> None:
-        """See `Replicas`: it leads nothing until some time after it goes on."""
-        for own in self.stores:
-            if own is store:
-                self._hanging.add(own)
-                self._stall(own)
+        """Record that a read of a store hangs.
+
+        The store is ineligible for leadership until `SUSPECT_S` after the read returns.
+        """
+        for local in self.stores:
+            if local is store:
+                self._hanging.add(local)
+                self._stall(local)
                 self._wake.set()
 
     def goes_on(self, store: Store) -> None:
-        """See `Replicas`."""
-        self._hanging = {own for own in self._hanging if own is not store}
+        """Record that the hung read of a store has returned."""
+        self._hanging = {local for local in self._hanging if local is not store}
 
-    def _look_at(self, store: ReplicaStore) -> None:
+    def _probe(self, store: ReplicaStore) -> None:
         """Take a store out of service if it cannot be read."""
         if store.failure is not None:
             return
         try:
             store.reader.partitions()
         except apsw.ThreadingViolationError:
-            return  # somebody reads it at this moment
+            return  # another thread is using the reader
         except apsw.Error as error:
             store.abandon(error)
             self.on_failure(store, error)
@@ -223,7 +230,7 @@ class ReplicaHost:
             show(partition, store)
 
     def fault_of(self, replica: ReplicaId) -> Exception | None:
-        """Return what keeps a store, or one of its replicas, out of service for good."""
+        """Return the permanent fault of a store or of one of its replicas, or None if there is none."""
         store = self._stores.get(replica)
         if store is not None and store.failure is not None:
             return store.failure
@@ -261,11 +268,11 @@ class ReplicaHost:
         return [p for p, members in self._voters.items() if replica in members.voters]
 
     def voters_of(self, partition: PartitionId) -> Sequence[ReplicaId]:
-        """Return the voters of a partition that is served here."""
+        """Return the voters of a partition that this node serves."""
         return self._voters[partition].voters
 
     def can_spare(self, replica: ReplicaId, *, at_need: bool = False) -> bool:
-        """Tell whether each partition keeps a majority without that store; at need of stores that are under suspicion."""
+        """Return whether every partition keeps a quorum without a store. With `at_need`, recently stalled stores count too."""
         others = (self._answering() if at_need else self._usable()) - {replica}
         return all(
             2 * sum(v in others and self._trust.votes(v, partition) for v in voters) > len(voters)
@@ -275,34 +282,32 @@ class ReplicaHost:
 
     @property
     def stores(self) -> Sequence[ReplicaStore]:
-        """The stores of the group."""
         return tuple(self._stores.values())
 
-    # --- who serves
+    # --- serving
 
     def at(self, partition: PartitionId) -> ReplicaStore:
-        """See `Stores`."""
+        """Return the store that serves a partition. Raises `DriveUnavailable` if none does."""
         store = self._serving.get(partition)
         if store is None:
             raise DriveUnavailable("the partition currently has no leader", partition=partition)
         return store
 
     def is_serving(self, partition: PartitionId) -> bool:
-        """Tell whether `at` would answer."""
         return partition in self._serving
 
     def refusal(self, partition: PartitionId) -> StorageFull | None:
-        """See `Replicas`."""
+        """Record that the hung read of a store has returned."""
         is_stuck = partition in self._stuck
         return StorageFull("the catalog's drives are full") if is_stuck else None
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
-        """See `Stores`: partitions that are served at the moment."""
+        """Yield each partition that is currently served, with the reader of its store."""
         for partition, store in sorted(self._serving.items(), key=_partition):
             yield store.reader, partition
 
     async def wait_for_change(self, timeout_s: float) -> None:
-        """Return when a partition begins to be served, or after a while."""
+        """Wait until any partition starts serving, or until the timeout."""
         changed = self._changed
         self._wake.set()
         try:
@@ -312,14 +317,14 @@ class ReplicaHost:
             return
 
     def unaligned(self) -> list[PartitionId]:
-        """Return the partitions whose replicas are not those that are wanted."""
+        """Return the partitions whose membership differs from the target."""
         return self._members.unaligned()
 
     def statistics(self, remote: Collection[ReplicaId] | None = None) -> ReplicaStatistics:
-        """Count the replicas.
+        """Return the replica counts for metrics and readiness.
 
-        A cluster node passes the `remote` replicas that are in service. It counts the partitions that it leads, so the sum over
-        all nodes counts each replica once.
+        A cluster node passes the `remote` replicas that are in service. It counts only the partitions that it leads, so the sum
+        over all nodes counts each replica once.
         """
         leaders = {partition: store.replica for partition, store in self._serving.items()}
         members, unaligned = self._voters, self.unaligned()
@@ -341,15 +346,15 @@ class ReplicaHost:
             snapshot_rows=sum(store.copies.copied_rows for store in self.stores),
         )
 
-    # --- reports of the stores
+    # --- reports from the stores
 
     def on_report(self, store: ReplicaStore, reports: Sequence[Report]) -> None:
-        """Take what a store tells; called on the event loop."""
+        """Dispatch the reports of a store. Called on the event loop."""
         for report in reports:
             getattr(self, self._reports[type(report)])(store, report)
 
     def on_failure(self, store: ReplicaStore, failure: Exception) -> None:
-        """A store is out of service."""
+        """Stop serving the partitions of a store that has failed."""
         _log.error("replica_store_failed", drive=store.replica, cause=str(failure))
         self._stop_serving(p for p, at in list(self._serving.items()) if at is store)
         self._wake.set()
@@ -386,7 +391,7 @@ class ReplicaHost:
         self._members.hear(report.partition, report.membership)
 
     def _on_reconfigured(self, _store: ReplicaStore, report: Reconfigured) -> None:
-        """Ignore it: a standalone node holds every leader, and their reports are authoritative."""
+        """Ignore a follower's membership change: on a standalone node, every leader is local and reports it authoritatively."""
 
     def _on_damaged(self, store: ReplicaStore, report: Damaged) -> None:
         _log.error(
@@ -433,7 +438,7 @@ class ReplicaHost:
         Resumed: "_on_resumed",
         Unreadable: "_on_unreadable",
     }
-    """By name, so that a host of another kind can do more."""
+    """The handler of each report type, by name, so that subclasses can override it."""
 
     # --- suspicion
 
@@ -445,7 +450,10 @@ class ReplicaHost:
             self._stall(store)
 
     def _stalled(self) -> set[ReplicaStore]:
-        """Return the stores whose drives hang. Where most were slow of late it is the machine: nobody new is."""
+        """Return the stores whose drives are stalled.
+
+        If most are slow, the machine is overloaded, so no new store is suspected.
+        """
         now = monotonic()
         before = now - STALLED_S - self._scheduling_lag.allowance_s(now)
         slow = {store for store in self.stores if (store.busy_since or now) < before}
@@ -454,12 +462,14 @@ class ReplicaHost:
         return self._hanging | (slow & known if are_many else slow)
 
     def _refuse_where_full(self) -> None:
-        """Let nobody wait for a majority of drives that have no room."""
+        """Reject writes to partitions that have a majority of full drives, instead of letting them time out."""
         before = monotonic() - FULL_S
         full = {s.replica for s in self.stores if (s.full_since or before) < before}
         if not (full or self._unnamed or self._stuck):
             return
-        stuck = with_majority_in(self._voters, full).union(filter(self._is_unled, self._unnamed))
+        stuck = with_majority_in(self._voters, full).union(
+            filter(self._lacks_leader, self._unnamed)
+        )
         if stuck != self._stuck:
             _log.warning("replicas_full", drives=sorted(full), partitions=len(stuck))
             self._show_full(stuck)
@@ -469,12 +479,12 @@ class ReplicaHost:
             if any(self._serving.get(partition) is store for partition in stuck):
                 store.fail_waiting(since=before)
 
-    def _is_unled(self, partition: PartitionId) -> bool:
+    def _lacks_leader(self, partition: PartitionId) -> bool:
         store = self._serving.get(partition)
         return store is None or not store.is_usable
 
     def _stall(self, store: ReplicaStore) -> None:
-        """Let a store lead nothing for a while: an operation of its drive takes too long."""
+        """Make a store with a stalled drive ineligible for leadership for `SUSPECT_S`, and fail its pending commands."""
         now = monotonic()
         if now >= self._suspect_until.get(store.replica, 0.0):
             _log.warning("replica_store_stalled", drive=store.replica)
@@ -494,7 +504,7 @@ class ReplicaHost:
         }
 
     def _answering(self) -> set[ReplicaId]:
-        """Return the stores that do not stall at the moment, whatever they did before: better than nobody."""
+        """Return the stores that are responding now, including suspect ones. They lead only if no healthy store can."""
         stalled = self._stalled()
         return {s.replica for s in self.stores if s.is_usable and s not in stalled}
 

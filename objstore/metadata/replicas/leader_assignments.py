@@ -13,8 +13,8 @@ import msgspec
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import NO_REPLICA, Epoch, ReplicaId
 from objstore.metadata.partitioning import PARTITIONS_COUNT
-from objstore.model.errors import OperationAborted
 from objstore.model.names import PartitionId
+from objstore.model.errors import OperationAborted
 from objstore.model.versioned import RecordCodec
 
 __all__ = ["KEY", "LeaderAssignment", "LeaderAssignments", "decode_assignments"]
@@ -35,7 +35,7 @@ _CODEC: Final[RecordCodec[tuple[LeaderAssignment, ...]]] = RecordCodec(
 
 
 def decode_assignments(value: bytes) -> tuple[LeaderAssignment, ...]:
-    """Return the names in the item, by partition."""
+    """Decode the control store item into the assignments, indexed by partition."""
     return _CODEC.decode(value)
 
 
@@ -45,39 +45,39 @@ class LeaderAssignments:
     def __init__(self, control: ControlStore) -> None:
         self._control = control
         self._revision = 0
-        self._names = [LeaderAssignment()] * PARTITIONS_COUNT
+        self._assignments = [LeaderAssignment()] * PARTITIONS_COUNT
 
     def __getitem__(self, partition: PartitionId) -> LeaderAssignment:
-        return self._names[partition]
+        return self._assignments[partition]
 
     async def load(self) -> None:
-        """Read the item."""
+        """Load the assignments from the control store."""
         item = await self._control.get(KEY)
         if item is not None:
-            self._names = list(decode_assignments(item.value))
+            self._assignments = list(decode_assignments(item.value))
             self._revision = item.revision
 
     async def name(
         self, leaders: Mapping[PartitionId, ReplicaId], *, above: Mapping[PartitionId, Epoch]
     ) -> dict[PartitionId, LeaderAssignment]:
-        """Hand out a new epoch to each of these leaders, higher than all before and than `above`.
+        """Assign leaders, each with a new epoch that is higher than its partition's previous epoch and than `above`.
 
-        Raises `Unavailable`, and `OperationAborted` where another process has named leaders meanwhile.
+        Raises `Unavailable`, or `OperationAborted` if another process has changed the assignments in the meantime.
         """
         fresh = {
             partition: LeaderAssignment(
-                Epoch(max(self._names[partition].epoch, above.get(partition, 0)) + 1), leader
+                Epoch(max(self._assignments[partition].epoch, above.get(partition, 0)) + 1), leader
             )
             for partition, leader in leaders.items()
         }
-        names = list(self._names)
+        assignments = list(self._assignments)
         for partition, name in fresh.items():
-            names[partition] = name
+            assignments[partition] = name
         revision = await self._control.put(
-            KEY, _CODEC.encode(tuple(names)), expected_revision=self._revision
+            KEY, _CODEC.encode(tuple(assignments)), expected_revision=self._revision
         )
         if revision is None:
             await self.load()
             raise OperationAborted("another coordinator changed the leader assignments")
-        self._names, self._revision = names, revision
+        self._assignments, self._revision = assignments, revision
         return fresh

@@ -22,43 +22,43 @@ __all__ = ["LeaderBalance", "level"]
 STEADY_S: Final = 5.0
 STEADY_S_MAX: Final = 900.0
 FORGIVEN_S: Final = 900.0
-"""One doubling is forgotten for each such time that a replica is well."""
+"""Each period of this length in good health cancels one past failure of a replica."""
 GAP_MIN: Final = 4
 MOVES_AT_ONCE: Final = 8
 EVERY_S: Final = 0.5
 
 
 class LeaderBalance:
-    """Decides about moves; told often who is well."""
+    """Decides on leadership transfers. Call `observe` regularly with the healthy replicas."""
 
     def __init__(self, *, steady_s: float = STEADY_S) -> None:
         self._steady_s = steady_s
-        self._well_since: dict[ReplicaId, float] = {}
+        self._healthy_since: dict[ReplicaId, float] = {}
         self._failures: dict[ReplicaId, float] = {}
-        """How often each failed lately."""
+        """The number of recent failures of each replica."""
         self._is_moving = False
         self._next_at = 0.0
 
-    def observe(self, well: Collection[ReplicaId], now: float) -> None:
-        """Take note of who is well at the moment."""
-        for replica in [known for known in self._well_since if known not in well]:
+    def observe(self, healthy: Collection[ReplicaId], now: float) -> None:
+        """Record which replicas are currently healthy."""
+        for replica in [known for known in self._healthy_since if known not in healthy]:
             left = self._failures_of(replica, now)
-            del self._well_since[replica]
+            del self._healthy_since[replica]
             self._failures[replica] = left + 1
-        for replica in well:
-            self._well_since.setdefault(replica, now)
+        for replica in healthy:
+            self._healthy_since.setdefault(replica, now)
 
     def fit(self, now: float) -> set[ReplicaId]:
-        """Return who was well for long enough to lead more."""
+        """Return the replicas that have been healthy for long enough to receive more leaders."""
         return {
             replica
-            for replica, since in self._well_since.items()
+            for replica, since in self._healthy_since.items()
             if now - since
             >= min(STEADY_S_MAX, self._steady_s * 2 ** self._failures.get(replica, 0.0))
         }
 
     def is_due(self, now: float) -> bool:
-        """Tell whether it is time to ask for moves again."""
+        """Return whether it is time to call `moves` again."""
         return now >= self._next_at
 
     def moves(
@@ -67,7 +67,7 @@ class LeaderBalance:
         voters_of: Mapping[PartitionId, Collection[ReplicaId]],
         now: float,
     ) -> dict[PartitionId, ReplicaId]:
-        """Return the next moves."""
+        """Return the next leadership transfers, as the new leader of each partition."""
         self._next_at = now + EVERY_S
         fit = self.fit(now)
         gap_max = 1 if self._is_moving else GAP_MIN - 1
@@ -76,8 +76,8 @@ class LeaderBalance:
         return found
 
     def _failures_of(self, replica: ReplicaId, now: float) -> float:
-        well_s = now - self._well_since[replica]
-        return max(0.0, self._failures.get(replica, 0.0) - well_s / FORGIVEN_S)
+        healthy_s = now - self._healthy_since[replica]
+        return max(0.0, self._failures.get(replica, 0.0) - healthy_s / FORGIVEN_S)
 
 
 def level(
@@ -88,9 +88,9 @@ def level(
     gap_max: int,
     moves_max: int,
 ) -> dict[PartitionId, ReplicaId]:
-    """Return moves from those that lead more to those that lead less, if any two differ by more than `gap_max`.
+    """Return transfers from the busiest replicas to the least busy, if any two leader counts differ by more than `gap_max`.
 
-    Only between fit replicas, each to a voter of its partition; a move that would not level is none.
+    Each transfer is between `fit` replicas, goes to a voter of the partition, and reduces the imbalance.
     """
     load = Counter(dict.fromkeys(fit, 0))
     load.update(leader for leader in leaders.values() if leader in load)

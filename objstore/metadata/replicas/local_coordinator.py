@@ -39,12 +39,14 @@ __all__ = ["LocalCoordinator"]
 
 TICK_S: Final = 0.1
 FULL_GRACE_S: Final = 0.2
-"""How long leaders stay after a drive became full, because the others may be about to fail on the same write. A takeover cannot
-finish without room on a majority, and would leave the partition unreadable."""
+"""How long leaders are left in place after a drive becomes full, because the others may fail on the same write.
+
+A failover cannot finish without free space on a majority, and would leave the partition unreadable.
+"""
 TAKEOVER_S: Final = 1.5
 """How long an assigned leader may take to start serving before it is replaced."""
 TAKEOVER_S_MAX: Final = 24.0
-"""Each replacement gets twice the time, up to this limit. With a fixed timeout, no takeover on slow drives would ever finish."""
+"""The failover timeout doubles with each attempt, up to this limit. With a fixed one, slow drives might never finish."""
 
 _log = structlog.get_logger("objstore.replicas")
 
@@ -58,54 +60,54 @@ class LocalCoordinator(ReplicaHost):
         self._table = LeaderAssignments(control)
         super().__init__(self._table, wanted)
         self.away: frozenset[ReplicaId] = frozenset()
-        """Those that may come back: they vote until others can."""
+        """Offline replicas that may return. They remain voters until their replacements have been promoted."""
         self.balance = LeaderBalance()
-        self._told = ""
-        """The last trouble with naming, told once."""
-        self._naming = asyncio.Lock()
+        self._last_error = ""
+        """The last leader assignment error, so that it is logged only once."""
+        self._assigning = asyncio.Lock()
         self._takeover_s: dict[PartitionId, float] = {}
-        """The timeout of each takeover in progress."""
+        """The timeout of each failover in progress."""
 
-    # --- naming
+    # --- leader assignment
 
     async def open(self) -> None:
-        """Name leaders for all partitions, as after every start."""
+        """Assign new leaders to all partitions. Every start does this."""
         await self._table.load()
         usable = [store.replica for store in self.stores if store.is_usable]
         for replica in {v for member in self._voters.values() for v in member.voters}:
             if replica not in self._stores:
                 self._absence.leave(replica, monotonic())
         voters = {partition: member.voters for partition, member in self._voters.items()}
-        await self._name(spread_leaders(voters, self._members.wanted, usable))
+        await self._assign(spread_leaders(voters, self._members.wanted, usable))
 
     async def run(self) -> None:
-        """Watch and mend, until cancelled."""
+        """Replace failed leaders, reconcile membership and balance leaders, until cancelled."""
         while True:
             self._wake.clear()
             try:
-                await self._mend()
-                self._told = ""
+                await self._tick()
+                self._last_error = ""
             except ObjstoreError as error:
-                if self._told != str(error):
-                    self._told = str(error)
-                    _log.warning("naming_failed", cause=self._told)
+                if self._last_error != str(error):
+                    self._last_error = str(error)
+                    _log.warning("naming_failed", cause=self._last_error)
                 await asyncio.sleep(TICK_S)
             await self._scheduling_lag.wait(self._wake, TICK_S)
 
-    async def _mend(self) -> None:
+    async def _tick(self) -> None:
         self._retain_entries()
         self._suspect_stalled()
         self._refuse_where_full()
         leaders = self._missing_leaders()
         self._unnamed &= leaders.keys()
         if leaders:
-            await self._name_where_room_is(leaders)
-        await self._align()
-        await self._level()
+            await self._assign_unless_full(leaders)
+        await self._reconcile()
+        await self._balance_leaders()
 
     def _missing_leaders(self) -> dict[PartitionId, ReplicaId]:
-        """Choose leaders for the partitions whose leader is not usable, or did not begin to serve in time."""
-        usable, answering, now = self._may_lead(), self._answering(), monotonic()
+        """Choose new leaders for the partitions whose leader is unusable or did not start serving in time."""
+        usable, responding, now = self._may_lead(), self._answering(), monotonic()
         full = {s.replica: since for s in self.stores if (since := s.full_since) is not None}
         if any(now - since < FULL_GRACE_S for since in full.values()):
             return {}
@@ -114,7 +116,7 @@ class LocalCoordinator(ReplicaHost):
         if is_settled and not self._trust.has_doubts:
             return {}
         return missing_leaders(
-            self._picture(lambda p, voters: self._trust.eligible(p, voters, usable, answering)),
+            self._picture(lambda p, voters: self._trust.eligible(p, voters, usable, responding)),
             is_late=lambda p: (
                 p not in self._named_at or now - self._named_at[p] > self._takeover_s.get(p, 0.0)
             ),
@@ -138,24 +140,27 @@ class LocalCoordinator(ReplicaHost):
             eligible=eligible,
         )
 
-    async def _name_where_room_is(self, leaders: Mapping[PartitionId, ReplicaId]) -> None:
+    async def _assign_unless_full(self, leaders: Mapping[PartitionId, ReplicaId]) -> None:
         try:
-            await self._name(leaders)
+            await self._assign(leaders)
         except StorageFull:
             self._unnamed = frozenset(leaders)
             self._refuse_where_full()
             raise
         self._unnamed = frozenset()
 
-    async def _name(self, leaders: Mapping[PartitionId, ReplicaId]) -> None:
-        """Stop serving, hand out epochs, then tell: the order that reads rely on."""
-        async with self._naming:
+    async def _assign(self, leaders: Mapping[PartitionId, ReplicaId]) -> None:
+        """Assign leaders: stop serving, commit the new epochs, then notify the stores.
+
+        Linearizable reads depend on this order.
+        """
+        async with self._assigning:
             served = {p: self._serving[p] for p in leaders if p in self._serving}
             self._stop_serving(leaders)
             try:
                 fresh = await self._table.name(leaders, above=self._spent)
             except StorageFull:
-                self._go_on_serving(served)
+                self._resume_serving(served)
                 raise
             now = monotonic()
             for partition, name in fresh.items():
@@ -168,19 +173,19 @@ class LocalCoordinator(ReplicaHost):
                     elif store.is_usable:
                         store.post(Told(partition, name.epoch, name.leader))
 
-    def _go_on_serving(self, served: Mapping[PartitionId, ReplicaStore]) -> None:
-        """Nobody was named, and nobody was told: who led still does, and can at least be read."""
+    def _resume_serving(self, served: Mapping[PartitionId, ReplicaStore]) -> None:
+        """Resume serving after a failed assignment. No store learned of a new epoch, so the old leaders are still valid."""
         for partition, store in served.items():
             is_leader = self._spent.get(partition, 0) < self._names[partition].epoch
-            is_well = store.failure is None and self._trust.votes(store.replica, partition)
-            if is_leader and is_well and self._stores.get(store.replica) is store:
+            is_healthy = store.failure is None and self._trust.votes(store.replica, partition)
+            if is_leader and is_healthy and self._stores.get(store.replica) is store:
                 self._serving[partition] = store
                 self._show(partition, store)
 
-    # --- members
+    # --- membership
 
-    async def _align(self) -> None:
-        """Take steps towards the wanted members; a leader that is not wanted gives way when the others are there."""
+    async def _reconcile(self) -> None:
+        """Move each partition's membership one step toward its target. A leader outside the target is replaced last."""
         unaligned = self.unaligned()
         if not unaligned:
             return
@@ -192,19 +197,19 @@ class LocalCoordinator(ReplicaHost):
             leader = self._stores[self._names[partition].leader]
             leader.post(Align(partition, self._members.wanted[partition], gone))
         if steps.moves:
-            await self._name(steps.moves)
+            await self._assign(steps.moves)
 
-    async def _level(self) -> None:
-        """Let drives lead evenly again, once everything else is in order."""
-        well = self._may_lead()
+    async def _balance_leaders(self) -> None:
+        """Balance the leaders over the drives, once all partitions are healthy and match their target membership."""
+        healthy = self._may_lead()
         now = monotonic()
-        self.balance.observe(well - self._low.replicas, now)
+        self.balance.observe(healthy - self._low.replicas, now)
         handed_over, self._handed_over = self._handed_over, {}
-        ready = {p: to for p, to in handed_over.items() if p in self._serving and to in well}
+        ready = {p: to for p, to in handed_over.items() if p in self._serving and to in healthy}
         if ready:
-            await self._name(ready)
-        is_in_order = len(self._serving) == len(self._voters) and not self._trust.has_doubts
-        if not is_in_order or not self.balance.is_due(now) or self.unaligned():
+            await self._assign(ready)
+        is_stable = len(self._serving) == len(self._voters) and not self._trust.has_doubts
+        if not is_stable or not self.balance.is_due(now) or self.unaligned():
             return
         leaders = {partition: store.replica for partition, store in self._serving.items()}
         voters = {partition: members.voters for partition, members in self._voters.items()}

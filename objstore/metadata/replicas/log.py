@@ -48,13 +48,13 @@ _ENDS: Final = (
 )
 _PROMISES: Final = "SELECT partition, epoch, leader FROM replicas"
 _PUT: Final = "INSERT OR REPLACE INTO replicas VALUES (?,?,?,?,?,?,?)"
-_FOUND: Final = "INSERT OR IGNORE INTO replicas VALUES (?,?,'',?,?,?,?)"
+_BOOTSTRAP: Final = "INSERT OR IGNORE INTO replicas VALUES (?,?,'',?,?,?,?)"
 _SET_HARD: Final = "UPDATE replicas SET epoch=?, leader=?, committed=? WHERE partition=?"
 _SET_MEMBERSHIP: Final = "UPDATE replicas SET membership=? WHERE partition=?"
 _SET_COMPACTED: Final = "UPDATE replicas SET compacted_index=?, compacted_epoch=? WHERE partition=?"
 _EPOCH_AT: Final = "SELECT epoch FROM replica_log WHERE partition=? AND entry=?"
 _ADD: Final = "INSERT INTO replica_log VALUES (?,?,?,?,?)"
-_CUT: Final = "DELETE FROM replica_log WHERE partition=? AND entry>=?"
+_TRUNCATE: Final = "DELETE FROM replica_log WHERE partition=? AND entry>=?"
 _COMPACT: Final = "DELETE FROM replica_log WHERE partition=? AND entry<=?"
 _NEWEST: Final = (
     "SELECT entry, epoch, kind, payload FROM replica_log WHERE partition=? ORDER BY entry DESC"
@@ -68,25 +68,25 @@ _SLICE_END: Final = (
     "ORDER BY entry LIMIT ?)"
 )
 LOADED_BYTES: Final = 1024 * 1024
-"""Applied entries that a restart takes into memory; a file may keep many more."""
+"""The limit on applied entries that are loaded into memory at startup. The file may retain many more."""
 READ_ENTRIES: Final = 512
 READ_BYTES: Final = 1024 * 1024
-"""Bounds of what is read for a follower at once; a single larger entry is read alone."""
+"""Limits on one read of entries for a lagging follower. A single larger entry is read alone."""
 SLICE_ENTRIES: Final = 8_192
-"""Removed in one transaction."""
+"""The number of entries that one compaction transaction deletes."""
 
 
 class LogEnd(NamedTuple):
-    """Where the log of a replica ends: of several replicas the one with the highest epoch, then entry, knows most (rule 2)."""
+    """The last entry of a replica's log. The replica with the highest (epoch, entry) is the most up to date (rule 2)."""
 
     epoch: int
     entry: int
     membership: Membership
-    """The one in force there (rule 7), which the replica need not have applied."""
+    """The membership in effect at that entry (rule 7). The replica may not have applied it yet."""
 
 
 def log_ends(connection: apsw.Connection) -> dict[PartitionId, LogEnd]:
-    """Return where the logs in a file end; raises `apsw.Error`, `CorruptRecord` or `UnknownFormat`."""
+    """Return the end of each log in a file. Raises `apsw.Error`, `CorruptRecord` or `UnknownFormat`."""
     rows: Iterable[Any] = connection.execute(_ENDS, (EntryKind.MEMBERSHIP,)).fetchall()
     return {
         partition: LogEnd(epoch, entry, decode_membership(membership))
@@ -95,38 +95,38 @@ def log_ends(connection: apsw.Connection) -> dict[PartitionId, LogEnd]:
 
 
 def is_one_statement(readies: Sequence[Ready]) -> bool:
-    """Tell whether `persist` makes one statement of them all: a single entry, which is what a follower mostly hears of."""
+    """Return whether persisting these Readies takes one SQL statement: a single append, which is a follower's usual case."""
     writing = [ready for ready in readies if ready.must_persist]
     return len(writing) == 1 and writing[0].may_send_appends_early and len(writing[0].entries) == 1
 
 
 class ReplicaLog:
-    """The tables of all replicas of one file; every write belongs to the transaction that is open."""
+    """The log tables of all replicas in one file. Writes become part of the caller's open transaction."""
 
     def __init__(self, connection: apsw.Connection) -> None:
         self._execute = connection.execute
         self._many = connection.executemany
         self.promises: dict[PartitionId, tuple[Epoch, ReplicaId]] = {}
-        """Which epoch was promised last, and to whom; known here before a promise leaves. Others may read it at any time."""
+        """The last promised epoch and leader of each partition, updated before the promise is sent. Any thread may read it."""
 
     def create(self) -> None:
-        """Make the tables where they are not there yet."""
+        """Create the tables if they do not exist, and load the promises."""
         self._execute(_SCHEMA)
         rows: Iterable[Any] = self._execute(_PROMISES).fetchall()
         self.promises.update({partition: (epoch, leader) for partition, epoch, leader in rows})
 
     def found(self, memberships: Mapping[PartitionId, Membership]) -> None:
-        """Make the replicas that are there when their partitions are created; those that exist stay as they are.
+        """Create the initial replicas of partitions. Existing replicas are left unchanged.
 
-        State that a log of one replica left in this file is the beginning of the log.
+        If the file holds state from an unreplicated catalog, the log starts at that state's applied index.
         """
         for partition, membership in memberships.items():
             applied, epoch = self._cursor(partition)
             payload = encode_membership(membership)
-            self._execute(_FOUND, (partition, epoch, applied, applied, epoch, payload))
+            self._execute(_BOOTSTRAP, (partition, epoch, applied, applied, epoch, payload))
 
     def load(self, partition: PartitionId) -> LogState:
-        """Return what a restart begins with; an empty state for a replica that is not there yet."""
+        """Load the persistent state of a partition's log. It is empty for a replica that does not exist yet."""
         row = self._execute(_SELECT, (partition,)).fetchone()
         if row is None:
             return LogState()
@@ -154,7 +154,7 @@ class ReplicaLog:
     def entries_after(
         self, partition: PartitionId, after: int, *, upto: int
     ) -> tuple[int, list[Entry]]:
-        """Return the epoch of an entry and some of those that follow it; no entries where they are not kept any more."""
+        """Return the epoch of entry `after` and a batch of the following entries. The batch is empty if they were compacted."""
         epoch = self._execute(_EPOCH_AT, (partition, after)).get
         if epoch is None:
             row = self._execute(_SELECT, (partition,)).fetchone()
@@ -173,7 +173,7 @@ class ReplicaLog:
         return epoch, entries
 
     def persist(self, partition: PartitionId, ready: Ready) -> None:
-        """Write what step 1 of a Ready asks for; a snapshot was installed before."""
+        """Persist the snapshot metadata, entries and hard state of a `Ready`. Its snapshot must already be installed."""
         snapshot = ready.snapshot
         if snapshot is not None:
             payload = encode_membership(snapshot.membership)
@@ -182,9 +182,9 @@ class ReplicaLog:
             if hard is not None:
                 row = (partition, *hard[:2], snapshot.index, *row[4:])
             self._execute(_PUT, row)
-            self._execute(_CUT, (partition, 0))
+            self._execute(_TRUNCATE, (partition, 0))
         elif ready.truncate_from:
-            self._execute(_CUT, (partition, ready.truncate_from))
+            self._execute(_TRUNCATE, (partition, ready.truncate_from))
         if ready.entries:
             self._many(
                 _ADD,
@@ -194,7 +194,7 @@ class ReplicaLog:
             self._set_hard_state(partition, ready.hard_state)
 
     def set_membership(self, partition: PartitionId, membership: bytes) -> None:
-        """Note the membership in force at the apply cursor."""
+        """Store the membership that is in effect at the applied index."""
         self._execute(_SET_MEMBERSHIP, (membership, partition))
 
     def _set_hard_state(self, partition: PartitionId, hard: HardState) -> None:
@@ -205,7 +205,7 @@ class ReplicaLog:
             self._execute(_PUT, (*row, encode_membership(Membership())))
 
     def compact(self, partition: PartitionId, index: int) -> bool:
-        """Forget entries up to an index, all of which are applied; tell whether some are left for another time."""
+        """Delete one batch of the applied entries up to an index. Return whether more remain."""
         end = self._execute(_SLICE_END, (partition, index, SLICE_ENTRIES)).get
         if end is None:
             return False

@@ -17,20 +17,20 @@ __all__ = ["LowDrives"]
 
 @dataclass(frozen=True, slots=True)
 class _Span:
-    """The first and the latest look that found no room."""
+    """The times of the first and the latest consecutive probe that found a drive at its reserve."""
 
     first: float
     latest: float
 
 
 class LowDrives:
-    """The stores whose drives were found without room."""
+    """The stores whose drives have reached their free-space reserve."""
 
     def __init__(self) -> None:
         self._spans: dict[ReplicaId, _Span] = {}
 
     def note(self, replica: ReplicaId, now: float, *, lacks_room: bool) -> None:
-        """Take note of what a look found."""
+        """Record the result of a probe."""
         if not lacks_room:
             self._spans.pop(replica, None)
         else:
@@ -38,16 +38,15 @@ class LowDrives:
             self._spans[replica] = _Span(known.first if known else now, now)
 
     def __contains__(self, replica: object) -> bool:
-        """Tell whether the latest look at a store's drive found no room."""
         return replica in self._spans
 
     @property
     def replicas(self) -> frozenset[ReplicaId]:
-        """Those that the latest look found without room."""
+        """The stores that were at their reserve in the latest probe."""
         return frozenset(self._spans)
 
     def at_once(self) -> Iterator[frozenset[ReplicaId]]:
-        """Return those that lacked room at the same moment, for each moment at which one was found so first."""
+        """Yield the sets of stores that are known to have been at their reserve at the same time."""
         for moment in {span.first for span in self._spans.values()}:
             yield frozenset(
                 replica

@@ -95,11 +95,11 @@ __all__ = ["ReplicaMachine"]
 
 BEHIND_BYTES_MAX: Final = 8 * 1024 * 1024
 BEHIND_PARTITIONS: Final = 64
-"""Of all partitions of a file; bounds memory, and how long a takeover lasts."""
+"""Limits on the apply backlog of a whole file. They bound memory use and the duration of a failover."""
 
 
 class ReplicaMachine:
-    """The replicas of one file. Not to be used by two threads at once."""
+    """Drives all partition replicas in one catalog file. Use it from one thread at a time."""
 
     def __init__(self, connection: apsw.Connection, replica: ReplicaId, outlet: Outlet) -> None:
         self.replica = replica
@@ -119,41 +119,41 @@ class ReplicaMachine:
         self._dirty: dict[PartitionId, None] = {}
         self._deadlines: dict[PartitionId, Instant] = {}
         self._proposals: dict[PartitionId, list[Proposal]] = {}
-        self._founding: list[Found] = []
+        self._bootstraps: list[Found] = []
         self._staging: list[Stage] = []
-        self._held: list[tuple[PartitionReplica, Ready]] = []
+        self._readies: list[tuple[PartitionReplica, Ready]] = []
         self._lagging: dict[PartitionId, PartitionReplica] = {}
         self._behind_bytes = 0
         self._applying: dict[PartitionId, PartitionReplica] = {}
-        """Those that the transaction brings up to what is committed."""
+        """The replicas whose backlog the next transaction applies."""
         self._hashes: list[tuple[PartitionReplica, int, bytes]] = []
-        self._patience = 1.0 + crc32(replica.encode()) % 64 / 64
-        """Followers that apply at different times do not hold up a leader, who waits for one of them."""
+        self._backlog_scale = 1.0 + crc32(replica.encode()) % 64 / 64
+        """Staggers the followers' backlog limits, so that they do not all apply at once and delay the leader's quorum."""
         self._poisoned: set[Refused] = set()
-        self._answers: list[tuple[object, Answer]] = []
+        self._results: list[tuple[object, Answer]] = []
         self.applied_count = 0
         self.clock: Clock | None = None
-        """Stamps what this file leads, where gateways may have other clocks."""
+        """The clock that stamps proposed entries in a cluster, where the gateways' clocks differ."""
         self._handlers: dict[type[object], Callable[..., None]] = {
             Proposal: self._on_proposal,
             Deliver: self._on_deliver,
             Lead: self._on_lead,
-            Told: self._on_told,
-            Align: self._on_align,
-            HandOver: self._on_hand_over,
+            Told: self._on_other_leader,
+            Align: self._on_reconcile,
+            HandOver: self._on_transfer,
             Rejoined: self._on_rejoined,
             Force: self._on_force,
             Resume: self._on_resume,
-            Found: lambda event, _now: self._founding.append(event),
+            Found: lambda event, _now: self._bootstraps.append(event),
             Stage: lambda event, _now: self._staging.append(event),
             SnapshotRead: self._on_snapshot_read,
             Survey: lambda event, _now: event.look(self.replicas()),
         }
 
-    # --- in
+    # --- inputs
 
     def take(self, event: Event, now: Instant) -> None:
-        """Take an event; its effects come with the next rounds."""
+        """Process an event. Its effects take place in the following rounds."""
         self._handlers[type(event)](event, now)
 
     def next_deadline(self) -> Instant | None:
@@ -161,58 +161,58 @@ class ReplicaMachine:
         return min(self._deadlines.values(), default=None)
 
     def handle_timers(self, now: Instant) -> None:
-        """Let logs send again what nobody answered."""
+        """Fire the expired timers of the logs, which retransmit unacknowledged messages."""
         for partition, deadline in list(self._deadlines.items()):
             if now >= deadline:
                 self._replicas[partition].log.handle_timer(now)
-                self._touch(self._replicas[partition])
+                self._mark_dirty(self._replicas[partition])
 
     def replicas(self) -> dict[PartitionId, PartitionLog]:
-        """Return the logs that are open; for tests and metrics."""
+        """Return the open partition logs, for inspection."""
         return {partition: replica.log for partition, replica in self._replicas.items()}
 
     def snapshot_point(self, partition: PartitionId) -> Snapshot | None:
-        """Return what describes the state of a partition as it is in the file now; None while it has to `catch_up`."""
+        """Return the snapshot metadata for a partition's applied state, or None if `catch_up` must apply its backlog first."""
         replica = self._replicas.get(partition)
         return None if replica is None or replica.behind else replica.log.snapshot_point()
 
     @property
     def has_chores(self) -> bool:
-        """Tell whether rows are left that a quiet moment may remove."""
+        """Whether there are obsolete snapshot rows or log entries to delete when the store is idle."""
         return bool(self._leftovers) or self.history.has_surplus
 
     @property
     def is_behind(self) -> bool:
-        """Tell whether there are committed entries that a quiet moment may apply."""
+        """Whether any replica has committed entries that it has not applied yet."""
         return bool(self._lagging)
 
     # --- one round
 
     def work(self, now: Instant) -> bool:
-        """Carry out one round; False when there was nothing to do.
+        """Run one round: propose, persist, apply and send. Return False if there was nothing to do.
 
-        Raises `apsw.FullError` when the drive is full: nothing happened, and the same round is tried again by the next
-        call. Any other `apsw.Error` leaves the outcome unknown: the file must not be touched again.
+        Raises `apsw.FullError` if the drive is full. Nothing was written then, and the next call retries the same round. After
+        any other `apsw.Error` the outcome is unknown, and the file must not be used again.
         """
-        if not self._held:
+        if not self._readies:
             self._propose(now)
             self._collect()
         self._choose_to_apply()
-        if not (self._held or self._founding or self._staging or self._applying):
+        if not (self._readies or self._bootstraps or self._staging or self._applying):
             return False
         self._commit()
         self._finish(now)
         return True
 
     def catch_up(self, partition: PartitionId | None = None) -> None:
-        """Have the next round apply what waits in a partition, or in one of those that wait."""
+        """Make the next round apply the backlog of a partition, or of any one partition that has a backlog."""
         if partition is None:
             partition = next(iter(self._lagging), None)
         if partition in self._lagging:
             self._applying[partition] = self._lagging[partition]
 
     def do_chore(self) -> None:
-        """Remove a slice of rows that belong to nobody, if `has_chores`; raises as `work`."""
+        """Delete one batch of obsolete snapshot rows or log entries. Raises the same errors as `work`."""
         try:
             with self._full_errors:
                 self._transaction.begin(is_synced=False)
@@ -232,15 +232,15 @@ class ReplicaMachine:
             replica = self._replica(partition)
             if replica is None:
                 cause = DriveUnavailable("this replica is out of service", partition=partition)
-                self._turn_away(batch, cause)
+                self._reject(batch, cause)
                 continue
             commands: Any = tuple(item.command for item in batch)
             index = replica.log.propose([encode_commands(commands, stamp)], now)
             if isinstance(index, int):
                 replica.pending[index] = Pending(replica.log.epoch, batch)
-                self._touch(replica)
+                self._mark_dirty(replica)
             else:
-                self._turn_away(batch, index)
+                self._reject(batch, index)
 
     def _collect(self) -> None:
         dirty, self._dirty = self._dirty, {}
@@ -248,30 +248,33 @@ class ReplicaMachine:
             replica = self._replicas.get(partition)
             ready = None if replica is None else replica.log.next_ready()
             if replica is not None and ready is not None:
-                self._note(replica, ready)
-                self._held.append((replica, ready))
+                self._record_ready(replica, ready)
+                self._readies.append((replica, ready))
                 if ready.may_send_appends_early:
                     for message in ready.messages:
                         if isinstance(message, AppendRequest):
                             self._outlet.send(partition, message)
 
     def _choose_to_apply(self) -> None:
-        """Whoever does not follow applies at once, and who has to show its state; others when enough has come together."""
+        """Select the replicas that apply in this round.
+
+        Leaders and snapshot sources always do, followers once their backlog is large.
+        """
         if self._behind_bytes > BEHIND_BYTES_MAX or len(self._lagging) > BEHIND_PARTITIONS:
             self._applying.update(self._lagging)
             return
-        for replica, ready in self._held:
+        for replica, ready in self._readies:
             if replica.behind and (
                 replica.log.role is not Role.FOLLOWER
                 or ready.snapshots_wanted
-                or replica.is_far_behind(self._patience)
+                or replica.is_far_behind(self._backlog_scale)
             ):
                 self._applying[replica.partition] = replica
 
     def _commit(self) -> None:
-        """One transaction for everything that is held; done again without what cannot be applied."""
+        """Write the round in one transaction. If a command or a replica fails, exclude it and retry."""
         while True:
-            self._answers, self._hashes = [], []
+            self._results, self._hashes = [], []
             try:
                 with self._full_errors:
                     self._attempt()
@@ -280,7 +283,7 @@ class ReplicaMachine:
                 self._poisoned.add(poison.at)
             except DamagedError as damage:
                 self._roll_back()
-                self._give_up(damage.partition, str(damage))
+                self._stop_replica(damage.partition, str(damage))
             except apsw.FullError:
                 self._roll_back()
                 raise
@@ -289,15 +292,15 @@ class ReplicaMachine:
                 return
 
     def _attempt(self) -> None:
-        is_synced = bool(self._founding) or any(ready.must_persist for _, ready in self._held)
+        is_synced = bool(self._bootstraps) or any(ready.must_persist for _, ready in self._readies)
         if not (is_synced or self._staging or self._applying):
             return
-        is_more = bool(self._founding or self._staging or self._applying)
-        is_one = not is_more and is_one_statement([ready for _, ready in self._held])
+        has_other_writes = bool(self._bootstraps or self._staging or self._applying)
+        is_one = not has_other_writes and is_one_statement([ready for _, ready in self._readies])
         self._transaction.begin(is_synced=is_synced, is_one_statement=is_one)
-        for found in self._founding:
+        for found in self._bootstraps:
             self._log.found(found.memberships)
-        for replica, ready in self._held:
+        for replica, ready in self._readies:
             if ready.snapshot is not None:
                 self._install(replica, ready.snapshot)
             self._log.persist(replica.partition, ready)
@@ -305,9 +308,9 @@ class ReplicaMachine:
             self._apply(replica, replica.behind)
             if replica.is_compaction_due:
                 self.history.compact(replica)
-        # After installations: the next copy must not disturb one that is about to take effect.
+        # Stage after installing, so that a new transfer cannot overwrite a snapshot that is about to be installed.
         for stage in self._staging:
-            self._carry_out(stage)
+            self._stage_slice(stage)
         self._transaction.commit()
 
     def _roll_back(self) -> None:
@@ -316,28 +319,30 @@ class ReplicaMachine:
         self._transaction.roll_back()
 
     def _finish(self, now: Instant) -> None:
-        """What follows COMMIT: send, answer, advance."""
-        held, self._held = self._held, []
+        """After the COMMIT: deliver results, send messages and advance the logs."""
+        readies, self._readies = self._readies, []
         applied, self._applying = self._applying, {}
-        founding, self._founding = self._founding, []
+        bootstraps, self._bootstraps = self._bootstraps, []
         staging, self._staging = self._staging, []
-        answers, self._answers = self._answers, []
-        for ticket, answer in answers:
+        results, self._results = self._results, []
+        for ticket, answer in results:
             self._outlet.answer(ticket, answer)
         for replica in applied.values():
-            self._note_applied(replica)
-        for found in founding:
+            self._record_applied(replica)
+        for found in bootstraps:
             found.done()
         for stage in staging:
             stage.done(self._stage.accepts(stage.partition, stage.copy))
-        for replica, ready in held:
+        for replica, ready in readies:
             self._finish_ready(replica, ready, now)
         self._compare_hashes()
-        for replica, _ in held:
+        for replica, _ in readies:
             if replica.log.is_diverged:
-                self._give_up(replica.partition, "its state differs from that of another replica")
+                self._stop_replica(
+                    replica.partition, "its state differs from that of another replica"
+                )
 
-    def _note(self, replica: PartitionReplica, ready: Ready) -> None:
+    def _record_ready(self, replica: PartitionReplica, ready: Ready) -> None:
         before_bytes = replica.behind_bytes
         replica.note(ready)
         self._behind_bytes += replica.behind_bytes - before_bytes
@@ -346,7 +351,7 @@ class ReplicaMachine:
         else:
             self._lagging.pop(replica.partition, None)
 
-    def _note_applied(self, replica: PartitionReplica) -> None:
+    def _record_applied(self, replica: PartitionReplica) -> None:
         self._behind_bytes -= replica.behind_bytes
         replica.note_applied()
         self._lagging.pop(replica.partition, None)
@@ -369,17 +374,19 @@ class ReplicaMachine:
         for target in ready.snapshots_wanted:
             self._outlet.copy(partition, target, log.snapshot_point())
         self.history.send(replica, ready.entries_wanted, now)
-        self._touch(replica)
+        self._mark_dirty(replica)
 
     def _compare_hashes(self) -> None:
-        """Tell the logs what their states are; a difference shows when the other side's digest is there, too."""
+        """Report the state hashes to the logs, and stop any replica whose hash differs from that of a peer."""
         hashes, self._hashes = self._hashes, []
         for replica, index, digest in hashes:
             replica.log.report_state_hash(index, digest)
             if replica.log.is_diverged:
-                self._give_up(replica.partition, "its state differs from that of another replica")
+                self._stop_replica(
+                    replica.partition, "its state differs from that of another replica"
+                )
             else:
-                self._touch(replica)
+                self._mark_dirty(replica)
 
     def _on_role(self, replica: PartitionReplica, now: Instant) -> None:
         log = replica.log
@@ -392,7 +399,7 @@ class ReplicaMachine:
             self._outlet.report(SteppedDown(replica.partition, log.epoch))
 
     def _on_reads(self, replica: PartitionReplica, ready: Ready) -> None:
-        """The one read of an epoch tells when its leader has all that was acknowledged before it (rules 3 and 6)."""
+        """Report `Serving` once a new leader has applied its read index, and so all earlier acknowledged writes (rules 3 and 6)."""
         for read in ready.reads:
             if isinstance(read.context, int):
                 replica.opening = (Epoch(read.context), read.index)
@@ -402,7 +409,7 @@ class ReplicaMachine:
             self._outlet.report(Serving(replica.partition, epoch, replica.log.membership))
 
     def _drop_pending(self, replica: PartitionReplica) -> None:
-        """What was proposed may be committed by the next leader: its outcome is unknown (trap T7)."""
+        """Fail the pending proposals with an unknown outcome, because the next leader may still commit them (trap T7)."""
         for pending in replica.pending.values():
             for ticket in pending.tickets:
                 self._outlet.answer(ticket, DriveUnavailable("the outcome is unknown"))
@@ -433,7 +440,7 @@ class ReplicaMachine:
         pending = replica.pending.get(entry.index)
         commands, at = read_entry(entry)
         applier.is_cluster_entry = is_cluster_entry(entry)
-        answers = [
+        results = [
             self._apply_command(applier, command, (replica.partition, entry.index, position))
             for position, command in enumerate(commands)
         ]
@@ -441,8 +448,8 @@ class ReplicaMachine:
         if pending is None:
             return
         if pending.epoch != entry.epoch:
-            answers = [DriveUnavailable("the outcome is unknown")] * len(pending.tickets)
-        self._answers.extend(zip(pending.tickets, answers, strict=True))
+            results = [DriveUnavailable("the outcome is unknown")] * len(pending.tickets)
+        self._results.extend(zip(pending.tickets, results, strict=True))
 
     def _apply_command(self, applier: Applier, command: Command, at: Refused) -> Answer:
         if at in self._poisoned:
@@ -471,12 +478,12 @@ class ReplicaMachine:
 
     # --- snapshots
 
-    def _carry_out(self, stage: Stage) -> None:
+    def _stage_slice(self, stage: Stage) -> None:
         if stage.piece is not None:
             self._stage.add(stage.partition, stage.copy, stage.piece)
             return
         self._stage.begin(stage.partition, stage.copy)
-        # Rows of this number were left by an earlier run of the process; from now on they are the copy's.
+        # The new transfer takes over the staging area, so cleanup must no longer purge it as left over from an earlier run.
         self._leftovers = [n for n in self._leftovers if n != staged(stage.partition)]
 
     def _install(self, replica: PartitionReplica, snapshot: Snapshot) -> None:
@@ -498,17 +505,17 @@ class ReplicaMachine:
     def _on_deliver(self, event: Deliver, now: Instant) -> None:
         for partition, message in event.messages:
             replica = self._replica(partition)
-            if replica is None or self._has_come_too_late(partition, message):
+            if replica is None or self._is_stale_snapshot(partition, message):
                 continue
             try:
                 replica.log.receive(message, now)
             except InvariantError as error:
-                self._give_up(partition, str(error))
+                self._stop_replica(partition, str(error))
                 continue
-            self._touch(replica)
+            self._mark_dirty(replica)
 
-    def _has_come_too_late(self, partition: PartitionId, message: Message) -> bool:
-        """Tell whether a message speaks of a copy that another one has displaced: it counts as lost."""
+    def _is_stale_snapshot(self, partition: PartitionId, message: Message) -> bool:
+        """Return whether a message refers to a snapshot that a newer transfer has replaced. It is then dropped."""
         return isinstance(message, InstallSnapshot) and not self._stage.has_staged(
             partition, message.snapshot.index
         )
@@ -521,25 +528,25 @@ class ReplicaMachine:
         log = replica.log
         if log.become_leader(event.epoch, now) is not None:
             self._outlet.report(NotLed(event.partition, event.epoch, log.epoch))
-        self._touch(replica)
+        self._mark_dirty(replica)
 
     def _on_force(self, event: Force, _now: Instant) -> None:
         replica = self._replica(event.partition)
         if replica is not None:
             replica.log.force_membership(event.epoch)
-            self._touch(replica)
+            self._mark_dirty(replica)
 
     def _on_resume(self, event: Resume, _now: Instant) -> None:
         if self._damaged.pop(event.partition, None) is not None:
             self._outlet.report(Resumed(event.partition))
 
-    def _on_told(self, event: Told, _now: Instant) -> None:
+    def _on_other_leader(self, event: Told, _now: Instant) -> None:
         replica = self._replicas.get(event.partition)
         if replica is not None:
             replica.log.observe_leader(event.epoch, event.leader)
-            self._touch(replica)
+            self._mark_dirty(replica)
 
-    def _on_align(self, event: Align, now: Instant) -> None:
+    def _on_reconcile(self, event: Align, now: Instant) -> None:
         replica = self._replica(event.partition)
         if replica is None or replica.log.role is not Role.LEADER:
             return
@@ -553,19 +560,19 @@ class ReplicaMachine:
         )
         if change is not None and keeps_quorum(log.membership, change, event.offline):
             log.propose_change(change, now)
-            self._touch(replica)
+            self._mark_dirty(replica)
         self._outlet.report(Aligned(event.partition, log.membership))
 
-    def _on_hand_over(self, event: HandOver, now: Instant) -> None:
+    def _on_transfer(self, event: HandOver, now: Instant) -> None:
         replica = self._replicas.get(event.partition)
         if replica is not None and replica.log.transfer_leadership(event.target, now) is None:
-            self._touch(replica)
+            self._mark_dirty(replica)
 
     def _on_rejoined(self, event: Rejoined, now: Instant) -> None:
         replica = self._replicas.get(event.partition)
         if replica is not None:
             replica.log.peer_restarted(event.replica, now)
-            self._touch(replica)
+            self._mark_dirty(replica)
 
     def _on_snapshot_read(self, event: SnapshotRead, now: Instant) -> None:
         if event.damage is not None:
@@ -577,28 +584,28 @@ class ReplicaMachine:
             replica.log.report_snapshot_failed(event.target, now)
         else:
             replica.log.send_snapshot(event.target, event.snapshot, now)
-        self._touch(replica)
+        self._mark_dirty(replica)
 
     # --- replicas
 
     def _replica(self, partition: PartitionId) -> PartitionReplica | None:
-        """Return a replica, opened if need be; None for one that is damaged."""
+        """Return the replica of a partition, opening it if necessary, or None if it has stopped because of damage."""
         replica = self._replicas.get(partition)
         if replica is not None or partition in self._damaged:
             return replica
         try:
             log = PartitionLog(log_config(self.replica), self._log.load(partition))
         except ObjstoreError as error:
-            self._give_up(partition, str(error))
+            self._stop_replica(partition, str(error))
             return None
         replica = self._replicas[partition] = PartitionReplica(partition, log)
         return replica
 
-    def _give_up(self, partition: PartitionId, cause: str) -> None:
+    def _stop_replica(self, partition: PartitionId, cause: str) -> None:
         self._damaged[partition] = cause
         self._deadlines.pop(partition, None)
         replica = self._replicas.pop(partition, None)
-        self._held = [item for item in self._held if item[0].partition != partition]
+        self._readies = [item for item in self._readies if item[0].partition != partition]
         lagging = self._lagging.pop(partition, None)
         self._behind_bytes -= 0 if lagging is None else lagging.behind_bytes
         self._applying.pop(partition, None)
@@ -606,7 +613,7 @@ class ReplicaMachine:
             self._drop_pending(replica)
         self._outlet.report(Damaged(partition, cause))
 
-    def _touch(self, replica: PartitionReplica) -> None:
+    def _mark_dirty(self, replica: PartitionReplica) -> None:
         partition, log = replica.partition, replica.log
         self._dirty[partition] = None
         deadline = log.next_deadline()
@@ -615,6 +622,6 @@ class ReplicaMachine:
         else:
             self._deadlines[partition] = deadline
 
-    def _turn_away(self, batch: Sequence[Proposal], error: ObjstoreError) -> None:
+    def _reject(self, batch: Sequence[Proposal], error: ObjstoreError) -> None:
         for item in batch:
             self._outlet.answer(item.ticket, error)

@@ -9,9 +9,9 @@ from objstore.consensus import ReplicaId
 __all__ = ["OfflineReplicas"]
 
 KEPT_S: Final = 3_600.0
-"""Whoever is away for longer gets a copy of everything."""
+"""How long entries are retained for an offline replica. After that it needs a full snapshot."""
 CATCH_UP_S: Final = 600.0
-"""How long entries are kept for one that is back."""
+"""How long entries are still retained after a replica has returned."""
 
 
 class OfflineReplicas:
@@ -21,16 +21,16 @@ class OfflineReplicas:
         self._until: dict[ReplicaId, float] = {}
 
     def leave(self, replica: ReplicaId, now: float) -> None:
-        """Begin to miss a replica."""
+        """Start retaining entries for a replica that has gone offline."""
         self._until[replica] = now + KEPT_S
 
     def come_back(self, replica: ReplicaId, now: float) -> None:
-        """Go on for a while, in which it catches up."""
+        """Record that a replica has returned. Its entries are retained for up to `CATCH_UP_S`, so that it can catch up."""
         if replica in self._until:
             self._until[replica] = min(self._until[replica], now + CATCH_UP_S)
 
     def missed(self, now: float) -> frozenset[ReplicaId]:
-        """Return those for whom entries are kept."""
+        """Return the replicas for which entries are currently retained."""
         if self._until:
-            self._until = {who: until for who, until in self._until.items() if now < until}
+            self._until = {replica: until for replica, until in self._until.items() if now < until}
         return frozenset(self._until)

@@ -44,38 +44,38 @@ __all__ = [
 _PAYLOAD: Final[RecordCodec[tuple[AnyCommand, ...]]] = RecordCodec(
     tuple[AnyCommand, ...], version=1
 )
-"""An entry of the log: the commands of one partition that came together."""
+"""The payload of a log entry: one batch of commands for one partition."""
 
 
 class _Stamped(msgspec.Struct, frozen=True, array_like=True):
-    """An entry of a partition whose replicas are on several nodes."""
+    """The payload of a log entry in a cluster: a batch of commands with the leader's timestamp."""
 
     at: Instant
-    """By the clock of its leader."""
+    """The time of the proposal on the leader's clock."""
     commands: tuple[AnyCommand, ...]
 
 
 _STAMPED: Final = RecordCodec(_Stamped, version=2)
 BEHIND_ENTRIES: Final = 64
 BEHIND_BYTES: Final = 1024 * 1024
-"""A follower with a patience of 1 applies when so much of a partition waits."""
+"""A follower applies a partition's backlog when it reaches either limit, scaled by a per-store factor from 1 to 2."""
 COMPACT_EVERY: Final = 16
 COMPACT_BYTES: Final = 4 * 1024 * 1024
-"""Entries that nobody needs are removed when the log has moved on so often, or so many bytes were added."""
+"""The on-disk log is compacted after this many in-memory compactions, or after this many bytes were appended."""
 RETAINED_BYTES: Final = 64 * 1024
-"""Applied entries that a log keeps in memory for followers that were away. A file has up to 256 logs: 16 MiB in all."""
+"""The applied entries that each log keeps in memory for lagging followers. With 256 logs, that is 16 MiB per file."""
 SNAPSHOT_MS: Final = 15_000
-"""After so long without a sign of a follower its snapshot is made again, unless it is still being copied."""
+"""A snapshot is sent again if the follower has not responded for this long, unless the transfer is still running."""
 HANDOVER_MS: Final = 500
-"""How long a planned hand-over may hold up writes before the leader goes on."""
+"""How long a leadership transfer may block writes before the leader abandons it."""
 
 
 Refused: TypeAlias = tuple[PartitionId, int, int]
-"""A command that cannot be applied, by partition, index of its entry and position in it."""
+"""The position of a command in the logs: its partition, entry index and offset within the entry."""
 
 
 def log_config(replica: ReplicaId) -> LogConfig:
-    """Return the limits of each log of a file."""
+    """Return the configuration that all partition logs of a store use."""
     return LogConfig(
         replica=replica,
         retained_bytes=RETAINED_BYTES,
@@ -87,7 +87,7 @@ def log_config(replica: ReplicaId) -> LogConfig:
 
 
 class PoisonError(Exception):
-    """A command that cannot be applied, on any replica."""
+    """A command fails deterministically, so every replica must skip it."""
 
     def __init__(self, at: Refused) -> None:
         super().__init__("a command cannot be applied")
@@ -95,7 +95,7 @@ class PoisonError(Exception):
 
 
 class DamagedError(Exception):
-    """A replica cannot go on."""
+    """A replica's state is damaged, so it must stop."""
 
     def __init__(self, partition: PartitionId, cause: Exception) -> None:
         super().__init__(str(cause))
@@ -103,16 +103,17 @@ class DamagedError(Exception):
 
 
 class _Payload(bytes):
-    """An encoded entry that remembers what it was made of: replicas in this process need not decode it again."""
+    """An encoded payload that keeps its original commands, so that replicas in this process need not decode it."""
 
     commands: tuple[Command, ...] = ()
     at = Instant(0)
 
 
 def encode_commands(commands: tuple[AnyCommand, ...], now: Instant | None = None) -> bytes:
-    """Return the payload of an entry; with the time of its leader where gateways may have other clocks.
+    """Encode commands as the payload of a log entry. In a cluster, `now` is the leader's time.
 
-    Then no command is from the future: it would be shown as last modified, and results would be forgotten too early.
+    Command times are clamped to `now`. A time in the future would show up as Last-Modified, and would expire stored results
+    early.
     """
     if now is None:
         payload = _Payload(_PAYLOAD.encode(commands))
@@ -126,12 +127,12 @@ def encode_commands(commands: tuple[AnyCommand, ...], now: Instant | None = None
 
 
 def is_cluster_entry(entry: Entry) -> bool:
-    """Return whether an entry of commands was proposed by the leader of a partition with replicas on several nodes."""
+    """Return whether a command entry has the cluster format, with the leader's timestamp."""
     return isinstance(entry.payload, bytes) and entry.payload[:1] == b"\x02"
 
 
 def read_entry(entry: Entry) -> tuple[tuple[Command, ...], Instant]:
-    """Return the commands of an entry, whichever process proposed it, and its time."""
+    """Return the commands and the timestamp of an entry, in either format."""
     payload = entry.payload
     if isinstance(payload, _Payload):
         return payload.commands, payload.at
@@ -144,13 +145,13 @@ def read_entry(entry: Entry) -> tuple[tuple[Command, ...], Instant]:
 
 
 def commands_in(entries: Sequence[Entry]) -> list[Command]:
-    """Return the commands of several entries, in their order."""
+    """Return the commands of several entries, in log order."""
     commands = [entry for entry in entries if entry.kind is EntryKind.COMMAND]
     return [command for entry in commands for command in read_entry(entry)[0]]
 
 
 class Pending:
-    """An entry that this replica proposed: who waits for it."""
+    """A proposed entry that is not applied yet, with the tickets of the callers that wait for it."""
 
     __slots__ = ("epoch", "tickets")
 
@@ -160,7 +161,7 @@ class Pending:
 
 
 class PartitionReplica:
-    """One partition's log, and who waits for what in it."""
+    """The in-memory state of one partition's replica: its log, pending proposals and apply backlog."""
 
     __slots__ = (
         "added_bytes",
@@ -180,21 +181,21 @@ class PartitionReplica:
         self.partition = partition
         self.log = log
         self.membership = log.membership
-        """As last reported to the host."""
+        """The membership that was last reported to the host."""
         self.applier: Applier | None = None
         self.pending: dict[int, Pending] = {}
         self.opening: tuple[Epoch, int] | None = None
-        """The epoch that will serve when that index is applied."""
+        """For a new leader: its epoch, and the index that it must apply before it serves."""
         self.behind: list[Entry] = []
-        """Committed, and not applied yet, though the log believes so."""
+        """The apply backlog: committed entries that the log considers applied, but that are not in the tables yet."""
         self.behind_bytes = 0
         self.compact_to = 0
-        """Entries up to here may be removed from the file, once they are applied."""
+        """Entries up to this index may be deleted from the file once they are applied."""
         self.compactions = 0
         self.added_bytes = 0
 
     def note(self, ready: Ready) -> None:
-        """Take note of what a Ready brings that need not be carried out with it."""
+        """Record the parts of a `Ready` that can be deferred: committed entries and log compaction."""
         if ready.snapshot is not None:
             self.behind.clear()
             self.behind_bytes = self.compact_to = self.compactions = 0
@@ -208,7 +209,7 @@ class PartitionReplica:
             self.added_bytes += sum(payload_size(entry.payload) for entry in ready.entries)
 
     def note_applied(self) -> None:
-        """Take note that what was behind is applied, durable and answered: nobody waits for it any more."""
+        """Clear the backlog after it has been applied and its results delivered."""
         for entry in self.behind:
             self.pending.pop(entry.index, None)
         self.behind = []
@@ -216,16 +217,15 @@ class PartitionReplica:
         if self.is_compaction_due:
             self.compact_to = self.compactions = self.added_bytes = 0
 
-    def is_far_behind(self, patience: float) -> bool:
-        """Tell whether enough waits to be applied in one transaction."""
+    def is_far_behind(self, scale: float) -> bool:
+        """Return whether the backlog is large enough to be applied now. `scale` multiplies the limits."""
         return (
-            len(self.behind) >= BEHIND_ENTRIES * patience
-            or self.behind_bytes >= BEHIND_BYTES * patience
+            len(self.behind) >= BEHIND_ENTRIES * scale or self.behind_bytes >= BEHIND_BYTES * scale
         )
 
     @property
     def is_compaction_due(self) -> bool:
-        """Tell whether it is time to remove entries that nobody needs."""
+        """Whether the on-disk log should be compacted now."""
         return bool(self.compact_to) and (
             self.compactions >= COMPACT_EVERY or self.added_bytes >= COMPACT_BYTES
         )

@@ -1,7 +1,7 @@
-"""The current and the wanted members of each partition, as known to the replica host.
+"""The current and the target members of each partition, as known to the replica host.
 
-A leader's report is authoritative. Until a partition has a leader, its membership is taken from the best log found, as a leader
-would do. A drive that was offline may list only former members, none of which could be assigned as leader.
+A leader's report is authoritative. Until a partition has a leader, its membership is taken from the most up-to-date log found. A
+drive that was offline may list only former members, none of which could be assigned as leader.
 """
 
 from __future__ import annotations
@@ -16,41 +16,41 @@ from objstore.model.names import PartitionId
 
 __all__ = ["PartitionMembers"]
 
-_TOLD: Final = (2**63, 0)
-"""Where the log ends of which a leader has told: beyond all that can be found."""
+_FROM_LEADER: Final = (2**63, 0)
+"""The log position given to a leader's report. It outranks every log found on a drive."""
 
 
 class PartitionMembers:
-    """The members of all partitions."""
+    """The current and the target membership of all partitions."""
 
     def __init__(self, wanted: Mapping[PartitionId, Sequence[ReplicaId]]) -> None:
         self.known: dict[PartitionId, Membership] = {}
-        """Who they are. Changed by the methods below only."""
+        """The current membership of each partition. Read-only for callers."""
         self.wanted: dict[PartitionId, tuple[ReplicaId, ...]] = {}
-        """Who is to hold them. Changed by `want` only."""
+        """The target members of each partition. Change them through `want`."""
         self._ends: dict[PartitionId, tuple[int, int]] = {}
-        """Where the log ended that says so."""
+        """The end of the log from which each current membership was taken."""
         self._are_aligned = False
-        """No partition is known to have other members than those that are wanted; asked ten times a second."""
+        """Caches that all partitions match their targets, because `unaligned` is called ten times per second."""
         self.want(wanted)
 
     def want(self, wanted: Mapping[PartitionId, Sequence[ReplicaId]]) -> None:
-        """Change who is to hold them."""
+        """Set the target members of each partition."""
         self.wanted = {partition: tuple(replicas) for partition, replicas in wanted.items()}
         self._are_aligned = False
 
     def find(self, ends: Mapping[PartitionId, LogEnd]) -> None:
-        """Take what the logs of a file say, where nobody knows better."""
+        """Adopt the memberships in a file's logs, unless a more up-to-date log or a leader has provided one."""
         for partition, end in ends.items():
             if end.membership.voters and end[:2] > self._ends.get(partition, (-1, 0)):
-                self._note(partition, end.membership, end[:2])
+                self._record(partition, end.membership, end[:2])
 
     def hear(self, partition: PartitionId, membership: Membership) -> None:
-        """Take what a leader tells."""
-        self._note(partition, membership, _TOLD)
+        """Adopt the membership that a partition's leader has reported."""
+        self._record(partition, membership, _FROM_LEADER)
 
     def unaligned(self) -> list[PartitionId]:
-        """Return the partitions whose replicas are not those that are wanted."""
+        """Return the partitions whose membership differs from the target."""
         if self._are_aligned:
             return []
         found = [
@@ -61,6 +61,6 @@ class PartitionMembers:
         self._are_aligned = not found
         return found
 
-    def _note(self, partition: PartitionId, membership: Membership, end: tuple[int, int]) -> None:
+    def _record(self, partition: PartitionId, membership: Membership, end: tuple[int, int]) -> None:
         self.known[partition], self._ends[partition] = membership, end
         self._are_aligned = False

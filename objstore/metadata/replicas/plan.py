@@ -1,4 +1,4 @@
-"""Replica planning for a partition: the choice of leader, and the next change toward the wanted membership. Pure."""
+"""Replica planning for a partition: the choice of leader, and the next change toward the target membership. Pure."""
 
 from __future__ import annotations
 
@@ -27,17 +27,17 @@ def next_change(
     has_caught_up: Callable[[ReplicaId], bool],
     gone: Collection[ReplicaId] = (),
 ) -> MembershipChange | None:
-    """Return the next step from a membership to the wanted voters; None where nothing is to be done, or not yet.
+    """Return the next single-replica change toward the target voters, `wanted`. Return None if there is none, or none yet.
 
-    What is missing comes before what is too many, so that no step lowers the number of copies; a learner that nobody
-    wants any more goes first, because nothing depends on it. So does a voter whose store is gone for good: as long as it counts,
-    the next one to be lost could leave no majority. A leader is never removed: another one leads before that.
+    Replicas are added before others are removed, so that no step reduces redundancy. Two kinds are removed first: a learner
+    outside the target, because nothing depends on it, and a permanently lost voter, because it raises the quorum without
+    contributing to it. The leader is never removed; it must transfer leadership first.
     """
     unwanted = [voter for voter in membership.voters if voter not in wanted and voter != leader]
-    useless = [learner for learner in membership.learners if learner not in wanted]
-    useless += [voter for voter in unwanted if voter in gone]
-    if useless:
-        return MembershipChange(ChangeKind.REMOVE, useless[0])
+    removable = [learner for learner in membership.learners if learner not in wanted]
+    removable += [voter for voter in unwanted if voter in gone]
+    if removable:
+        return MembershipChange(ChangeKind.REMOVE, removable[0])
     for learner in membership.learners:
         if has_caught_up(learner):
             return MembershipChange(ChangeKind.PROMOTE, learner)
@@ -52,7 +52,7 @@ def next_change(
 def keeps_quorum(
     membership: Membership, change: MembershipChange, offline: Collection[ReplicaId]
 ) -> bool:
-    """Tell whether a majority of the voters is online after a change. Otherwise the change would stop the partition."""
+    """Return whether a majority of the voters is online after a change. Otherwise the change would stop the partition."""
     voters = (change.applied_to(membership) or membership).voters
     return 2 * sum(voter in offline for voter in voters) < len(voters)
 
@@ -65,9 +65,10 @@ def choose_leader(
     wanted: Collection[ReplicaId],
     not_this: ReplicaId,
 ) -> ReplicaId | None:
-    """Return who should lead: a usable voter, wanted before unwanted, the one that leads least; None if there is nobody.
+    """Choose a leader among the usable voters, or None. Prefer a target member, and then the one that leads the fewest
+    partitions.
 
-    `not_this` is taken only where there is nobody else: it is who led, or was asked to, and did not answer.
+    `not_this` is the previous leader, which failed to respond. It is chosen only if there is no alternative.
     """
     candidates = [voter for voter in voters if voter in usable]
     if not candidates:
@@ -83,7 +84,7 @@ def spread_leaders(
     wanted_of: Mapping[PartitionId, Collection[ReplicaId]],
     usable: Collection[ReplicaId],
 ) -> dict[PartitionId, ReplicaId]:
-    """Return a leader for each partition that can have one, evenly over the usable replicas."""
+    """Choose a leader for each partition that has a usable voter, spreading them evenly over the replicas."""
     load: dict[ReplicaId, int] = {}
     chosen: dict[PartitionId, ReplicaId] = {}
     for partition in sorted(voters_of):
@@ -101,7 +102,7 @@ def spread_leaders(
 
 
 def is_aligned(membership: Membership | None, wanted: Sequence[ReplicaId]) -> bool:
-    """Tell whether exactly the wanted replicas vote, and nobody is on the way."""
+    """Return whether the voters are exactly the target members, and there are no learners."""
     return (
         membership is not None and set(membership.voters) == set(wanted) and not membership.learners
     )
@@ -116,7 +117,7 @@ def survives_any(voters: Collection[ReplicaId], node_of: Callable[[ReplicaId], s
 def with_majority_in(
     members_of: Mapping[PartitionId, Membership], replicas: Collection[ReplicaId]
 ) -> frozenset[PartitionId]:
-    """Return the partitions of which a majority of the voters is among these replicas."""
+    """Return the partitions that have a majority of their voters among these replicas."""
     return frozenset(
         partition
         for partition, members in members_of.items()

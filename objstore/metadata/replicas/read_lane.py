@@ -33,18 +33,18 @@ S = TypeVar("S")
 T = TypeVar("T")
 
 STALLED_S: Final = 1.0
-LOOK_EVERY_S: Final = 0.2
+WATCH_EVERY_S: Final = 0.2
 BLOCK_S: Final = 0.002
 """The longest time for which the event loop waits for the thread."""
 
 _FAULTS: Final = (Corrupt, apsw.Error)
 
 _Item = tuple[asyncio.Future[Any], Callable[[], Awaitable[Any]]]
-_Answer = tuple[asyncio.Future[Any], Any, BaseException | None]
+_Result = tuple[asyncio.Future[Any], Any, BaseException | None]
 
 
 class FileFault(Exception):
-    """A look-up met something that is wrong with a file or its drive."""
+    """A lookup failed because a file is damaged or its drive is faulty."""
 
     def __init__(self, file: object, cause: Exception) -> None:
         super().__init__(str(cause))
@@ -52,18 +52,18 @@ class FileFault(Exception):
         self.cause = cause
 
 
-class _Turn(Generic[S]):
-    """One thread's time at the queue, and what it does at the moment."""
+class _ThreadState(Generic[S]):
+    """The state of one reader thread. It is replaced, with the thread, when a lookup hangs."""
 
     def __init__(self) -> None:
-        self.is_over = False
+        self.is_replaced = False
         self.since: float | None = None
         self.item: _Item | None = None
         self.file: S | None = None
 
 
 class ReadLane(Generic[S]):
-    """Runs calls that read. Use from one event loop; `S` is what a file is known by."""
+    """Runs catalog lookups on a dedicated thread. Use from one event loop. `S` is the type that identifies a file."""
 
     def __init__(self, on_hang: Callable[[S], None], on_end: Callable[[S], None]) -> None:
         self._on_hang = on_hang
@@ -71,14 +71,14 @@ class ReadLane(Generic[S]):
         self._queue: SimpleQueue[_Item | None] = SimpleQueue()
         self._collected: list[_Item] = []
         """The calls of this event loop iteration."""
-        self._answers: deque[_Answer] = deque()
+        self._results: deque[_Result] = deque()
         self._wakeups: SimpleQueue[None] = SimpleQueue()
         self._is_blocking = False
-        self._turn: _Turn[S] = _Turn()
+        self._state: _ThreadState[S] = _ThreadState()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._is_watched = False
         self._due = 0.0
-        """When `_watch` is called."""
+        """The time at which the next `_watch` call is due."""
         self._scheduling_lag = SchedulingLag()
 
     def run(self, call: Callable[[], Awaitable[T]]) -> asyncio.Future[T]:
@@ -90,21 +90,21 @@ class ReadLane(Generic[S]):
         if self._loop is not loop:
             self._loop = loop
             self._collected = []
-            self._begin()
+            self._start_thread()
         future: asyncio.Future[T] = loop.create_future()
         if not self._collected:
-            loop.call_soon(self._hand_over, loop)
+            loop.call_soon(self._dispatch, loop)
         self._collected.append((future, call))
         return future
 
     def looks_at(self, file: S) -> None:
-        """Say which file the call that is running reads next; called by it."""
-        turn = getattr(_of_thread, "turn", None)
-        if turn is not None:
-            turn.file = file
+        """Record which file the running lookup reads next, so that a hang or an error is attributed to it."""
+        state = getattr(_thread_local, "state", None)
+        if state is not None:
+            state.file = file
 
     def close(self) -> None:
-        """End the thread when it has done what waits."""
+        """Stop the thread after it has finished the queued lookups."""
         self._enqueue()
         self._queue.put(None)
 
@@ -115,9 +115,9 @@ class ReadLane(Generic[S]):
             self._queue.put(item)
         self._collected.clear()
 
-    def _hand_over(self, loop: asyncio.AbstractEventLoop) -> None:
+    def _dispatch(self, loop: asyncio.AbstractEventLoop) -> None:
         """Pass the collected calls to the thread, and wait briefly unless it is still busy with earlier ones."""
-        self._is_blocking = self._turn.since is None and self._queue.empty()
+        self._is_blocking = self._state.since is None and self._queue.empty()
         self._enqueue()
         if self._is_blocking:
             with suppress(Empty):
@@ -128,41 +128,41 @@ class ReadLane(Generic[S]):
             self._is_watched = True
             self._watch_later(loop)
 
-    def _begin(self) -> None:
-        self._turn = _Turn()
+    def _start_thread(self) -> None:
+        self._state = _ThreadState()
         threading.Thread(
-            target=self._work, args=(self._turn,), name="catalog reads", daemon=True
+            target=self._work, args=(self._state,), name="catalog reads", daemon=True
         ).start()
 
     def _watch_later(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._due = monotonic() + LOOK_EVERY_S
-        loop.call_later(LOOK_EVERY_S, self._watch)
+        self._due = monotonic() + WATCH_EVERY_S
+        loop.call_later(WATCH_EVERY_S, self._watch)
 
     def _watch(self) -> None:
-        """Look whether the thread hangs, as long as there is anything to do."""
-        turn, now = self._turn, monotonic()
+        """Watchdog: replace the thread if its lookup hangs. Reschedules itself while there is work."""
+        state, now = self._state, monotonic()
         self._scheduling_lag.note(now - self._due, now)
-        self._deliver()  # results that precede a call that hangs
-        if turn.since is None and self._queue.empty():
+        self._deliver()  # results of lookups that finished before one hung
+        if state.since is None and self._queue.empty():
             self._is_watched = False
             return
         if self._loop is not None:
             self._watch_later(self._loop)
-        if turn.since is None or now - turn.since <= STALLED_S + self._scheduling_lag.allowance_s(
+        if state.since is None or now - state.since <= STALLED_S + self._scheduling_lag.allowance_s(
             now
         ):
             return
-        turn.is_over = True
-        item, file = turn.item, turn.file
-        self._begin()
+        state.is_replaced = True
+        item, file = state.item, state.file
+        self._start_thread()
         if file is not None:
             self._on_hang(file)
         if item is not None and not item[0].done():
             item[0].set_exception(DriveUnavailable("a catalog lookup is not responding"))
 
     def _deliver(self) -> None:
-        while self._answers:
-            future, result, error = self._answers.popleft()
+        while self._results:
+            future, result, error = self._results.popleft()
             if future.done():
                 continue
             if error is None:
@@ -172,21 +172,21 @@ class ReadLane(Generic[S]):
 
     # --- the thread
 
-    def _work(self, turn: _Turn[S]) -> None:
-        _of_thread.turn = turn
+    def _work(self, state: _ThreadState[S]) -> None:
+        _thread_local.state = state
         deliver_by = 0.0
-        while not turn.is_over and (item := self._queue.get()) is not None:
+        while not state.is_replaced and (item := self._queue.get()) is not None:
             started = monotonic()
-            turn.file, turn.item, turn.since = None, item, started
-            answer = _answer(turn, item)
-            turn.since = None
-            if not self._answers:
+            state.file, state.item, state.since = None, item, started
+            result = _run_lookup(state, item)
+            state.since = None
+            if not self._results:
                 deliver_by = started + BLOCK_S
-            self._answers.append(answer)
+            self._results.append(result)
             if self._queue.empty() or monotonic() >= deliver_by:
                 self._wake_loop()
-        if turn.is_over and turn.file is not None:
-            self._call_loop(self._on_end, turn.file)
+        if state.is_replaced and state.file is not None:
+            self._call_loop(self._on_end, state.file)
         self._call_loop(self._deliver)
 
     def _wake_loop(self) -> None:
@@ -202,21 +202,21 @@ class ReadLane(Generic[S]):
                 self._loop.call_soon_threadsafe(callback, *arguments)
 
 
-_of_thread = threading.local()
+_thread_local = threading.local()
 
 
-def _answer(turn: _Turn[Any], item: _Item) -> _Answer:
+def _run_lookup(state: _ThreadState[Any], item: _Item) -> _Result:
     future, call = item
     try:
         return future, _drive(call()), None
     except _FAULTS as error:
-        return future, None, error if turn.file is None else FileFault(turn.file, error)
-    except BaseException as error:  # noqa: BLE001 - whatever it is, the caller gets it
+        return future, None, error if state.file is None else FileFault(state.file, error)
+    except BaseException as error:  # noqa: BLE001 - every error is passed to the caller
         return future, None, error
 
 
 def _drive(awaitable: Awaitable[Any]) -> Any:
-    """Run a coroutine to its end that only lets others go on now and then."""
+    """Run a coroutine to completion without an event loop. It may yield, but must not wait for anything."""
     steps = awaitable.__await__()
     while True:
         try:

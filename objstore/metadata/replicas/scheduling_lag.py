@@ -14,10 +14,10 @@ from typing import Final
 
 __all__ = ["SchedulingLag"]
 
-TURNS: Final = 5
-"""An operation may wait so often: for a processor, for the interpreter, for those who wait for the same."""
-HALVED_AFTER_S: Final = 5.0
-"""What was seen counts half after so long: the machine has time again."""
+WAITS_PER_OPERATION: Final = 5
+"""How often one drive operation may wait to be scheduled: for a CPU, for the GIL, and behind other waiting threads."""
+HALF_LIFE_S: Final = 5.0
+"""The half-life of an observed lag."""
 
 
 class SchedulingLag:
@@ -28,20 +28,20 @@ class SchedulingLag:
         self._seen_at = 0.0
 
     def allowance_s(self, now: float) -> float:
-        """Return how much longer than on an idle machine an operation may take at the moment."""
-        return TURNS * self._left_s(now)
+        """Return the extra time that a drive operation is allowed under the current lag."""
+        return WAITS_PER_OPERATION * self._decayed_s(now)
 
     def note(self, late_s: float, now: float) -> None:
-        """Take note that a turn came so late."""
-        if late_s >= self._left_s(now):
+        """Record that a timer fired `late_s` seconds late."""
+        if late_s >= self._decayed_s(now):
             self._late_s, self._seen_at = late_s, now
 
     async def sleep(self, seconds: float) -> None:
-        """Sleep, and take note how much longer it took."""
+        """Sleep, and record how late the timer fired."""
         await self.wait(asyncio.Event(), seconds)
 
     async def wait(self, event: asyncio.Event, timeout_s: float) -> None:
-        """Wait for an event, at most so long, and take note how much longer it took."""
+        """Wait for an event or a timeout, and record how late the timer fired."""
         due = monotonic() + timeout_s
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
@@ -49,6 +49,6 @@ class SchedulingLag:
         now = monotonic()
         self.note(now - due, now)
 
-    def _left_s(self, now: float) -> float:
-        halvings = (now - self._seen_at) / HALVED_AFTER_S
+    def _decayed_s(self, now: float) -> float:
+        halvings = (now - self._seen_at) / HALF_LIFE_S
         return self._late_s * float(0.5**halvings)

@@ -13,7 +13,7 @@ from objstore.model.names import PartitionId
 __all__ = ["NO_REPLICAS", "STATES", "ReplicaStatistics", "replica_statistics"]
 
 STATES: Final = ("leader", "follower", "learner", "offline", "unreadable")
-"""A replica that is unreadable is a follower, a leader or offline as well."""
+"""The replica states in metrics. An unreadable replica is also counted as a leader, a follower or offline."""
 
 
 class ReplicaStatistics(NamedTuple):
@@ -21,12 +21,12 @@ class ReplicaStatistics(NamedTuple):
 
     states: Mapping[str, int]
     leads: Mapping[ReplicaId, int]
-    """Partitions that each store in service leads."""
+    """The number of partitions that each in-service store leads."""
     partitions: int
     writable: int
-    """Partitions that are served, and have a majority; whether it has room is another matter."""
+    """The number of partitions with a serving leader and a quorum in service. Free space is not considered."""
     unaligned: int = 0
-    """Partitions whose members differ from the ring."""
+    """The number of partitions whose membership differs from the ring."""
     snapshot_rows: int = 0
 
 
@@ -41,7 +41,7 @@ def replica_statistics(
     in_service: Collection[ReplicaId],
     unreadable_count: int,
 ) -> ReplicaStatistics:
-    """`leaders` are the leaders of the served partitions, and `usable` the stores that may lead."""
+    """Count replicas by state. `leaders` covers the served partitions, and `usable` has the stores that may lead."""
     counts = dict.fromkeys(STATES, 0)
     for membership in members_of.values():
         counts["learner"] += len(membership.learners)

@@ -1,15 +1,15 @@
 """The replica store: one drive's catalog file, with its event queue, writer thread, `ReplicaMachine` and reader.
 
-    events (any thread) -> queue -> writer thread: machine rounds, one COMMIT each -> messages to peers' queues,
-                                                                                   -> responses to the event loop
+Any thread can queue events. The writer thread processes them in rounds of one COMMIT each. It sends the resulting messages to the
+queues of other stores, and the command results to the event loop.
 
 Guarantees
     * A command is acknowledged only after it is durable on a majority and applied here.
-    * The queue is bounded in commands and bytes; beyond that it raises `SlowDown` (trap T17).
+    * The queue is bounded in commands and bytes. Beyond that, `submit` raises `SlowDown` (trap T17).
     * After a drive error the file is not touched again, all waiting callers get `DriveUnavailable` (outcome unknown), and
       `on_failure` is called once. A full drive is not such an error: the round waits and is retried, and meanwhile the store
       serves no requests (`is_full`).
-    * `abandon` takes the store out of service at once, even while its thread hangs in drive I/O.
+    * `abandon` takes the store out of service immediately, even while its thread hangs in drive I/O.
 """
 
 from __future__ import annotations
@@ -67,18 +67,18 @@ BATCH_BYTES_MAX: Final = 8 * MIB
 QUEUE_COMMANDS_MAX: Final = 8_192
 QUEUE_BYTES_MAX: Final = 64 * MIB
 EVENTS_MAX: Final = 2_048
-"""Events taken into one round."""
-QUIET_S: Final = 0.02
-"""After so long without an event a follower applies what waits."""
+"""The limit on events in one round."""
+IDLE_S: Final = 0.02
+"""A follower applies its backlog of committed entries after being idle for this long."""
 FULL_RETRY_S: Final = 0.5
 
 _Future = asyncio.Future[CommandResult]
 
 
 class ReplicaStore:
-    """Owns the only writing connection of a file that holds replicas. Submit from one event loop."""
+    """Owns the only write connection to a catalog file that holds partition replicas. Submit commands from one event loop."""
 
-    def __init__(  # noqa: PLR0913 - the file, who it is, whom it tells
+    def __init__(  # noqa: PLR0913 - the file, its identity and its callbacks
         self,
         path: Path,
         replica: ReplicaId,
@@ -89,18 +89,18 @@ class ReplicaStore:
         vfs: str | None = None,
         kept_bytes: int = 0,
     ) -> None:
-        """Open the file; raises `apsw.Error`. Of its drive so much is kept for when somebody else fills it."""
+        """Open the file, with a ballast file of `kept_bytes`. Raises `apsw.Error`."""
         self.path = path
         self.replica = replica
         self.stats = CatalogStats()
         self.full_since: float | None = None
-        """Monotonic time since when its drive has no room for what is to be written; None while it has."""
+        """The monotonic time at which writes began to fail because the drive is full. None while they succeed."""
         self.without_room: frozenset[PartitionId] = frozenset()
-        """Partitions of which a majority is on drives at their reserve: the rest is for deletes."""
+        """Partitions with a majority of drives at their free-space reserve. They reject commands that add data."""
         self.stuck: frozenset[PartitionId] = frozenset()
-        """Partitions of which a majority is on drives without any room: not even deletes can be written."""
+        """Partitions with a majority of completely full drives. They reject all commands, including deletes."""
         self.busy_since: float | None = None
-        """Monotonic time at which the operation of the drive began that is under way; None between them."""
+        """The monotonic start time of the drive operation in flight. None while the writer is idle."""
         self._transport = transport
         self._on_report = on_report
         self._on_failure = on_failure
@@ -109,14 +109,14 @@ class ReplicaStore:
             self._ballast, lambda: open_catalog_writer(path, vfs=vfs)
         )
         self.identity = identity_of(path)
-        """Which files are open, whatever becomes of their names."""
+        """The identity of the open files, which reveals if they are deleted or replaced."""
         free_pages = FreePages(self._connection, path)
         self._wal = WalLimiter(self._connection, self.stats, self._ballast, free_pages)
         self._machine = ReplicaMachine(self._connection, replica, self)
         self.promises = self._machine.promises
-        """See `ReplicaLog`."""
+        """The last promised epoch and leader of each partition. Any thread may read it."""
         self.log_ends = log_ends(self._connection)
-        """Where the logs ended when the file was opened."""
+        """The end of each partition's log when the file was opened."""
         self.reader = CatalogReader(path)
         self.copies = SnapshotCopies(path, replica, transport)
         self._queue: SimpleQueue[Event | None] = SimpleQueue()
@@ -126,15 +126,15 @@ class ReplicaStore:
         """The commands without a result, each with the time of its submission; oldest first."""
         self._queued_bytes = 0
         self._proposals: list[Proposal] = []
-        """Commands that wait for others."""
-        self._batching = CommitBatching(self._hand_over)
+        """The batch of commands that has not been queued for the writer thread yet."""
+        self._batching = CommitBatching(self._queue_batch)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._failure: Exception | None = None
         self._is_closing = False
-        self._chores_at = 0.0
-        """When what a quiet moment is good for is tried again, after the drive was full."""
+        self._cleanup_at = 0.0
+        """The earliest time to retry idle cleanup after it failed on a full drive."""
         self._outgoing: dict[ReplicaId, list[tuple[PartitionId, Message]]] = {}
-        self._answers: list[tuple[object, Answer]] = []
+        self._results: list[tuple[object, Answer]] = []
         self._reports: list[Report] = []
         self._thread = threading.Thread(
             target=self._run, name=f"replicas {path.parent.name}", daemon=True
@@ -142,64 +142,65 @@ class ReplicaStore:
 
     @property
     def writer(self) -> ReplicaStore:
-        """Who commits (a `Store` of `SqlCatalog`)."""
+        """The store itself. The `Store` interface of `SqlCatalog` submits commands to this property."""
         return self
 
     def stamp_by(self, clock: Clock | None) -> None:
-        """Let entries have the time of this clock, where gateways are on other machines, too."""
+        """Set the clock with which this leader stamps log entries. A cluster needs it, because the gateways' clocks differ."""
         self._machine.clock = clock
 
     def miss(self, replicas: frozenset[ReplicaId]) -> None:
-        """Keep for these what they miss while they are away. What was kept for others goes now, also where nobody writes."""
+        """Retain log entries for these offline replicas, and release those retained for any others, even if the store is idle."""
         history = self._machine.history
         is_over = not history.missed <= replicas
         history.missed = replicas
         if is_over:
-            self.post(Survey(lambda _logs: None))  # a thread that sleeps sees no chores
+            self.post(
+                Survey(lambda _logs: None)
+            )  # wake the writer thread, so that it runs the cleanup
 
     @property
     def growth_bytes(self) -> int:
-        """See `WalLimiter`."""
         return self._wal.growth_bytes
 
     @property
     def queued(self) -> int:
-        """Events that wait."""
+        """The number of events in the queue."""
         return self._queue.qsize()
 
     @property
     def failure(self) -> Exception | None:
-        """Why the store is out of service."""
+        """The error that took the store out of service, or None."""
         return self._failure
 
     @property
     def is_full(self) -> bool:
-        """Tell whether its drive has no room for what is to be written."""
+        """Whether writes are failing because the drive is full."""
         return self.full_since is not None
 
     @property
     def is_usable(self) -> bool:
-        """Tell whether it may lead."""
+        """Whether the store can lead partitions: it has not failed, is not full and is not closing."""
         return self._failure is None and not self.is_full and not self._is_closing
 
     @property
     def is_over(self) -> bool:
-        """Tell whether nothing of it is at work any more: its file may be opened by somebody else."""
+        """Whether the writer thread has exited, so that the file can be opened again."""
         return not self._thread.is_alive()
 
     # --- event loop
 
     def start(self) -> None:
-        """Begin; answers go to the running event loop."""
+        """Start the writer thread. Results are delivered to the running event loop."""
         self._loop = asyncio.get_running_loop()
         self._transport.join(self.replica, self)
         self._thread.start()
 
     async def close(self) -> None:
-        """Finish what is queued, truncate the WAL and close the file; a thread that hangs is left behind."""
+        """Process the queued events, truncate the WAL and close the file. Waits at most 5 seconds for a hung writer thread."""
         self._is_closing = True
         self._transport.leave(self.replica)
-        self._hand_over()
+        self._queue_batch()
         self._queue.put(None)
         if self._thread.is_alive():
             await asyncio.to_thread(self._thread.join, 5.0)
@@ -207,7 +208,7 @@ class ReplicaStore:
         self.reader.close()
 
     def abandon(self, cause: Exception) -> None:
-        """Take the store out of service at once: its drive is gone or cannot be trusted."""
+        """Take the store out of service immediately, because its drive is missing or cannot be trusted."""
         if self._failure is None:
             self._failure = cause
         self._transport.leave(self.replica)
@@ -217,7 +218,7 @@ class ReplicaStore:
         self.fail_waiting()
 
     def submit(self, partition: PartitionId, command: Command) -> _Future:
-        """Queue a command; the future has its result, or its refusal, once that is durable and applied here."""
+        """Queue a command. The future gets its result or error when the command is committed and applied on this replica."""
         if partition in self.stuck:
             raise StorageFull("the catalog's drives are full")
         if not self.is_usable or self._loop is None:
@@ -240,8 +241,8 @@ class ReplicaStore:
         self._batching.schedule(len(self._proposals))
         return future
 
-    def _hand_over(self) -> None:
-        """Queue the batch for the writer thread, which makes one log entry of it for each partition."""
+    def _queue_batch(self) -> None:
+        """Queue the current batch for the writer thread, which turns it into one log entry per partition."""
         proposals, self._proposals = self._proposals, []
         self._batching.note_started()
         with self._batch_lock:
@@ -249,16 +250,19 @@ class ReplicaStore:
                 self._queue.put(proposal)
 
     async def found(self, memberships: dict[PartitionId, Membership]) -> None:
-        """Make the founding replicas, durably."""
+        """Create the initial replicas of partitions with these memberships, and wait until they are durable."""
         done = asyncio.Event()
         loop = asyncio.get_running_loop()
         self.post(Found(memberships, lambda: _wake(loop, done)))
         await done.wait()
-        founded = {partition: LogEnd(0, 0, members) for partition, members in memberships.items()}
-        self.log_ends = founded | self.log_ends
+        created = {partition: LogEnd(0, 0, members) for partition, members in memberships.items()}
+        self.log_ends = created | self.log_ends
 
     async def force(self, epochs: Mapping[PartitionId, Epoch]) -> None:
-        """Make this replica the only voter of these partitions, durably. Raises `DriveUnavailable` if one did not take it."""
+        """Durably make this replica the only voter of these partitions.
+
+        Raises `DriveUnavailable` if that fails for any of them.
+        """
 
         def ends(logs: Mapping[PartitionId, PartitionLog]) -> dict[PartitionId, LogEnd]:
             return {
@@ -275,35 +279,41 @@ class ReplicaStore:
         if len(forced) < len(epochs):
             raise DriveUnavailable("a replica could not be made the only voter", drive=self.replica)
 
-    async def survey(self, look: Callable[[Mapping[PartitionId, PartitionLog]], T]) -> T:
-        """Return what `look` finds in the logs; it is called on the writer's thread. Waits for ever if the store ends."""
+    async def survey(self, inspect: Callable[[Mapping[PartitionId, PartitionLog]], T]) -> T:
+        """Call `inspect` with the partition logs on the writer thread, and return its result.
+
+        Never returns if the store stops.
+        """
         done = asyncio.Event()
         loop = asyncio.get_running_loop()
         found: list[T] = []
 
-        def tell(logs: Mapping[PartitionId, PartitionLog]) -> None:
-            found.append(look(logs))
+        def run_inspection(logs: Mapping[PartitionId, PartitionLog]) -> None:
+            found.append(inspect(logs))
             _wake(loop, done)
 
-        self.post(Survey(tell))
+        self.post(Survey(run_inspection))
         await done.wait()
         return found[0]
 
     async def between_rounds(self, change: Callable[[apsw.Connection], T]) -> T:
-        """Call `change` with the writer's connection, on its thread and outside any transaction. Waits like `survey`."""
+        """Call `change` with the write connection, on the writer thread between transactions.
+
+        Never returns if the store stops.
+        """
         return await self.survey(lambda _logs: change(self._connection))
 
     def post(self, event: Event) -> None:
-        """Queue an event; from any thread."""
+        """Queue an event. Safe to call from any thread."""
         self._queue.put(event)
 
     def fail_waiting(self, *, since: float = inf) -> None:
-        """Tell everybody who waits here since a time that the outcome is unknown: who asks again is answered elsewhere."""
+        """Fail the pending commands submitted up to the time `since` with an unknown outcome. Callers retry at the new leader."""
         late = list(takewhile(lambda item: item[1][1] <= since, self._waiting.items()))
         for future, _ in late:
-            self._settle(future, DriveUnavailable("the outcome is unknown", drive=self.replica))
+            self._resolve(future, DriveUnavailable("the outcome is unknown", drive=self.replica))
 
-    def _settle(self, future: _Future, answer: Answer) -> None:
+    def _resolve(self, future: _Future, answer: Answer) -> None:
         if waiting := self._waiting.pop(future, None):
             self._queued_bytes -= waiting[0].weight_bytes
         self.stats.queue_depth = len(self._waiting)
@@ -315,41 +325,38 @@ class ReplicaStore:
         else:
             future.set_result(answer)
 
-    def _deliver(self, answers: Sequence[tuple[object, Answer]], reports: Sequence[Report]) -> None:
-        if answers:
-            self._batching.note_committed(len(answers), len(self._proposals))
+    def _deliver(self, results: Sequence[tuple[object, Answer]], reports: Sequence[Report]) -> None:
+        if results:
+            self._batching.note_committed(len(results), len(self._proposals))
             if self._proposals:
                 self._batching.schedule(len(self._proposals))
             waiting = cast("Mapping[object, tuple[Proposal, float]]", self._waiting)
-            signal_commits([waiting[ticket][0] for ticket, _ in answers if ticket in waiting])
-        for ticket, answer in answers:
+            signal_commits([waiting[ticket][0] for ticket, _ in results if ticket in waiting])
+        for ticket, answer in results:
             if isinstance(ticket, asyncio.Future):
-                self._settle(ticket, answer)
+                self._resolve(ticket, answer)
         if reports:
             self._on_report(self, reports)
         if self._failure is not None or self.is_full:
             self.fail_waiting()
 
-    def _tell_failure(self, failure: Exception) -> None:
+    def _report_failure(self, failure: Exception) -> None:
         self.fail_waiting()
         self._on_failure(self, failure)
 
-    # --- outlet of the machine, on the writer thread
+    # --- Outlet, called on the writer thread
 
     def send(self, partition: PartitionId, message: Message) -> None:
-        """See `Outlet`; messages of one round travel together."""
+        """Buffer a message. The messages of one round are sent to each target as one batch."""
         self._outgoing.setdefault(message.target, []).append((partition, message))
 
     def answer(self, ticket: object, answer: Answer) -> None:
-        """See `Outlet`."""
-        self._answers.append((ticket, answer))
+        self._results.append((ticket, answer))
 
     def report(self, report: Report) -> None:
-        """See `Outlet`."""
         self._reports.append(report)
 
     def copy(self, partition: PartitionId, target: ReplicaId, point: Snapshot) -> None:
-        """See `Outlet`."""
         self._flush_messages()
         self.copies.start(partition, target, point, self.post)
 
@@ -357,17 +364,17 @@ class ReplicaStore:
 
     def _run(self) -> None:
         try:
-            self._loop_rounds()
-        except Exception as error:  # noqa: BLE001 - whatever it is, nobody may be answered "no"
+            self._run_rounds()
+        except Exception as error:  # noqa: BLE001 - after any error, callers must learn that the outcome is unknown
             self._transport.leave(self.replica)
             if self._failure is None:
                 self._failure = error
-            self._call_loop(self._tell_failure, error)
+            self._call_loop(self._report_failure, error)
         finally:
-            self._give_up_file()
+            self._close_file()
 
-    def _give_up_file(self) -> None:
-        """Close the file; after a failure as it is, without a checkpoint: recovery decides what is in it."""
+    def _close_file(self) -> None:
+        """Close the file. After a failure, skip the checkpoint and leave its contents to WAL recovery."""
         self.busy_since = None
         if self._failure is not None:
             self._connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
@@ -375,12 +382,12 @@ class ReplicaStore:
             self._connection.close()
         self._ballast.close()
 
-    def _loop_rounds(self) -> None:
+    def _run_rounds(self) -> None:
         machine = self._machine
         while self._failure is None:
-            events = self._take()
+            events = self._next_batch()
             if events is None:
-                self._apply_rest()
+                self._apply_backlog()
                 self._wal.truncate()
                 return
             now = _now()
@@ -393,11 +400,11 @@ class ReplicaStore:
                     )
             machine.handle_timers(now)
             self._work(now)
-            self._wal.checkpoint_if_due(self._is_wanted)
+            self._wal.checkpoint_if_due(self._has_events)
             self.busy_since = None
 
-    def _apply_rest(self) -> None:
-        """Bring the rows up to the log, so that the next start need not; a full drive leaves it to that."""
+    def _apply_backlog(self) -> None:
+        """Apply the backlog before closing, to speed up the next start. On a full drive, the next start applies it instead."""
         with contextlib.suppress(apsw.FullError):
             while self._machine.is_behind:
                 self._machine.catch_up()
@@ -415,16 +422,16 @@ class ReplicaStore:
             try:
                 more = self._machine.work(now)
             except apsw.FullError:
-                self._wait_for_room()
+                self._wait_for_space()
                 continue
             self.full_since = None
             if more:
                 seconds = perf_counter() - started
-                self.stats.count_batch(len(self._answers), apply_s=0.0, commit_s=seconds)
+                self.stats.count_batch(len(self._results), apply_s=0.0, commit_s=seconds)
             self._flush()
 
-    def _wait_for_room(self) -> None:
-        """The drive is full: find room; where there is none serve nobody, lose messages, try again."""
+    def _wait_for_space(self) -> None:
+        """Try to free space on a full drive. If that fails, reject commands and drop messages until the next retry."""
         if self._wal.free_space():
             return
         self.full_since = self.full_since or monotonic()
@@ -449,10 +456,10 @@ class ReplicaStore:
 
     def _flush(self) -> None:
         self._flush_messages()
-        if self._answers or self._reports:
-            answers, self._answers = self._answers, []
+        if self._results or self._reports:
+            results, self._results = self._results, []
             reports, self._reports = self._reports, []
-            self._call_loop(self._deliver, answers, reports)
+            self._call_loop(self._deliver, results, reports)
 
     def _flush_messages(self) -> None:
         outgoing, self._outgoing = self._outgoing, {}
@@ -463,8 +470,8 @@ class ReplicaStore:
         if self._loop is not None and not self._loop.is_closed():
             self._loop.call_soon_threadsafe(function, *arguments)
 
-    def _take(self) -> list[Event] | None:
-        """Return all that waits, within the bounds, after waiting for the first; None at the end."""
+    def _next_batch(self) -> list[Event] | None:
+        """Wait for an event, and return it with the other queued events, up to the batch limits. Return None on shutdown."""
         events = self._wait()
         if events is not None:
             with self._batch_lock:
@@ -489,15 +496,18 @@ class ReplicaStore:
             events.append(event)
 
     def _wait(self) -> list[Event] | None:
-        """Return the first event, none if a timer is due; does what a quiet moment is good for."""
+        """Wait for the next event, and run maintenance while idle.
+
+        Return an empty list if a timer is due, or None on shutdown.
+        """
         machine = self._machine
         while True:
             deadline = machine.next_deadline()
             timeout = None if deadline is None else max(0.0, (deadline - _now()) / 1000)
-            if self._has_chores:
+            if self._is_cleanup_due:
                 timeout = 0.0
             elif machine.is_behind:
-                timeout = QUIET_S if timeout is None else min(timeout, QUIET_S)
+                timeout = IDLE_S if timeout is None else min(timeout, IDLE_S)
             elif (idle_s := self._wal.wait_s) is not None:
                 timeout = idle_s if timeout is None else min(timeout, idle_s)
             try:
@@ -507,30 +517,30 @@ class ReplicaStore:
             except Empty:
                 if deadline is not None and _now() >= deadline:
                     return []
-                self._use_quiet_moment()
+                self._run_maintenance()
                 continue
             return None if event is None else [event]
 
-    def _is_wanted(self) -> bool:
-        """Tell whether somebody waits for the thread."""
+    def _has_events(self) -> bool:
+        """Return whether events are queued, so that maintenance should yield."""
         return not self._queue.empty()
 
     @property
-    def _has_chores(self) -> bool:
-        return self._machine.has_chores and monotonic() >= self._chores_at
+    def _is_cleanup_due(self) -> bool:
+        return self._machine.has_chores and monotonic() >= self._cleanup_at
 
-    def _use_quiet_moment(self) -> None:
+    def _run_maintenance(self) -> None:
         self.busy_since = monotonic()
-        if self._has_chores:
+        if self._is_cleanup_due:
             try:
                 self._machine.do_chore()
             except apsw.FullError:
-                self._chores_at = monotonic() + (0.0 if self._wal.free_space() else FULL_RETRY_S)
+                self._cleanup_at = monotonic() + (0.0 if self._wal.free_space() else FULL_RETRY_S)
         elif self._machine.is_behind:
             self._machine.catch_up()
             self._work(_now())
         else:
-            self._wal.maintain(self._is_wanted)
+            self._wal.maintain(self._has_events)
         self.busy_since = None
 
 

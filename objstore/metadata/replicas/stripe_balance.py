@@ -22,8 +22,8 @@ from objstore.model.names import NodeId, PartitionId
 __all__ = ["stripe_swaps"]
 
 TOLERANCE: Final = 1.2
-"""A node may lead this multiple of its average per stripe, and at least one partition more than that average."""
-SWAPS_AT_ONCE: Final = 4
+"""In one stripe, a node may lead this multiple of its average, and always at least one partition more than the average."""
+SWAPS_MAX: Final = 4
 
 
 def stripe_swaps(
@@ -32,7 +32,7 @@ def stripe_swaps(
     fit: Collection[ReplicaId],
     node_of: Mapping[ReplicaId, NodeId],
 ) -> dict[PartitionId, ReplicaId]:
-    """Return the next leadership transfers between fit replicas. The result is empty if no node leads too much of a stripe."""
+    """Return the next leadership transfers among the `fit` replicas. Empty if no node leads too much of any stripe."""
     movable = {p: leader for p, leader in leaders.items() if leader in fit and leader in node_of}
     counts = Counter((node_of[leader], p % STRIPES) for p, leader in movable.items())
     limits = {
@@ -66,6 +66,6 @@ def stripe_swaps(
             counts[node_of[movable[moved]], moved % STRIPES] -= 1
             counts[node_of[target], moved % STRIPES] += 1
             moves[moved] = target
-        if len(moves) == 2 * SWAPS_AT_ONCE:
+        if len(moves) == 2 * SWAPS_MAX:
             break
     return moves

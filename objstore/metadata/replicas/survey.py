@@ -18,10 +18,10 @@ from objstore.model.names import PartitionId
 
 __all__ = ["ON_THE_WAY_S", "ReplicaProgress", "can_do_without", "holds_everything", "standings"]
 
-ANSWER_S: Final = 1.0
-"""A store that takes longer to answer is not one to rely on."""
+RESPONSE_S: Final = 1.0
+"""A store that takes longer than this to respond is not relied on."""
 ON_THE_WAY_S: Final = 0.05
-"""Between two looks: whoever follows closely has by then what was committed at the first."""
+"""The delay between two progress samples. A healthy follower has by then stored all that was committed at the first."""
 RETRY_S: Final = 0.1
 
 
@@ -30,11 +30,11 @@ class ReplicaProgress(NamedTuple):
 
     commit_index: int
     durable: Mapping[ReplicaId, int]
-    """Up to where the log of each voter is known to be durable."""
+    """The highest index that each voter is known to have stored durably."""
 
 
 def holds_everything(before: ReplicaProgress, now: ReplicaProgress, *, without: ReplicaId) -> bool:
-    """Tell whether a majority, made of the other voters alone, has what was committed at the earlier look. Pure."""
+    """Return whether the voters other than `without` form a majority that has all entries committed at the earlier sample."""
     holders = [
         voter
         for voter, index in now.durable.items()
@@ -46,14 +46,14 @@ def holds_everything(before: ReplicaProgress, now: ReplicaProgress, *, without: 
 async def can_do_without(
     host: ReplicaHost, replica: ReplicaId, *, retry_timeout_s: float = 0.0
 ) -> bool:
-    """Tell whether nothing that is committed would lack a majority if that store's file were gone.
+    """Return whether every committed entry would remain on a majority if a store's file were discarded.
 
-    Waits so long for others to catch up, or to be trusted again, while they serve; where they cannot serve without this
-    store the answer is no at once.
+    Waits up to `retry_timeout_s` for the other stores to catch up or stop being suspect. Returns False immediately if they cannot
+    form a quorum.
     """
     until = monotonic() + retry_timeout_s
     while host.can_spare(replica, at_need=True):
-        # Asked last, and at once before the answer: meanwhile another one may have been given up for the same reason.
+        # Check `can_spare` last, because another store may have been discarded during the wait.
         if await _others_hold_everything(host, replica) and host.can_spare(replica):
             return True
         if monotonic() >= until:
@@ -78,20 +78,20 @@ async def _others_hold_everything(host: ReplicaHost, replica: ReplicaId) -> bool
 async def standings(
     host: ReplicaHost, partitions: Iterable[PartitionId]
 ) -> dict[PartitionId, ReplicaProgress] | None:
-    """Return how the partitions stand, as those tell who serve them; None where nobody serves one, or does not answer."""
+    """Return the replication progress of partitions from their leaders, or None if a leader is missing or does not respond."""
     found: dict[PartitionId, ReplicaProgress] = {}
     for store in host.stores:
         served = [p for p in partitions if host.is_serving(p) and host.at(p) is store]
         if served:
             try:
-                async with asyncio.timeout(ANSWER_S):
-                    found |= await store.survey(partial(_standings, served))
+                async with asyncio.timeout(RESPONSE_S):
+                    found |= await store.survey(partial(_progress_in, served))
             except TimeoutError:
                 return None
     return found if found.keys() >= set(partitions) else None
 
 
-def _standings(
+def _progress_in(
     partitions: Iterable[PartitionId], logs: Mapping[PartitionId, PartitionLog]
 ) -> dict[PartitionId, ReplicaProgress]:
     return {

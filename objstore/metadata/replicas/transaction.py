@@ -13,28 +13,28 @@ __all__ = ["Transaction"]
 
 
 class Transaction:
-    """At most one is open."""
+    """The current write transaction of a connection."""
 
     def __init__(self, connection: apsw.Connection) -> None:
         self._connection = connection
         self._is_synced = True
 
     def begin(self, *, is_synced: bool, is_one_statement: bool = False) -> None:
-        """Begin one that is durable once it is committed, or only after the next that is."""
+        """Begin a transaction. Without `is_synced`, it becomes durable only with the next synced transaction."""
         if is_synced is not self._is_synced:
             level = "FULL" if is_synced else "NORMAL"
-            # Takes effect when it is compiled, so that a cached statement would change nothing.
+            # This pragma takes effect when it is compiled, so a cached statement would do nothing.
             self._connection.execute(f"PRAGMA synchronous={level}", can_cache=False)
             self._is_synced = is_synced
         if not is_one_statement:
             self._connection.execute("BEGIN")
 
     def commit(self) -> None:
-        """Commit what is open; one statement did so itself."""
+        """Commit the open transaction. A single statement has already committed itself."""
         if self._connection.in_transaction:
             self._connection.execute("COMMIT")
 
     def roll_back(self) -> None:
-        """Undo what is open, if anything is."""
+        """Roll back the open transaction, if there is one."""
         if self._connection.in_transaction:
             self._connection.execute("ROLLBACK")

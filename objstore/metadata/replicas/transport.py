@@ -17,7 +17,7 @@ from objstore.model.names import PartitionId
 __all__ = ["LocalTransport", "Receiver"]
 
 QUEUED_MAX = 20_000
-"""Events in a store's queue beyond which messages to it are lost."""
+"""Messages to a store are dropped while it has this many events queued."""
 
 
 class Receiver(StagingStore, Protocol):
@@ -25,35 +25,35 @@ class Receiver(StagingStore, Protocol):
 
     @property
     def queued(self) -> int:
-        """Events that wait."""
+        """The number of events in the store's queue."""
         ...
 
 
 class LocalTransport:
-    """Finds stores by the replica that they hold. Used by the threads of all of them: changes replace, never edit."""
+    """Delivers messages to the stores of this process.
+
+    All writer threads read its table, so a change replaces the whole table.
+    """
 
     def __init__(self) -> None:
         self._stores: dict[ReplicaId, Receiver] = {}
 
     def join(self, replica: ReplicaId, store: Receiver) -> None:
-        """Let a store be reached."""
         self._stores = {**self._stores, replica: store}
 
     def leave(self, replica: ReplicaId) -> None:
-        """Let a store be reached no more."""
         self._stores = {key: value for key, value in self._stores.items() if key != replica}
 
     def store(self, replica: ReplicaId) -> Receiver | None:
-        """Return the store of a replica."""
         return self._stores.get(replica)
 
     def target(self, replica: ReplicaId) -> CopyTarget | None:
-        """Return where copies for a replica go; None where it cannot be reached."""
+        """Return the receiver of snapshots for a replica, or None if the replica is unreachable."""
         store = self.store(replica)
         return None if store is None else LocalTarget(store)
 
     def send(self, target: ReplicaId, messages: Sequence[tuple[PartitionId, Message]]) -> None:
-        """Pass messages on, or lose them."""
+        """Queue messages at the target store. They are dropped if it is missing or overloaded."""
         store = self._stores.get(target)
         if store is not None and store.queued < QUEUED_MAX:
             store.post(Deliver(messages))

@@ -1,13 +1,12 @@
 """Damage tracking, which decides the replicas that may lead. Pure; used by the replica `host`.
 
-    damaged       the replica found a damaged row while applying, or a diverged history: it stops taking part
-    unreadable    a lookup found a damaged row or page: the replica keeps voting with its log, and leads only if no better
-                  replica is left
-    hopeless      a lookup found damage on every replica: neither another replica nor a new copy would help
+    * A replica is *damaged* if it found a damaged row while applying, or its history has diverged. It stops participating.
+    * A replica is *unreadable* if a lookup found a damaged row or page. It keeps voting, and leads only as a last resort.
+    * A partition is *unrecoverable* if a lookup found damage on every replica, so that rebuilding a replica would not help.
 
 A replica stays unreadable until it is repaired or its store is replaced. The replacement waits until lookups have had time to try
-all other replicas, because a discarded store cannot be refilled if the same row is damaged everywhere. A hopeless partition is
-served as it is, so its other rows stay available, and is reassessed after a while.
+all other replicas, because a discarded store cannot be rebuilt if the same row is damaged everywhere. An unrecoverable partition
+is served as it is, so its other rows stay available, and is reassessed after 10 minutes.
 """
 
 from __future__ import annotations
@@ -23,49 +22,48 @@ from objstore.model.names import PartitionId
 
 __all__ = ["ReplicaTrust", "is_damage", "is_failure", "is_unreadable"]
 
-HOPELESS_S: Final = 600.0
+UNRECOVERABLE_S: Final = 600.0
 SETTLED_S: Final = 3.0
-"""After so long a look-up has asked every replica: with each it waits for another one to lead."""
+"""The time that a failed lookup needs to try every replica, with a leader change between attempts."""
 _DAMAGE: Final = (Corrupt, apsw.CorruptError, apsw.NotADBError)
 _FAILURE: Final = (apsw.IOError, apsw.ReadOnlyError, apsw.CantOpenError, OSError)
 
 
 def is_damage(fault: Exception) -> bool:
-    """Tell whether a catalogue is not what was written; everything else is the drive's fault, or nobody's."""
+    """Return whether an error means that the catalog's contents are corrupt, as opposed to an I/O error or a newer format."""
     return isinstance(fault, _DAMAGE) and not isinstance(fault, UnknownFormat)
 
 
 def is_failure(fault: Exception) -> bool:
-    """Tell whether the filesystem failed that a catalogue is on."""
+    """Return whether an error means that the catalog's filesystem has failed."""
     return isinstance(fault, _FAILURE)
 
 
 def is_unreadable(fault: Exception) -> bool:
-    """Tell whether a look-up failed for what is in the file, or for a part of it that the drive does not give back."""
+    """Return whether a lookup failed because of corrupt contents or a read error of the drive."""
     return is_damage(fault) or isinstance(fault, apsw.IOError)
 
 
 class ReplicaTrust:
-    """What is known against replicas."""
+    """Tracks the damaged and the unreadable replicas."""
 
     def __init__(self) -> None:
         self._damaged: set[tuple[ReplicaId, PartitionId]] = set()
         self._unreadable: dict[tuple[ReplicaId, PartitionId], tuple[float, Exception]] = {}
-        """Since when, and why."""
-        self._hopeless_until: dict[PartitionId, float] = {}
+        """When each replica was first found unreadable, and the error."""
+        self._unrecoverable_until: dict[PartitionId, float] = {}
 
     @property
     def has_doubts(self) -> bool:
-        """Tell whether any replica is unreadable."""
+        """Whether any replica is unreadable."""
         return bool(self._unreadable)
 
     @property
     def unreadable_count(self) -> int:
-        """Return how many replicas are."""
         return len(self._unreadable)
 
     def note_damaged(self, replica: ReplicaId, partition: PartitionId) -> None:
-        """Take note that a replica takes part no longer."""
+        """Record that a replica has stopped because of damage."""
         self._damaged.add((replica, partition))
 
     def note_resumed(self, replica: ReplicaId, partition: PartitionId) -> None:
@@ -83,30 +81,33 @@ class ReplicaTrust:
         others: Collection[ReplicaId],
         now: float,
     ) -> bool:
-        """Take note of what a look-up met; tell whether one of the other voters that answer may be better."""
-        if now < self._hopeless_until.get(partition, 0.0):
+        """Record that a lookup found damage in a replica.
+
+        Return whether one of the responding voters, `others`, may be intact.
+        """
+        if now < self._unrecoverable_until.get(partition, 0.0):
             return False
         self._unreadable.setdefault((replica, partition), (now, cause))
         able = [other for other in others if self.votes(other, partition)]
         if any((other, partition) not in self._unreadable for other in able):
             return True
         if able:
-            self._hopeless_until[partition] = now + HOPELESS_S
+            self._unrecoverable_until[partition] = now + UNRECOVERABLE_S
             self._unreadable = {k: v for k, v in self._unreadable.items() if k[1] != partition}
         return False
 
     def forget(self, replica: ReplicaId) -> None:
-        """Forget what look-ups found in a store that is gone."""
+        """Clear the unreadable marks of a store that has been removed."""
         self._unreadable = {k: v for k, v in self._unreadable.items() if k[0] != replica}
 
     def votes(self, replica: ReplicaId, partition: PartitionId) -> bool:
-        """Tell whether a replica takes part."""
+        """Return whether a replica participates in its partition, which a damaged one does not."""
         return (replica, partition) not in self._damaged
 
     def eligible(
         self, partition: PartitionId, voters: Collection[ReplicaId], *groups: Collection[ReplicaId]
     ) -> set[ReplicaId]:
-        """Return who of the voters may lead: of the first group that has a readable one, else of the first that has any."""
+        """Return the voters that may lead: the readable ones of the first group that has any, or else the unreadable ones."""
         able = {voter for voter in voters if self.votes(voter, partition)}
         readable = {voter for voter in able if (voter, partition) not in self._unreadable}
         for candidates in (readable, able):
@@ -116,13 +117,16 @@ class ReplicaTrust:
         return set()
 
     def damaged_of(self, replica: ReplicaId) -> Iterator[PartitionId]:
-        """Yield the partitions that a replica takes part in no longer."""
+        """Yield the partitions in which a store's replica has stopped because of damage."""
         return (partition for holder, partition in self._damaged if holder == replica)
 
     def unreadable_of(
         self, replica: ReplicaId, now: float
     ) -> Iterator[tuple[PartitionId, Exception]]:
-        """Yield what look-ups met in a store and not in all others, as damage: only a copy gives back what a drive does not."""
+        """Yield the partitions that have been unreadable in a store for `SETTLED_S`, each with its error.
+
+        An I/O error is reported as `CorruptRecord`, because an unreadable sector also requires a rebuild.
+        """
         for (holder, partition), (since, cause) in self._unreadable.items():
             if holder == replica and since + SETTLED_S <= now:
                 found = cause if is_damage(cause) else CorruptRecord(f"cannot be read: {cause}")

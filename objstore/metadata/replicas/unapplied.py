@@ -1,11 +1,11 @@
-"""Extents named by log entries that no replica has applied yet.
+"""Extents referenced by log entries that no replica has applied yet.
 
-A replica logs an entry before it applies it. The catalog files of a running, crashed or restored store can therefore hold
-writes that appear in no table yet, and that the next leader may commit. Code that reads these files without a leader has to
-treat the data of such writes as referenced.
+A replica logs an entry before it applies it. The catalog files of a running, crashed or restored store can therefore hold writes
+that appear in no table yet, and that the next leader may commit. Code that reads these files without a leader has to treat the
+data of such writes as referenced.
 
-The result is an upper bound: the next leader may drop an entry that only a minority has logged, and applying a command can
-reject it.
+The result is an upper bound: the next leader may drop an entry that only a minority has logged, and applying a command can reject
+it.
 """
 
 from __future__ import annotations
@@ -114,7 +114,7 @@ class UnappliedWrites:
 def read_unapplied(
     path: Path, partitions: Collection[PartitionId], logs: Iterable[Path]
 ) -> UnappliedWrites:
-    """Return what the logs in all catalog files hold beyond the state that the file `path` has applied."""
+    """Return the writes in the `logs` files that the catalog file `path` has not applied yet."""
     writes = UnappliedWrites()
     with closing(open_catalog_reader(path)) as connection:
         rows: list[Any] = connection.execute(_CURSORS).fetchall()

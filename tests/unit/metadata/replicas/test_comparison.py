@@ -1,4 +1,4 @@
-"""What the replicas of a partition are to each other, from what their files show."""
+"""Comparing the replicas of a partition by the contents of their files."""
 
 from __future__ import annotations
 
@@ -28,14 +28,13 @@ GOOD = ReplicaReading(7, b"hash", b"rows")
         (None, Agreement.MISSING, "c"),
     ],
 )
-def test_one_of_three_is_judged_by_the_others(other, agreement, text):
-    """Equal hashes do not excuse different rows: damage need not go through the log."""
+def test_replica_is_classified_against_the_other_two(other, agreement, text):
+    """Equal state hashes do not imply equal rows, because damage bypasses the log."""
     readings = {A: {P: GOOD}, B: {P: GOOD}, C: {} if other is None else {P: other}}
     assert list(judge({P: frozenset((A, B, C))}, readings)) == [(P, agreement, text)]
 
 
-def test_two_that_are_both_behind_must_be_the_same():
-    """A difference is a difference at every index."""
+def test_lagging_replicas_at_the_same_index_must_match():
     readings = {
         A: {P: GOOD},
         B: {P: ReplicaReading(6, b"1", b"")},
@@ -45,16 +44,15 @@ def test_two_that_are_both_behind_must_be_the_same():
     assert agreement is Agreement.DIFFERENT
 
 
-def test_replicas_of_other_drives_and_unused_partitions_do_not_count():
-    """What was left behind by an earlier ring is nobody's replica; what nobody wrote to has no rows anywhere."""
+def test_comparison_skips_former_replicas_and_unused_partitions():
     left = ReplicaReading(2, b"old", b"old")
     readings = {A: {P: GOOD}, B: {P: GOOD}, C: {P: left}}
     homes = {P: frozenset((A, B)), PartitionId(4): frozenset((A, B))}
     assert list(judge(homes, readings)) == [(P, Agreement.SAME, "")]
 
 
-def test_a_replica_without_a_vote_is_not_whole():
-    """Two voters of three replicas that are the same: whoever took that for whole and lost a drive could not start any more."""
+def test_replica_that_is_not_yet_a_voter_is_reported_as_joining():
+    """With only two voters, losing one drive would leave no quorum."""
     old, new = LogEnd(1, 7, Membership((A, B), (C,))), LogEnd(1, 8, Membership((A, B, C)))
     readings = {drive: {P: GOOD._replace(end=old)} for drive in (A, B, C)}
     assert list(judge({P: frozenset((A, B, C))}, readings)) == [(P, Agreement.JOINING, "c")]
@@ -62,8 +60,8 @@ def test_a_replica_without_a_vote_is_not_whole():
     assert list(judge({P: frozenset((A, B, C))}, readings)) == [(P, Agreement.SAME, "")]
 
 
-def test_a_damaged_row_is_found(tmp_path):
-    """Each row is checked against its own checksum, so that the damaged one of two different replicas is known."""
+def test_damaged_row_is_detected_by_its_checksum(tmp_path):
+    """This identifies which of two differing replicas is the damaged one."""
     path = tmp_path / "catalog.sqlite"
     with closing(open_catalog_writer(path)) as connection:
         connection.execute("INSERT INTO partitions VALUES (3, 1, 5, 9, 0, x'AA')")

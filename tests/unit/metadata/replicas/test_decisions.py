@@ -1,4 +1,4 @@
-"""Decisions about all partitions at once, as keeper and steward ask for them."""
+"""Leader and membership decisions for all partitions, as both coordinators use them."""
 
 from __future__ import annotations
 
@@ -24,29 +24,28 @@ def picture(leaders, *, usable="abc", serving=None, members=VOTERS, wanted=VOTER
     )
 
 
-def test_partitions_of_a_lost_leader_are_spread_over_the_others():
-    """One drive that took over everything would be the next to be too slow."""
+def test_partitions_of_a_lost_leader_are_spread_over_the_other_replicas():
+    """A drive that took over all of them would be overloaded."""
     lost = picture(dict.fromkeys(range(6), "a"), usable="bc")
     chosen = missing_leaders(lost, is_late=lambda _partition: False)
     assert sorted(chosen.values()) == ["b", "b", "b", "c", "c", "c"]
 
 
-def test_a_leader_has_time_to_begin_and_is_replaced_when_that_is_over():
-    """Naming another one at once would never let any of them begin."""
+def test_new_leader_is_replaced_only_after_its_timeout():
     named = picture({0: "a", 1: "b"}, serving=())
     assert missing_leaders(named, is_late=lambda _partition: False) == {}
     assert missing_leaders(named, is_late=lambda partition: partition == 0) == {0: "c"}
 
 
-def test_a_full_leader_stays_where_another_one_would_help_nobody():
-    """With a majority of full drives nothing can be written, whoever leads; reads go on with who leads now."""
+def test_full_leader_stays_if_a_majority_is_full():
+    """No leader could write, and the current one can still serve reads."""
     full = picture({0: "a"}, usable="c")
     assert missing_leaders(full, is_late=lambda _partition: False, full="ab") == {}
     assert missing_leaders(full, is_late=lambda _partition: False, full="a") == {0: "c"}
 
 
-def test_members_change_a_few_at_a_time_and_leaders_give_way_last():
-    """A leader that nobody wants hands over when all that are wanted vote; until then it brings them in."""
+def test_membership_changes_are_batched_and_the_leader_moves_last():
+    """A leader outside the target stays until all target members are voters."""
     wanted = ("b", "c", "d")
     growing = picture(dict.fromkeys(range(40), "a"), wanted=wanted)
     steps = next_steps(growing, range(40), usable="abcd", kept="bcd")

@@ -1,4 +1,4 @@
-"""How far back the file of a log reaches: as far as somebody who is missed needs it, within bounds."""
+"""Bounded log retention for offline replicas."""
 
 from __future__ import annotations
 
@@ -43,10 +43,10 @@ def first_held(tables):
     [((), 1_000, 8), ((B,), 1_000, 0), ((C,), 1_000, 8), ((B,), 99, 8)],
     ids=["nobody", "a member", "a stranger", "too much"],
 )
-def test_entries_are_kept_for_members_that_are_missed(
+def test_entries_are_retained_for_offline_members_up_to_a_limit(
     kept, monkeypatch, missed, bytes_max, expected
 ):
-    """Without a bound, a drive that never comes back would fill all others."""
+    """Without the limit, a drive that never returns would fill all others."""
     monkeypatch.setattr(history, "KEPT_BYTES_MAX", bytes_max)
     tables, replica = kept
     kept_log = LogHistory(A, tables)
@@ -55,8 +55,8 @@ def test_entries_are_kept_for_members_that_are_missed(
     assert first_held(tables) == expected
 
 
-def test_what_was_kept_goes_in_slices(kept, monkeypatch):
-    """A gigabyte in one transaction would hold up every write."""
+def test_retained_entries_are_deleted_in_batches(kept, monkeypatch):
+    """Deleting a gigabyte in one transaction would block all writes."""
     monkeypatch.setattr(log, "SLICE_ENTRIES", 3)
     tables, replica = kept
     kept_log = LogHistory(A, tables)

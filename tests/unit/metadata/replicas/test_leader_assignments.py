@@ -1,4 +1,4 @@
-"""Who leads, as the control store says: an epoch is handed out once."""
+"""Leader assignments in the control store: each epoch is issued once."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ def story(tmp_path):
     return run
 
 
-def test_epochs_grow_and_others_stay(story):
-    """Also above what a replica has promised to somebody meanwhile; a partition that is not named keeps its leader."""
+def test_assignment_raises_the_epoch_and_leaves_other_partitions_unchanged(story):
+    """The new epoch also exceeds any that a replica has promised."""
 
     async def scenario(control):
         names = LeaderAssignments(control)
@@ -53,8 +53,8 @@ def test_epochs_grow_and_others_stay(story):
     story(scenario)
 
 
-def test_of_two_that_name_one_epoch_one_is_refused(story):
-    """Two leaders of one epoch would be two histories. The refused one knows what is true then, and names above it."""
+def test_concurrent_assignments_of_one_epoch_reject_the_second(story):
+    """The loser reloads the assignments, and its next attempt uses a higher epoch."""
 
     async def scenario(control):
         first, second = LeaderAssignments(control), LeaderAssignments(control)
@@ -70,8 +70,8 @@ def test_of_two_that_name_one_epoch_one_is_refused(story):
     story(scenario)
 
 
-def test_a_naming_that_was_not_written_changes_nothing(story):
-    """Nobody may be told of an epoch that is not in the control store."""
+def test_failed_write_leaves_the_assignments_unchanged(story):
+    """No replica may learn of an epoch that is not in the control store."""
 
     async def scenario(control):
         names = LeaderAssignments(control)

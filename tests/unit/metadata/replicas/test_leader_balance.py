@@ -1,4 +1,4 @@
-"""Leaders move back to a drive that returned: evenly, a few at a time, and not to one that comes and goes."""
+"""Leader balancing: gradual, even, and not toward a flapping drive."""
 
 from __future__ import annotations
 
@@ -39,23 +39,20 @@ def without(name):
     return {number: rest[number % 2] for number in VOTERS}
 
 
-def test_a_drive_that_returned_gets_its_share():
-    """With no more moves than that takes."""
+def test_returning_drive_gets_its_share_with_the_fewest_transfers():
     leaders, _, count = settle(LeaderBalance(), without("c"))
     assert Counter(leaders.values()) == {"a": 20, "b": 20, "c": 20}
     assert count == 20
 
 
-def test_nothing_moves_to_a_replica_that_was_not_well_for_a_while():
-    """It has only just come, and may go again."""
+def test_recently_returned_replica_receives_no_leaders():
     balance = LeaderBalance()
     balance.observe(NAMES, 0.0)
     assert balance.moves(without("c"), VOTERS, STEADY_S - 0.1) == {}
     assert balance.moves(without("c"), VOTERS, STEADY_S + EVERY_S) != {}
 
 
-def test_a_drive_that_comes_and_goes_moves_less_and_less():
-    """Each return costs twice the wait of the one before: within an hour a handful of times, not hundreds."""
+def test_flapping_drive_waits_twice_as_long_after_each_failure():
     balance = LeaderBalance()
     leaders, moved, now = without("c"), 0, 0.0
     while now < 3600:
@@ -70,8 +67,7 @@ def test_a_drive_that_comes_and_goes_moves_less_and_less():
     assert 1 <= moved <= 5
 
 
-def test_an_old_failure_is_forgiven():
-    """A drive that failed once is not held to it for ever."""
+def test_old_failures_stop_counting():
     balance = LeaderBalance()
     for now, well in ((0.0, NAMES), (10.0, ("a", "b")), (11.0, NAMES)):
         balance.observe(well, now)
@@ -83,16 +79,15 @@ def test_an_old_failure_is_forgiven():
     assert "c" in balance.fit(later + 1 + 2 * STEADY_S)
 
 
-def test_small_differences_move_nothing():
-    """A move costs a pause: it must be worth it."""
+def test_small_imbalance_causes_no_transfer():
+    """Each transfer briefly pauses writes."""
     leaders = {number: NAMES[number % 3] for number in VOTERS}
     leaders[0] = "b"
     assert Counter(leaders.values())["b"] - Counter(leaders.values())["a"] < GAP_MIN
     assert settle(LeaderBalance(), leaders)[2] == 0
 
 
-def test_levelling_ends_and_never_makes_it_worse():
-    """Whatever the voters are: each batch is of moves to voters, the largest load never grows, and it comes to an end."""
+def test_balancing_terminates_and_never_raises_the_highest_load():
     rng = random.Random(5)
     names = [f"n{number}" for number in range(6)]
     for _ in range(100):

@@ -11,8 +11,8 @@ from objstore.metadata.replicas.store import ReplicaStore
 from tests.kit.catalogues.replica_group import open_group
 
 
-def test_a_takeover_finishes_on_drives_that_are_slower_than_its_timeout(tmp_path, monkeypatch):
-    """A takeover needs several commits. Replacing its leader at a fixed interval would restart it forever."""
+def test_failover_finishes_on_drives_slower_than_its_initial_timeout(tmp_path, monkeypatch):
+    """A failover needs several commits. Replacing its leader at a fixed interval would restart it forever."""
     work = ReplicaStore._work
 
     def slow_work(store, now):

@@ -1,4 +1,4 @@
-"""Two drives lack room at once only where looks show it."""
+"""Drives count as full together only if probes show that they were full at the same time."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ def found(low):
     return {frozenset(replicas) for replicas in low.at_once()}
 
 
-def test_a_drive_that_was_given_room_does_not_count_with_the_next_that_fills_up():
-    """It did: one of three drives was full, then another, never two, and uploads were refused for want of room."""
+def test_drives_that_were_full_one_after_another_do_not_count_together():
+    """Otherwise uploads are rejected although a majority always had space."""
     low = LowDrives()
     low.note("a", 1.0, lacks_room=True)
     low.note("a", 1.5, lacks_room=True)
@@ -21,8 +21,7 @@ def test_a_drive_that_was_given_room_does_not_count_with_the_next_that_fills_up(
     assert found(low) == {frozenset("b")}
 
 
-def test_drives_that_still_have_no_room_at_the_next_look_count_together():
-    """Writes that a majority has no room for would wait for it in vain."""
+def test_drives_that_are_still_full_at_the_next_probe_count_together():
     low = LowDrives()
     for at, replica in ((1.0, "a"), (1.2, "b"), (1.5, "a"), (1.7, "b")):
         low.note(replica, at, lacks_room=True)

@@ -1,4 +1,4 @@
-"""One replica of a partition on one file, driven round by round."""
+"""One partition replica in one file, driven round by round."""
 
 from __future__ import annotations
 
@@ -83,8 +83,8 @@ def stage(connection, index):
     )
 
 
-def test_a_snapshot_above_the_cursor_replaces_the_rows(machine, effects, connection):
-    """Rule 7: a follower that lacks compacted entries goes on behind the snapshot."""
+def test_snapshot_above_the_applied_index_replaces_the_rows(machine, effects, connection):
+    """Rule 7: a follower that lacks compacted entries continues after the snapshot."""
     stage(connection, 5)
     deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(5, 1, ALL)))
     assert cursor_of(connection) == 5
@@ -92,8 +92,8 @@ def test_a_snapshot_above_the_cursor_replaces_the_rows(machine, effects, connect
     assert [report.membership for report in effects.reports] == [ALL]
 
 
-def test_a_snapshot_behind_the_cursor_is_not_installed(machine, effects, connection):
-    """Rule 7: what was applied, and perhaps answered, never goes back."""
+def test_snapshot_below_the_applied_index_is_not_installed(machine, effects, connection):
+    """Rule 7: applied state never goes back."""
     stage(connection, 2)
     deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(2, 1, ALL)))
     assert cursor_of(connection) == 3
@@ -101,8 +101,10 @@ def test_a_snapshot_behind_the_cursor_is_not_installed(machine, effects, connect
     assert effects.reports == []
 
 
-def test_a_snapshot_whose_rows_have_another_cursor_counts_as_lost(machine, effects, connection):
-    """The copy that waits is not the one that the message describes: installing it would skip or repeat entries."""
+def test_snapshot_message_that_does_not_match_the_staged_rows_is_dropped(
+    machine, effects, connection
+):
+    """Installing those rows would skip or repeat entries."""
     stage(connection, 6)
     sent = list(effects.sent)
     deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(5, 1, ALL)))
@@ -111,8 +113,8 @@ def test_a_snapshot_whose_rows_have_another_cursor_counts_as_lost(machine, effec
     assert machine.replicas()[PARTITION].last_index == 3
 
 
-def test_rows_that_have_passed_a_snapshot_are_never_replaced_by_it(machine, effects, connection):
-    """The cursor of the file is the last word: where it contradicts the log in memory, the replica stops."""
+def test_replica_stops_if_its_file_is_ahead_of_a_snapshot(machine, effects, connection):
+    """The applied index in the file is authoritative, even against the in-memory log."""
     stage(connection, 5)
     connection.execute("UPDATE partitions SET applied=9 WHERE partition=?", (PARTITION,))
     deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(5, 1, ALL)))
@@ -160,8 +162,8 @@ def keys_of(connection):
     ).get
 
 
-def test_of_two_copies_the_one_that_began_last_is_heard(machine, effects, connection):
-    """One that led and one that leads copy for a while: rows of the first in the bucket of the second would be there twice."""
+def test_newer_snapshot_transfer_replaces_the_older_one(machine, effects, connection):
+    """An old and a new leader may both send a snapshot, and their rows must not be mixed."""
     first = Copy(machine, A, 0)
     first.send(shard(2), objects(b"a"))
     second = Copy(machine, C, 0)
@@ -177,8 +179,7 @@ def test_of_two_copies_the_one_that_began_last_is_heard(machine, effects, connec
     assert connection.execute("SELECT count(*) FROM objects").get == 2
 
 
-def test_a_copy_begins_where_an_earlier_run_left_rows(machine, effects, connection):
-    """What removes the leftovers in quiet moments spares the copy that has taken their place."""
+def test_cleanup_of_leftover_rows_spares_a_new_transfer(machine, effects, connection):
     Copy(machine, A, 0).send(shard(1), objects(b"left"))
     again = ReplicaMachine(connection, B, effects)
     assert again.has_chores
@@ -190,10 +191,10 @@ def test_a_copy_begins_where_an_earlier_run_left_rows(machine, effects, connecti
     assert (cursor_of(connection), keys_of(connection)) == (5, "a")
 
 
-def test_a_snapshot_is_installed_before_the_rows_of_the_one_before_are_gone(
+def test_snapshot_is_installed_before_the_previous_cleanup_has_finished(
     machine, effects, connection
 ):
-    """A busy file has no quiet moment in between."""
+    """A busy store may have no idle time between two snapshots."""
     for index in (5, 9, 13):
         copy = Copy(machine, A, index)
         copy.send(shard(1), objects(b"%d" % index), end_of_copy(index))
@@ -205,8 +206,8 @@ def test_a_snapshot_is_installed_before_the_rows_of_the_one_before_are_gone(
     assert connection.execute("SELECT count(*) FROM objects").get == 1
 
 
-def test_a_follower_writes_an_entry_with_one_statement_and_synced(machine, connection):
-    """After each call of SQLite its thread waits for the interpreter. An entry is synced, though the round before was not."""
+def test_follower_persists_an_entry_with_one_synced_statement(machine, connection):
+    """Every SQLite call must reacquire the GIL. The entry is synced even if the previous round was not."""
     statements = []
     connection.exec_trace = lambda _cursor, text, _values: statements.append(text) or True
     entry = Entry(1, 4, b"", EntryKind.NO_OP)

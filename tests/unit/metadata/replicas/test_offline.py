@@ -1,12 +1,12 @@
-"""For whom entries are kept, and how long."""
+"""How long log entries are retained for offline replicas."""
 
 from __future__ import annotations
 
 from objstore.metadata.replicas.offline import CATCH_UP_S, KEPT_S, OfflineReplicas
 
 
-def test_entries_are_kept_for_an_hour_and_for_whoever_is_back_until_it_caught_up():
-    """Kept for ever they would fill the drives; a moment too short, and a reboot costs a copy of everything."""
+def test_entries_are_retained_for_an_hour_and_briefly_after_a_return():
+    """Too long would fill the drives. Too short would make every reboot need a full snapshot."""
     absence = OfflineReplicas()
     absence.come_back("never away", 0.0)
     assert absence.missed(0.0) == frozenset()

@@ -1,4 +1,4 @@
-"""Followers that apply later than they acknowledge: what must hold meanwhile, and what must come first."""
+"""Followers that acknowledge entries before they apply them, and the formats of entries."""
 
 from __future__ import annotations
 
@@ -94,8 +94,8 @@ def no_ops(first, last):
     return [Entry(1, index, b"", EntryKind.NO_OP) for index in range(first, last + 1)]
 
 
-def test_an_entry_is_acknowledged_before_it_is_applied(follower):
-    """What a leader waits for is that the log is durable; applying at once would cost a transaction for each entry."""
+def test_follower_acknowledges_an_entry_before_applying_it(follower):
+    """The leader needs only durability, and applying each entry would cost a transaction."""
     follower.append(no_ops(1, 3), after=0, commit=3)
     assert follower.effects.sent[-1] == AppendReply(B, A, FIRST, True, 3, 0, 0, 3)
     assert (follower.stored, follower.cursor) == (3, 0)
@@ -105,23 +105,21 @@ def test_an_entry_is_acknowledged_before_it_is_applied(follower):
     assert follower.machine.snapshot_point(PARTITION).index == 3
 
 
-def test_what_waits_is_bounded(follower):
-    """It has to be applied before this replica can serve: a takeover must not last longer the longer there was load."""
+def test_apply_backlog_is_bounded(follower):
+    """A new leader must apply it before serving, so it bounds the failover time."""
     for index in range(1, 400):
         follower.append(no_ops(index, index), after=index - 1, commit=index)
         assert index - follower.cursor < 128
 
 
-def test_whoever_is_to_lead_applies_first(follower):
-    """A leader answers from its rows: they must hold all that anybody acknowledged before it."""
+def test_new_leader_applies_its_backlog_before_serving(follower):
     follower.append(no_ops(1, 3), after=0, commit=3)
     assert follower.cursor == 0
     follower.take(Lead(PARTITION, Epoch(2)))
     assert follower.cursor == 3
 
 
-def test_what_waited_is_applied_after_a_restart(follower):
-    """The log has it, the rows do not: nothing may be lost between the two, and nothing applied twice."""
+def test_backlog_is_applied_exactly_once_after_a_restart(follower):
     kit = CommandKit(bucket_record().bucket_id)
     commands = [kit.make(OpenShard), kit.put(b"a", b"1"), kit.put(b"b", b"2")]
     entries = [
@@ -140,8 +138,7 @@ def test_what_waited_is_applied_after_a_restart(follower):
     assert follower.value("SELECT objects FROM shards") == 2
 
 
-def test_the_log_is_cut_in_steps_and_stays_bounded(follower):
-    """Entries that nobody needs are removed, but not with every entry that comes."""
+def test_log_is_compacted_in_batches_and_stays_bounded(follower):
     for first in range(1, 6_000, 30):
         follower.append(no_ops(first, first + 29), after=first - 1, commit=first + 29)
     follower.catch_up()
@@ -151,8 +148,8 @@ def test_the_log_is_cut_in_steps_and_stays_bounded(follower):
     )
 
 
-def test_states_are_compared_at_the_same_index(tmp_path):
-    """Replicas apply in batches of different sizes; a digest of a later state would condemn a sound one."""
+def test_state_hashes_are_compared_at_the_same_index(tmp_path):
+    """Replicas apply in batches of different sizes. Comparing different indexes would stop a healthy replica."""
     kit = CommandKit(bucket_record().bucket_id)
     entries = [
         *no_ops(1, HASHED - 1),
@@ -176,8 +173,8 @@ def test_states_are_compared_at_the_same_index(tmp_path):
     other.connection.close()
 
 
-def test_a_leader_stamps_what_gateways_with_other_clocks_propose():
-    """One that is ahead would have results forgotten that are still asked for, and show objects from the future."""
+def test_leader_clamps_command_times_to_its_own_clock():
+    """A gateway with a fast clock would expire stored results early, and date objects in the future."""
     kit = CommandKit(bucket_record().bucket_id)
     ahead = kit.put(b"k", b"1")
     behind = msgspec.structs.replace(ahead, at=Instant(ahead.at - 5_000))
@@ -189,16 +186,15 @@ def test_a_leader_stamps_what_gateways_with_other_clocks_propose():
         assert [command.at for command in commands] == [now, behind.at]
 
 
-def test_entries_of_both_formats_are_read():
-    """Logs outlive the program that wrote them."""
+def test_entries_of_both_formats_are_decoded():
     kit = CommandKit(BucketId(b"b" * 16), at=7)
     (command,) = commands = (kit.make(OpenShard),)
     assert read_entry(Entry(1, 1, bytes.fromhex(ONE))) == (commands, command.at)
     assert read_entry(Entry(1, 1, bytes.fromhex(TWO))) == (commands, Instant(9))
 
 
-def test_an_entry_that_came_from_a_file_is_decoded():
-    """Only what this process proposed remembers what it was made of."""
+def test_entry_loaded_from_a_file_is_decoded():
+    """Only an entry that this process proposed keeps its original commands."""
     kit = CommandKit(bucket_record().bucket_id)
     commands = (kit.make(OpenShard), kit.put(b"k", b"1"))
     payload = encode_commands(commands)

@@ -1,4 +1,4 @@
-"""Who holds a partition: a start must ask those who hold it now, whoever was away, and however little of it was applied."""
+"""Finding the current members of a partition at startup."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from objstore.metadata.sqlite.file import open_catalog_writer
 OLD, NEW = Membership(("a", "b")), Membership(("a", "b", "c"))
 
 
-def test_a_log_tells_of_members_that_were_not_applied(tmp_path):
-    """Followers apply late: a start that went by what they had applied took the third voter of a partition for nobody."""
+def test_membership_includes_logged_but_unapplied_changes(tmp_path):
+    """Followers apply late, so the applied state can lack a voter."""
     with closing(open_catalog_writer(tmp_path / "catalog.sqlite")) as connection:
         log = ReplicaLog(connection)
         log.create()
@@ -35,8 +35,8 @@ def test_a_log_tells_of_members_that_were_not_applied(tmp_path):
         assert log_ends(connection) == {7: LogEnd(3, 2, NEW), 8: LogEnd(0, 0, OLD)}
 
 
-def test_the_best_log_says_who_the_members_are():
-    """A drive that was away for some time knows those of then; if they all left since, nobody of them can lead."""
+def test_membership_is_taken_from_the_most_up_to_date_log():
+    """A drive that was offline may list only former members, none of which can lead."""
     members = PartitionMembers({7: NEW.voters})
     for end in (LogEnd(2, 9, OLD), LogEnd(3, 1, NEW), LogEnd(2, 10, OLD)):
         members.find({7: end})

@@ -1,4 +1,4 @@
-"""Who leads, and how members change: decisions that must never lower the number of copies."""
+"""Leader choice and membership changes, which must never reduce redundancy."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ NAMES = ("a", "b", "c", "d", "e")
     start=st.sets(st.sampled_from(NAMES), min_size=3, max_size=3),
     wanted=st.sets(st.sampled_from(NAMES), min_size=3, max_size=3),
 )
-def test_steps_lead_to_the_wanted_members(start, wanted):
-    """One replica at a time, never fewer voters than at the beginning, and it ends (rule 7)."""
+def test_membership_changes_converge_to_the_target(start, wanted):
+    """One replica at a time, and never with fewer voters than at the start (rule 7)."""
     membership = Membership(tuple(sorted(start)))
     leader = min(start & wanted, default=min(start))
     for _ in range(20):
@@ -34,14 +34,12 @@ def test_steps_lead_to_the_wanted_members(start, wanted):
     assert membership.learners == ()
 
 
-def test_a_learner_that_copies_holds_up_removals():
-    """Nobody is removed before the replica that comes instead can vote."""
+def test_voter_is_not_removed_while_a_learner_catches_up():
     membership = Membership(("a", "b", "c"), ("d",))
     assert next_change(membership, ("a", "b", "d"), "a", has_caught_up=lambda _peer: False) is None
 
 
-def test_a_leader_that_did_not_answer_is_the_last_choice():
-    """Naming the stalled one again would cost another pause."""
+def test_unresponsive_leader_is_the_last_choice():
     chosen = choose_leader(
         ("a", "b"), {"b": 100}, usable=("a", "b"), wanted=("a", "b"), not_this="a"
     )
@@ -50,16 +48,15 @@ def test_a_leader_that_did_not_answer_is_the_last_choice():
     assert choose_leader(("a",), {}, usable=("b",), wanted=(), not_this="") is None
 
 
-def test_leaders_are_spread():
-    """Each drive should commit its share."""
+def test_leaders_are_spread_evenly():
     voters = dict.fromkeys(range(256), ("a", "b", "c"))
     leaders = list(spread_leaders(voters, voters, ("a", "b", "c")).values())
     assert sorted(leaders.count(name) for name in "abc") == [85, 85, 86]
 
 
 @pytest.mark.parametrize("lost_later", ["a", "b", "d"])
-def test_a_store_that_is_gone_no_longer_counts_when_the_next_one_is_lost(lost_later):
-    """Two whole replicas of four are no majority; after each step two of those that are there must be one."""
+def test_permanently_lost_voter_is_removed_first(lost_later):
+    """Two live replicas of four are no majority. After each step, any two live voters must form one."""
     membership, wanted = Membership(("a", "b", "c")), ("a", "b", "d")
     steps = 0
     while change := next_change(
@@ -86,7 +83,7 @@ def test_a_store_that_is_gone_no_longer_counts_when_the_next_one_is_lost(lost_la
         ("11223", True),
     ],
 )
-def test_a_partition_survives_where_any_node_leaves_a_majority(homes, survives):
-    """Replicas on one machine are lost together; one that is away at the moment helps nobody."""
+def test_partition_survives_if_losing_any_node_leaves_a_majority(homes, survives):
+    """Replicas on one node fail together, and an offline replica does not count."""
     voters = [f"r{place}" for place in range(len(homes))]
     assert survives_any(voters, lambda r: homes[int(r[1:])].strip("-")) == survives

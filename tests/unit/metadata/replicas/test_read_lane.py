@@ -1,4 +1,4 @@
-"""Look-ups beside the event loop: answers, errors, and one that hangs."""
+"""Catalog lookups on the reader thread: results, errors and hangs."""
 
 from __future__ import annotations
 
@@ -37,8 +37,7 @@ def lane(told):
     lane.close()
 
 
-def test_answers_and_refusals_come_back_to_their_callers(lane):
-    """Each caller gets its own; a refusal is the caller's, and ends nobody else's look-up."""
+def test_each_caller_gets_its_own_result_or_error(lane):
 
     async def found(number):
         await asyncio.sleep(0)  # as a page does between its scans
@@ -56,8 +55,7 @@ def test_answers_and_refusals_come_back_to_their_callers(lane):
     assert isinstance(refusal, NoSuchKey)
 
 
-def test_a_caller_that_gave_up_disturbs_nobody(lane):
-    """A client may go away while its look-up waits."""
+def test_cancelled_lookup_does_not_affect_others(lane):
 
     async def found():
         return 1
@@ -71,10 +69,10 @@ def test_a_caller_that_gave_up_disturbs_nobody(lane):
     assert asyncio.run(scenario()) == 1
 
 
-def test_a_read_that_hangs_holds_up_nobody_else(lane, told, monkeypatch):
-    """Its caller is told to turn elsewhere, the rest goes on at another thread, the file is named, and again when it is back."""
+def test_hung_lookup_does_not_block_others(lane, told, monkeypatch):
+    """Its caller gets an error and a new thread takes over. The file is reported when it hangs and when it recovers."""
     monkeypatch.setattr("objstore.metadata.replicas.read_lane.STALLED_S", 0.0)
-    monkeypatch.setattr("objstore.metadata.replicas.read_lane.LOOK_EVERY_S", 0.01)
+    monkeypatch.setattr("objstore.metadata.replicas.read_lane.WATCH_EVERY_S", 0.01)
     file = Hanging()
 
     async def found():

@@ -1,4 +1,4 @@
-"""What metrics show of replicas."""
+"""The replica counts in metrics."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from objstore.consensus import Membership
 from objstore.metadata.replicas.statistics import replica_statistics
 
 
-def test_every_voter_and_learner_is_counted_once_and_leaders_by_drive():
-    """A drive that leads nothing shows as 0, one that is out of service not at all."""
+def test_replicas_are_counted_once_by_state_and_leaders_by_drive():
+    """A drive that leads nothing shows 0. One that is out of service is omitted."""
     members = {0: Membership(("a", "b", "c")), 1: Membership(("a", "b"), ("d",))}
     census = replica_statistics(
         members, {0: "a", 1: "a"}, {"a", "b"}, in_service="ab", unreadable_count=1

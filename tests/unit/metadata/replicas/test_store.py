@@ -1,4 +1,4 @@
-"""Three stores in one process: what a drive that fails, stalls or is full costs, and what it must not cost."""
+"""Three replica stores in one process, with drives that fail, stall or fill up."""
 
 from __future__ import annotations
 
@@ -129,8 +129,8 @@ def run(tmp_path, scenario, **options):
     asyncio.run(inside())
 
 
-def test_memory_does_not_follow_what_was_written(tmp_path):
-    """What is acknowledged, applied and over the bound of the log is let go of, by the leader and by the followers."""
+def test_memory_does_not_grow_with_the_data_written(tmp_path):
+    """Leader and followers release applied entries beyond the log's retention limit."""
     size, number = 64 * 1024, 200
 
     async def scenario(group, client):
@@ -158,8 +158,8 @@ class YieldingList(list):
             sleep(0.001)
 
 
-def test_what_comes_in_one_turn_of_the_event_loop_is_one_entry(tmp_path):
-    """Each entry costs a commit in three files. The writer thread must not take a part of a batch."""
+def test_commands_of_one_event_loop_iteration_form_one_entry(tmp_path):
+    """Each entry costs a commit in three files, so the writer thread must not split a batch."""
 
     async def scenario(group, client):
         store = group.keeper.at(PARTITION)
@@ -173,8 +173,8 @@ def test_what_comes_in_one_turn_of_the_event_loop_is_one_entry(tmp_path):
     run(tmp_path, scenario)
 
 
-def test_a_failing_leader_hands_over(tmp_path, drive):
-    """An I/O error of the leader's drive: what waits is retried at the next leader, nobody is told "no" (trap T11)."""
+def test_leader_with_an_io_error_fails_over(tmp_path, drive):
+    """Pending commands are retried at the next leader, and none is rejected (trap T11)."""
 
     async def scenario(group, client):
         for number in range(20):
@@ -189,8 +189,8 @@ def test_a_failing_leader_hands_over(tmp_path, drive):
     run(tmp_path, scenario, vfs="faulty")
 
 
-def test_a_stalled_leader_hands_over(tmp_path, drive, monkeypatch):
-    """Its fsync hangs: after a second another one leads, and the late answer of the first changes nothing."""
+def test_leader_with_a_hung_fsync_fails_over(tmp_path, drive, monkeypatch):
+    """Another replica leads after one second, and the old leader's late result changes nothing."""
     monkeypatch.setattr(replica_host, "STALLED_S", 1.0)
     release = threading.Event()
 
@@ -212,8 +212,8 @@ def test_a_stalled_leader_hands_over(tmp_path, drive, monkeypatch):
         release.set()
 
 
-def test_a_machine_that_is_slow_is_no_fault_of_its_drives(tmp_path, drive, monkeypatch):
-    """Whoever leads next is as slow as the one before: leaders that change all the time would let nobody write."""
+def test_overloaded_machine_causes_no_failover(tmp_path, drive, monkeypatch):
+    """Any new leader would be just as slow, and constant failovers would block all writes."""
     release = threading.Event()
 
     async def scenario(group, client):
@@ -241,8 +241,8 @@ def test_a_machine_that_is_slow_is_no_fault_of_its_drives(tmp_path, drive, monke
 
 
 @pytest.mark.parametrize("whose", ["leader", "follower"])
-def test_a_full_drive_loses_nothing_and_comes_back(tmp_path, drive, whose):
-    """The round that found no room waits; the store leads nothing meanwhile."""
+def test_full_drive_loses_no_data_and_recovers(tmp_path, drive, whose):
+    """The failed round is retried, and the store leads nothing in the meantime."""
 
     async def scenario(group, client):
         await client.put(b"before", b"x")
@@ -262,10 +262,10 @@ def test_a_full_drive_loses_nothing_and_comes_back(tmp_path, drive, whose):
 
 
 @pytest.mark.parametrize("with_leader", [True, False])
-def test_a_majority_without_room_is_told_at_once_and_ends_by_itself(
+def test_majority_of_full_drives_fails_writes_quickly_and_recovers(
     tmp_path, drive, with_leader, monkeypatch
 ):
-    """What may be in a log already is unknown, never "refused": its bytes must stay. Reads go on; so do writes, later."""
+    """A write that may be in a log has an unknown outcome, so its data must be kept. Reads continue."""
     # The second drive reports later than the leader's. On a busy machine, that can exceed the product's allowance.
     monkeypatch.setattr("objstore.metadata.replicas.local_coordinator.FULL_GRACE_S", 0.7)
 
@@ -291,11 +291,8 @@ def test_a_majority_without_room_is_told_at_once_and_ends_by_itself(
     run(tmp_path, scenario, vfs="faulty")
 
 
-def test_a_leader_that_cannot_be_replaced_is_read_on(tmp_path, drive, monkeypatch):
-    """Its drive is full, and so are those of the control store: nobody else can be named, and nobody was told of anybody.
-
-    Nobody waits for that to change, though the others of the partition have room.
-    """
+def test_full_leader_keeps_serving_reads_if_the_control_store_is_full(tmp_path, drive, monkeypatch):
+    """No other leader can be assigned. Writes fail without waiting, although the other replicas have space."""
 
     async def scenario(group, client):
         await client.put(b"before", b"x")
@@ -326,8 +323,8 @@ def test_a_leader_that_cannot_be_replaced_is_read_on(tmp_path, drive, monkeypatc
     run(tmp_path, scenario, vfs="faulty")
 
 
-def test_nobody_waits_for_a_leader_that_cannot_be_named(tmp_path, monkeypatch):
-    """The leader is gone, and the control store has no room: what would be written is refused at once."""
+def test_writes_fail_immediately_if_no_new_leader_can_be_assigned(tmp_path, monkeypatch):
+    """The leader is lost and the control store is full."""
 
     async def scenario(group, client):
         await client.put(b"before", b"x")
@@ -353,8 +350,8 @@ def test_nobody_waits_for_a_leader_that_cannot_be_named(tmp_path, monkeypatch):
     run(tmp_path, scenario)
 
 
-def test_a_round_that_found_no_room_gets_what_was_kept(tmp_path, drive):
-    """Somebody else filled a drive: the store goes on with room of its own, and takes it again when there is some."""
+def test_round_on_a_full_drive_releases_the_ballast(tmp_path, drive):
+    """The store reserves that space again when it becomes available."""
 
     async def scenario(group, client):
         await client.put(b"before", b"x")
@@ -380,8 +377,7 @@ def test_a_round_that_found_no_room_gets_what_was_kept(tmp_path, drive):
     run(tmp_path, scenario, vfs="faulty", kept_bytes=1024 * 1024)
 
 
-def test_two_of_three_lost_is_told_as_unknown(tmp_path, drive):
-    """Without a majority nothing may be acknowledged, and nothing may be denied."""
+def test_write_without_a_majority_has_an_unknown_outcome(tmp_path, drive):
 
     async def scenario(group, client):
         await client.put(b"before", b"x")
@@ -394,8 +390,8 @@ def test_two_of_three_lost_is_told_as_unknown(tmp_path, drive):
     run(tmp_path, scenario, vfs="faulty")
 
 
-def test_everything_is_there_after_a_restart(tmp_path):
-    """Also what was applied without an fsync of its own: the log has it."""
+def test_committed_writes_survive_a_restart(tmp_path):
+    """This includes those applied without an fsync, which are replayed from the log."""
 
     async def first(_group, client):
         for number in range(50):
@@ -412,8 +408,8 @@ def test_everything_is_there_after_a_restart(tmp_path):
 
 
 @pytest.mark.system
-def test_a_new_store_copies_and_replaces_a_lost_one(tmp_path):
-    """More rows than the log keeps: a snapshot in slices, equal by digest, then a voter, then the old one is removed."""
+def test_new_store_replaces_a_lost_one_by_snapshot(tmp_path):
+    """The snapshot is sent in slices and verified. The new replica is promoted before the old one is removed."""
 
     async def scenario(group, client):
         for number in range(400):
@@ -435,8 +431,8 @@ def test_a_new_store_copies_and_replaces_a_lost_one(tmp_path):
 
 
 @pytest.mark.system
-def test_leaders_move_back_to_a_store_that_returned(tmp_path):
-    """Each drive commits its share again; writers see a short wait and nothing else, whatever moves under them."""
+def test_leaders_move_back_to_a_returning_store(tmp_path):
+    """Writers see only a short delay."""
 
     async def scenario(group, client):
         keeper = group.keeper
@@ -465,8 +461,8 @@ def test_leaders_move_back_to_a_store_that_returned(tmp_path):
     run(tmp_path, scenario)
 
 
-def test_a_store_that_was_away_gets_what_it_missed_and_no_copy(tmp_path):
-    """After each reboot of a drive its whole catalogue would be copied. What is kept for it goes when nobody needs it."""
+def test_returning_store_catches_up_from_the_log_without_a_snapshot(tmp_path):
+    """The retained entries are deleted afterwards."""
 
     async def scenario(group, client):
         keeper = group.keeper
@@ -495,7 +491,7 @@ def test_a_store_that_was_away_gets_what_it_missed_and_no_copy(tmp_path):
 
 
 def test_entries_are_retained_for_a_lost_store_while_the_coordinator_is_busy(tmp_path):
-    """The coordinator waits for a slow leader assignment, and a store that leaves meanwhile must not need a full copy."""
+    """The coordinator waits for a slow leader assignment, and a store that leaves meanwhile must not need a snapshot."""
 
     async def scenario(group, client):
         keeper = group.keeper
@@ -503,7 +499,7 @@ def test_entries_are_retained_for_a_lost_store_while_the_coordinator_is_busy(tmp
         await client.put(b"before", b"x")
         leader = keeper.at(PARTITION)
         first, lost = (store for store in keeper.stores if store is not leader)
-        async with keeper._naming:
+        async with keeper._assigning:
             keeper.hangs(first)
             await asyncio.sleep(3 * TICK_S)  # The coordinator now waits to reassign its partitions.
             keeper.remove(lost.replica)
@@ -526,8 +522,8 @@ def log_length(path):
         return connection.execute(sql, (PARTITION,)).get
 
 
-def test_a_store_that_returned_with_less_than_it_confirmed_catches_up(tmp_path):
-    """A filesystem that fails can say yes to a sync and lose it; the leader must not go by what was confirmed."""
+def test_store_that_lost_acknowledged_entries_catches_up(tmp_path):
+    """A failing filesystem can lose synced data, so the leader must probe the log again."""
 
     async def scenario(group, client):
         keeper = group.keeper
@@ -553,8 +549,8 @@ def test_a_store_that_returned_with_less_than_it_confirmed_catches_up(tmp_path):
     run(tmp_path, scenario)
 
 
-def test_a_store_that_returned_learns_what_is_committed_though_nobody_writes(tmp_path, monkeypatch):
-    """It had told its leader that it knows, and forgot: that is written with the next entry only."""
+def test_returning_store_learns_the_commit_index_without_new_writes(tmp_path, monkeypatch):
+    """The commit index is persisted only with the next entry, so a restart can lose it."""
 
     async def scenario(group, client):
         keeper = group.keeper
@@ -582,8 +578,8 @@ def test_a_store_that_returned_learns_what_is_committed_though_nobody_writes(tmp
 
 
 @pytest.mark.system
-def test_a_damaged_row_is_not_copied_into_a_new_store(tmp_path):
-    """The copy checks every row; its source hands over, and the next leader has the row as it was written."""
+def test_damaged_row_is_not_copied_to_a_new_store(tmp_path):
+    """The transfer verifies every row. The source steps down, and the next leader sends the intact row."""
 
     async def scenario(group, client):
         for number in range(300):

@@ -1,4 +1,4 @@
-"""Whether a store can be emptied: the others must hold what is committed, not only be there."""
+"""The check before a store is discarded: the other stores must hold everything committed."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ RETRY_TIMEOUT_S = 600.0
     ],
     ids=["all", "one is behind", "the one behind", "on the way", "two of five"],
 )
-def test_others_must_hold_what_was_committed(durable, without, is_enough) -> None:
-    """A majority of all voters, but without the one that is to be emptied; 7 was committed when it was first asked."""
+def test_other_voters_must_hold_all_committed_entries(durable, without, is_enough) -> None:
+    """They must form a majority of all voters. Index 7 was committed at the first sample."""
     before, now = ReplicaProgress(7, {}), ReplicaProgress(9, durable)
     assert holds_everything(before, now, without=without) is is_enough
 
@@ -40,10 +40,7 @@ async def write(group, kit, count):
         await group.catalog.submit(BUCKET, b"k", kit.put(b"k", b"%d" % number))
 
 
-def test_a_store_that_came_back_does_not_count_before_it_has_caught_up(
-    tmp_path, monkeypatch
-) -> None:
-    """It is usable at once, and may lack everything that was written while it was away."""
+def test_returning_store_does_not_count_until_it_has_caught_up(tmp_path, monkeypatch) -> None:
     # The store that is cut off must not lead the bucket, so a slow start must not reassign the leaders.
     monkeypatch.setattr(local_coordinator, "TAKEOVER_S", RETRY_TIMEOUT_S)
     monkeypatch.setattr(local_coordinator, "TAKEOVER_S_MAX", RETRY_TIMEOUT_S)
@@ -68,8 +65,8 @@ def test_a_store_that_came_back_does_not_count_before_it_has_caught_up(
     asyncio.run(scenario())
 
 
-def test_a_store_that_stalled_is_waited_for(tmp_path, monkeypatch) -> None:
-    """It serves again, and is trusted again after a while: until then nothing is given up."""
+def test_check_waits_for_a_recently_stalled_store(tmp_path, monkeypatch) -> None:
+    """No store is discarded while another one is still suspect."""
     monkeypatch.setattr(replica_host, "SUSPECT_S", 1.0)
 
     async def scenario():
@@ -88,8 +85,7 @@ def test_a_store_that_stalled_is_waited_for(tmp_path, monkeypatch) -> None:
     asyncio.run(scenario())
 
 
-def test_writes_under_way_do_not_hide_that_the_others_follow(tmp_path) -> None:
-    """Under load some entry is always on its way."""
+def test_check_succeeds_with_writes_in_flight(tmp_path) -> None:
 
     async def scenario():
         async with open_group(tmp_path) as group:

@@ -1,4 +1,4 @@
-"""What a transaction of a file of replicas leaves."""
+"""Transactions on a replica file."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ ADD = "INSERT INTO inline VALUES (?, x'', x'')"
 
 
 @pytest.mark.parametrize("is_one_statement", [False, True])
-def test_what_was_committed_is_there_and_what_was_rolled_back_is_not(tmp_path, is_one_statement):
-    """A round that failed is carried out again: half of it must not be there, and a lone statement needs nothing after it."""
+def test_commit_persists_and_rollback_discards_changes(tmp_path, is_one_statement):
+    """A failed round is retried, so it must leave nothing behind. A single statement needs no COMMIT."""
     path = tmp_path / "catalog.sqlite"
     with (
         closing(open_catalog_writer(path)) as connection,

@@ -1,4 +1,4 @@
-"""Who may lead when look-ups found replicas damaged."""
+"""Leader eligibility after lookups have found damage in replicas."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ import pytest
 
 from objstore.consensus import ReplicaId
 from objstore.metadata.replicas.trust import (
-    HOPELESS_S,
     SETTLED_S,
+    UNRECOVERABLE_S,
     ReplicaTrust,
     is_damage,
     is_unreadable,
@@ -26,8 +26,8 @@ def doubt(trust, replica, *, others=ALL, partition=P, cause=ROW, now=0.0):
     return trust.note_unreadable(replica, partition, cause, others=set(others) - {replica}, now=now)
 
 
-def test_an_unreadable_replica_leads_only_where_nobody_better_is_left():
-    """Its log is as good as any, so that it votes; what it would answer may be wrong."""
+def test_unreadable_replica_leads_only_as_a_last_resort():
+    """Its log is intact, so it still votes."""
     trust = ReplicaTrust()
     assert doubt(trust, A)
     assert trust.eligible(P, ALL, ALL) == {B, C}
@@ -37,20 +37,20 @@ def test_an_unreadable_replica_leads_only_where_nobody_better_is_left():
     assert trust.votes(A, P)
 
 
-def test_damage_everywhere_is_found_once_and_moves_nobody_afterwards():
-    """Else a row that was written damaged would make replica after replica anew, for ever."""
+def test_damage_on_all_replicas_causes_no_further_failovers():
+    """Otherwise a row that was written damaged would cause endless rebuilds."""
     trust = ReplicaTrust()
     assert [doubt(trust, replica) for replica in (A, B, C)] == [True, True, False]
     assert not trust.has_doubts
     assert trust.eligible(P, ALL, ALL) == ALL
-    assert not doubt(trust, A, now=HOPELESS_S - 1)
-    assert list(trust.unreadable_of(A, HOPELESS_S - 1)) == []
-    assert doubt(trust, A, now=HOPELESS_S)
+    assert not doubt(trust, A, now=UNRECOVERABLE_S - 1)
+    assert list(trust.unreadable_of(A, UNRECOVERABLE_S - 1)) == []
+    assert doubt(trust, A, now=UNRECOVERABLE_S)
     assert doubt(trust, A, partition=Q)
 
 
-def test_no_store_is_given_up_before_all_others_were_asked():
-    """The row may be damaged everywhere: then a store that was thrown away could not be filled again."""
+def test_store_is_not_replaced_before_all_other_replicas_were_tried():
+    """If the row is damaged everywhere, a discarded store could not be rebuilt."""
     trust = ReplicaTrust()
     doubt(trust, A, now=10.0)
     assert list(trust.unreadable_of(A, 10.0 + SETTLED_S - 0.1)) == []
@@ -59,16 +59,15 @@ def test_no_store_is_given_up_before_all_others_were_asked():
     assert [partition for partition, _ in trust.unreadable_of(A, 10.0 + SETTLED_S)] == [P]
 
 
-def test_a_replica_that_is_alone_stays_doubted():
-    """Others may come back, and then one of them leads; until then it answers for what it can."""
+def test_only_responding_replica_stays_marked_unreadable():
+    """It serves what it can until another replica returns and takes over."""
     trust = ReplicaTrust()
     assert not doubt(trust, A, others=())
     assert trust.eligible(P, ALL, {A}) == {A}
     assert trust.eligible(P, ALL, {A, C}) == {C}
 
 
-def test_those_that_take_part_no_longer_are_no_others():
-    """A damaged replica cannot lead, so that it is no hope either."""
+def test_stopped_replica_does_not_count_as_an_alternative():
     trust = ReplicaTrust()
     trust.note_damaged(B, P)
     trust.note_damaged(C, P)
@@ -77,16 +76,15 @@ def test_those_that_take_part_no_longer_are_no_others():
     assert list(trust.damaged_of(B)) == [P]
 
 
-def test_a_new_store_is_trusted_again():
-    """What was found in the old file says nothing of the new one."""
+def test_replacement_store_starts_without_marks():
     trust = ReplicaTrust()
     doubt(trust, A)
     trust.forget(A)
     assert trust.eligible(P, ALL, ALL) == ALL
 
 
-def test_what_a_drive_does_not_give_back_is_made_anew_like_damage():
-    """A sector that cannot be read stays so; a copy lies elsewhere on the drive."""
+def test_read_error_is_treated_as_damage():
+    """A bad sector stays unreadable, but a rebuilt file uses other sectors."""
     trust = ReplicaTrust()
     doubt(trust, A, cause=apsw.IOError("sector"))
     ((partition, fault),) = trust.unreadable_of(A, SETTLED_S)
@@ -106,7 +104,7 @@ def test_what_a_drive_does_not_give_back_is_made_anew_like_damage():
         (apsw.BusyError("lock"), False, False),
     ],
 )
-def test_only_damage_is_set_aside(fault, is_damaged, cannot_be_read):
-    """A catalogue of a newer version, or on a drive that fails a writer, is not to be given up for a copy."""
+def test_newer_format_and_write_errors_are_not_damage(fault, is_damaged, cannot_be_read):
+    """Such a catalog must not be discarded and rebuilt."""
     assert is_damage(fault) is is_damaged
     assert is_unreadable(fault) is cannot_be_read
