@@ -35,7 +35,7 @@ A verdict is only a hint for choosing a peer and for reassigning leaders. Safety
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
@@ -115,14 +115,12 @@ class Transition:
     """Time since the last heartbeat, or since the peer was added."""
 
 
+@dataclass(slots=True)
 class _Average:
     """Exponentially weighted mean and variance."""
 
-    __slots__ = ("mean", "variance")
-
-    def __init__(self, mean: float, deviation: float) -> None:
-        self.mean = mean
-        self.variance = deviation * deviation
+    mean: float
+    variance: float
 
     def learn(self, value: float, weight: float) -> None:
         off = value - self.mean
@@ -134,25 +132,16 @@ class _Average:
         return math.sqrt(self.variance)
 
 
+@dataclass(slots=True)
 class _Peer:
     """The health and heartbeat statistics of one peer."""
 
-    __slots__ = (
-        "first_refused_at",
-        "health",
-        "interval",
-        "last_refused_at",
-        "last_seen_at",
-        "round_trip",
-    )
-
-    def __init__(self, now: Instant, heartbeat_ms: int) -> None:
-        self.health = Health.ALIVE
-        self.last_seen_at = now
-        self.interval = _Average(heartbeat_ms, heartbeat_ms / 4)
-        self.round_trip: _Average | None = None
-        self.first_refused_at: Instant | None = None
-        self.last_refused_at: Instant | None = None
+    last_seen_at: Instant
+    interval: _Average
+    health: Health = Health.ALIVE
+    round_trip: _Average | None = None
+    first_refused_at: Instant | None = None
+    last_refused_at: Instant | None = None
 
     @property
     def slack_ms(self) -> float:
@@ -181,7 +170,8 @@ class FailureDetector:
         """Start monitoring a peer, as if it had just sent a heartbeat. Does nothing if it is already monitored."""
         self._advance(now)
         if peer not in self._peers:
-            self._peers[peer] = _Peer(self._now, self._settings.heartbeat_ms)
+            expected_ms = self._settings.heartbeat_ms
+            self._peers[peer] = _Peer(self._now, _Average(expected_ms, (expected_ms / 4) ** 2))
 
     def remove(self, peer: NodeId) -> None:
         self._peers.pop(peer, None)
@@ -251,10 +241,6 @@ class FailureDetector:
         known = self._peers.get(peer)
         return Health.OUT if known is None else known.health
 
-    def all_health(self) -> Mapping[NodeId, Health]:
-        """Return what is thought of everybody."""
-        return {name: peer.health for name, peer in self._peers.items()}
-
     def phi(self, peer: NodeId, now: Instant) -> float:
         """Return the suspicion level of a monitored peer."""
         known = self._peers[peer]
@@ -274,7 +260,7 @@ class FailureDetector:
 
     def _learn_round_trip(self, peer: _Peer, rtt_ms: float) -> None:
         if peer.round_trip is None:
-            peer.round_trip = _Average(rtt_ms, rtt_ms / 2)
+            peer.round_trip = _Average(rtt_ms, (rtt_ms / 2) ** 2)
         else:
             peer.round_trip.learn(rtt_ms, self._settings.weight)
 

@@ -127,7 +127,7 @@ def test_in_doubt_nobody_is_accused_whatever_happens(events):
         detector.add(peer, 0)
     now = doubt_until = 0
     for kind, peer, amount in events:
-        before = detector.all_health()
+        before = {name: detector.health(name) for name in "abc"}
         due = detector.next_deadline()
         now = max(now, due) if kind == "deadline" and due is not None else now + amount
         late_ms = now - due if kind in {"timer", "deadline"} and due is not None else 0
@@ -143,7 +143,7 @@ def test_in_doubt_nobody_is_accused_whatever_happens(events):
         elif kind in {"timer", "deadline"}:
             detector.handle_timer(now)
         assert detector.is_doubting(now) == (now < doubt_until)
-        worse = [name for name, health in detector.all_health().items() if health > before[name]]
+        worse = [name for name, health in before.items() if detector.health(name) > health]
         assert not worse or (now >= doubt_until and kind in {"timer", "deadline"})
 
 

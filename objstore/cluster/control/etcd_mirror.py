@@ -20,7 +20,6 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import aclosing, suppress
 from itertools import count
 from pathlib import Path
-from types import TracebackType
 from typing import Final, Protocol, Self
 
 import apsw
@@ -163,12 +162,7 @@ class EtcdMirror:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self,
-        _kind: type[BaseException] | None,
-        _error: BaseException | None,
-        _trace: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_exception: object) -> None:
         self._reader.close()
         self._copy.close()
 

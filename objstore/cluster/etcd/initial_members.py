@@ -10,7 +10,7 @@ first queries the other listed nodes, and joins if any of them has data. It boot
 are not members yet and agree on the initial members. Each of them then starts with that member list. A node that does not respond
 does not count as blank.
 
-Once the cluster exists, the same table applies to its nodes with directories, and etcd's own member list says which of them run a member.
+Once the cluster exists, the same table applies to its nodes with directories, and etcd's member list is authoritative.
 """
 
 from __future__ import annotations

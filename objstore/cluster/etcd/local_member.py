@@ -17,7 +17,7 @@ import os
 import random
 import ssl
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
@@ -196,14 +196,12 @@ class LocalMember:
         """Rejoin as a new member and return its options. If the other members have no quorum, keep the data and return None."""
         if len(self._nodes) == 1:
             return None
-        client = self._others()
         try:
-            await client.read("/v3/kv/range", {"key": b"objstore/"}, RangeReply)
+            with self._others() as client:
+                await _quorum_read(client)
             start = await self._join(is_anew=True)
         except Unavailable:
             return None
-        finally:
-            client.close()
         if start is not None:
             self._failures.note_rebuilt()
             _log.warning("etcd_member_rebuilt", old_data=str(self._files.lost))
@@ -221,20 +219,18 @@ class LocalMember:
         """Return whether etcd still lists this member. Assume so if the other members are unreachable."""
         if len(self._nodes) == 1:
             return True
-        client = self._others()
-        try:
-            known = {self._own.member_url, self._files.address()}
+        known = {self._own.member_url, self._files.address()}
+        with suppress(Unavailable), self._others() as client:
             return any(known.intersection(each.urls) for each in await list_members(client))
-        except Unavailable:
-            return True
-        finally:
-            client.close()
+        return True
 
-    def _others(self) -> EtcdClient:
+    def _others(self) -> closing[EtcdClient]:
         """Return a client for the members on other nodes."""
-        others = [node for node in self._nodes if node != self._own]
-        urls = [node.client_url for node in others or [self._own]]
-        return EtcdClient(EtcdSettings(urls, key_prefix="objstore/", tls=self._credentials.calling))
+        return self._client([node for node in self._nodes if node != self._own] or [self._own])
+
+    def _client(self, nodes: Sequence[NodeAddress]) -> closing[EtcdClient]:
+        urls = [node.client_url for node in nodes]
+        return closing(EtcdClient(EtcdSettings(urls, "objstore/", tls=self._credentials.calling)))
 
     async def _join(self, *, is_anew: bool = False) -> list[str] | None:
         seats = await self._cluster.seats()
@@ -246,11 +242,8 @@ class LocalMember:
                 "this node ran the cluster's only etcd member, and its data is missing",
             )
             return None
-        client = self._others()
-        try:
+        with self._others() as client:
             members = await add_member(client, self._own, members_max=seats, is_anew=is_anew)
-        finally:
-            client.close()
         if not members:
             self._warn(
                 "etcd_has_all_members",
@@ -330,14 +323,10 @@ class LocalMember:
 
     async def _await_service(self) -> None:
         """Wait until the member serves a quorum read. Then keep its peer URL correct until cancelled."""
-        settings = EtcdSettings(
-            (self._own.client_url,), key_prefix="objstore/", tls=self._credentials.calling
-        )
-        client = EtcdClient(settings)
-        try:
+        with self._client([self._own]) as client:
             while True:
                 with suppress(Unavailable):
-                    await client.read("/v3/kv/range", {"key": b"objstore/"}, RangeReply)
+                    await _quorum_read(client)
                     await correct_address(client, self._own)
                     break
                 await asyncio.sleep(RETRY_MIN_S)
@@ -349,14 +338,16 @@ class LocalMember:
                 await asyncio.sleep(_ADDRESS_CHECK_S)
                 with suppress(Unavailable):
                     await correct_address(client, self._own)
-        finally:
-            client.close()
 
     def _warn(self, event: str, cause: object, **more: object) -> None:
         """Log why the member is not running, unless the last warning gave the same reason."""
         if self._last_warning != (event, cause):
             self._last_warning = (event, cause)
             _log.warning(event, cause=cause, **more)
+
+
+async def _quorum_read(client: EtcdClient) -> None:
+    await client.read("/v3/kv/range", {"key": b"objstore/"}, RangeReply)
 
 
 async def _read_log(process: asyncio.subprocess.Process, diagnosis: ExitDiagnosis) -> None:

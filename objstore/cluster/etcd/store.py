@@ -19,7 +19,6 @@ import asyncio
 import random
 from collections.abc import AsyncGenerator, AsyncIterator, MutableSequence, Sequence
 from contextlib import closing
-from types import TracebackType
 from typing import Any, Final, Self
 
 from objstore.cluster.control.store import Change, Item, Precondition, Stamp, check_value
@@ -55,12 +54,7 @@ class EtcdControlStore:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self,
-        _kind: type[BaseException] | None,
-        _error: BaseException | None,
-        _trace: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_exception: object) -> None:
         self._client.close()
 
     def forget_servers(self) -> None:

@@ -32,18 +32,16 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from objstore import machine
+from objstore.cluster.peers.handshake import SECRET_ID_BYTES
 from objstore.cluster.peers.secret import ClusterSecret
 
 __all__ = [
-    "SECRET_ID_BYTES",
     "Credentials",
     "credentials_of",
     "files_for",
     "program_caller",
     "secret_id",
 ]
-
-SECRET_ID_BYTES: Final = 8
 
 _AUTHORITY_INFO: Final = b"objstore cluster authority 1"
 _ID_INFO: Final = b"objstore cluster id 1"

@@ -31,6 +31,7 @@ __all__ = [
     "NAME_FOR_TLS",
     "OPENING_BYTES",
     "PROTOCOLS",
+    "SECRET_ID_BYTES",
     "ClockReading",
     "Handshake",
     "Kind",
@@ -46,8 +47,8 @@ __all__ = [
 PROTOCOLS: Final = (1, 1)
 """The oldest and the newest version of the peer protocol that this release supports."""
 _MAGIC: Final = b"objpeer"
-_SECRET_ID_BYTES: Final = 8
-OPENING_BYTES: Final = len(_MAGIC) + 1 + _SECRET_ID_BYTES
+SECRET_ID_BYTES: Final = 8
+OPENING_BYTES: Final = len(_MAGIC) + 1 + SECRET_ID_BYTES
 NAME_FOR_TLS: Final = "objstore"
 """A placeholder server name. `ssl` requires one, but it is not verified."""
 HANDSHAKE_BYTES_MAX: Final = 64 * 1024
@@ -80,7 +81,7 @@ def read_opening(data: bytes) -> tuple[Kind, bytes]:
         kind = None
     if kind is None or not data.startswith(_MAGIC) or len(data) != OPENING_BYTES:
         raise CorruptRecord("the peer is not an objstore node")
-    return kind, data[-_SECRET_ID_BYTES:]
+    return kind, data[-SECRET_ID_BYTES:]
 
 
 class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -32,11 +32,16 @@ class CopyTarget(Protocol):
 
 
 class StagingStore(Protocol):
-    """The part of a replica store that a snapshot transfer uses."""
+    """The part of a replica store that the transport and snapshot transfers use."""
 
     @property
     def path(self) -> Path:
         """The path of the store's catalog file."""
+        ...
+
+    @property
+    def queued(self) -> int:
+        """The number of events in the store's queue."""
         ...
 
     def post(self, event: Event) -> None:

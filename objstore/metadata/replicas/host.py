@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from operator import itemgetter
 from time import monotonic
 from typing import Final, Protocol
 
@@ -123,7 +124,7 @@ class ReplicaHost:
             self._trust.forget(replica)
             self._absence.leave(replica, monotonic())
             self._retain_entries()  # Do not wait for the coordinator, which may be blocked on a slow drive.
-            self._stop_serving(p for p, at in list(self._serving.items()) if at is store)
+            self._stop_serving_from(store)
         self._wake.set()
         return store
 
@@ -303,7 +304,7 @@ class ReplicaHost:
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
         """Yield each partition that is currently served, with the reader of its store."""
-        for partition, store in sorted(self._serving.items(), key=_partition):
+        for partition, store in sorted(self._serving.items(), key=itemgetter(0)):
             yield store.reader, partition
 
     async def wait_for_change(self, timeout_s: float) -> None:
@@ -356,7 +357,7 @@ class ReplicaHost:
     def on_failure(self, store: ReplicaStore, failure: Exception) -> None:
         """Stop serving the partitions of a store that has failed."""
         _log.error("replica_store_failed", drive=store.replica, cause=str(failure))
-        self._stop_serving(p for p, at in list(self._serving.items()) if at is store)
+        self._stop_serving_from(store)
         self._wake.set()
 
     def _on_serving(self, store: ReplicaStore, report: Serving) -> None:
@@ -420,6 +421,9 @@ class ReplicaHost:
         self._spent[partition] = max(epoch, self._spent.get(partition, Epoch(0)))
         self._named_at.pop(partition, None)
         self._wake.set()
+
+    def _stop_serving_from(self, store: ReplicaStore) -> None:
+        self._stop_serving([p for p, serving in self._serving.items() if serving is store])
 
     def _stop_serving(self, partitions: Iterable[PartitionId]) -> None:
         for partition in partitions:
@@ -489,7 +493,7 @@ class ReplicaHost:
         if now >= self._suspect_until.get(store.replica, 0.0):
             _log.warning("replica_store_stalled", drive=store.replica)
         self._suspect_until[store.replica] = now + SUSPECT_S
-        self._stop_serving(p for p, at in list(self._serving.items()) if at is store)
+        self._stop_serving_from(store)
         store.fail_waiting()
 
     def _may_lead(self) -> set[ReplicaId]:
@@ -511,7 +515,3 @@ class ReplicaHost:
 
 def _ignore(*_: object) -> None:
     """The subscriber of a host without workers."""
-
-
-def _partition(item: tuple[PartitionId, object]) -> PartitionId:
-    return item[0]

@@ -14,9 +14,6 @@ Three optimizations go beyond the contract and are safe:
 * A transaction that only applies entries is committed without its own fsync. The entries are already durable earlier in the same
   WAL, and the apply cursor changes with the state. After a power failure, WAL recovery keeps a prefix, so a lost transaction is
   applied again from the log. No durable transaction can follow a lost one, because its fsync covers everything before it.
-
-A command that fails because of its own content gets `InvariantError` on every replica alike. So does one that needs a
-sealed record. Any other damaged row is a fault of this file only: the replica stops and the others continue.
 """
 
 from __future__ import annotations
@@ -28,8 +25,6 @@ from zlib import crc32
 import apsw
 
 from objstore.consensus import (
-    Entry,
-    EntryKind,
     Epoch,
     Message,
     PartitionLog,
@@ -39,6 +34,7 @@ from objstore.consensus import (
     Snapshot,
 )
 from objstore.consensus.messages import AppendRequest, InstallSnapshot
+from objstore.metadata.replicas.applying import DamagedError, EntryApplier, PoisonError
 from objstore.metadata.replicas.events import (
     Align,
     Aligned,
@@ -68,27 +64,18 @@ from objstore.metadata.replicas.events import (
 from objstore.metadata.replicas.history import LogHistory
 from objstore.metadata.replicas.log import ReplicaLog, is_one_statement
 from objstore.metadata.replicas.partition import (
-    DamagedError,
     PartitionReplica,
     Pending,
-    PoisonError,
-    Refused,
-    commands_in,
     encode_commands,
-    is_cluster_entry,
     log_config,
-    read_entry,
 )
 from objstore.metadata.replicas.plan import keeps_quorum, next_change
 from objstore.metadata.replicas.transaction import Transaction
-from objstore.metadata.sqlite.applier import COMMAND_FAULTS, Answer, Applier
 from objstore.metadata.sqlite.partition_rows import SnapshotStage, doomed, staged
 from objstore.metadata.sqlite.state import InlineIds
-from objstore.metadata.state_machine.commands import Command
-from objstore.model.errors import Corrupt, DriveUnavailable, InvariantError, ObjstoreError, check
+from objstore.model.errors import DriveUnavailable, InvariantError, ObjstoreError
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import PartitionId
-from objstore.model.versioned import is_seal_error
 from objstore.sqlite.file import FullErrorTranslator
 
 __all__ = ["ReplicaMachine"]
@@ -111,8 +98,9 @@ class ReplicaMachine:
         self._log.create()
         self.promises = self._log.promises
         self.history = LogHistory(replica, self._log)
-        self._inline_ids = InlineIds(connection)
-        self._stage = SnapshotStage(connection, self._inline_ids)
+        inline_ids = InlineIds(connection)
+        self._applier = EntryApplier(connection, self._log, inline_ids)
+        self._stage = SnapshotStage(connection, inline_ids)
         self._leftovers = self._stage.leftovers()
         self._replicas: dict[PartitionId, PartitionReplica] = {}
         self._damaged: dict[PartitionId, str] = {}
@@ -126,12 +114,8 @@ class ReplicaMachine:
         self._behind_bytes = 0
         self._applying: dict[PartitionId, PartitionReplica] = {}
         """The replicas whose backlog the next transaction applies."""
-        self._hashes: list[tuple[PartitionReplica, int, bytes]] = []
         self._backlog_scale = 1.0 + crc32(replica.encode()) % 64 / 64
         """Staggers the followers' backlog limits, so that they do not all apply at once and delay the leader's quorum."""
-        self._poisoned: set[Refused] = set()
-        self._results: list[tuple[object, Answer]] = []
-        self.applied_count = 0
         self.clock: Clock | None = None
         """The clock that stamps proposed entries in a cluster, where the gateways' clocks differ."""
         self._handlers: dict[type[object], Callable[..., None]] = {
@@ -237,7 +221,7 @@ class ReplicaMachine:
             commands: Any = tuple(item.command for item in batch)
             index = replica.log.propose([encode_commands(commands, stamp)], now)
             if isinstance(index, int):
-                replica.pending[index] = Pending(replica.log.epoch, batch)
+                replica.pending[index] = Pending(replica.log.epoch, [p.ticket for p in batch])
                 self._mark_dirty(replica)
             else:
                 self._reject(batch, index)
@@ -274,13 +258,13 @@ class ReplicaMachine:
     def _commit(self) -> None:
         """Write the round in one transaction. If a command or a replica fails, exclude it and retry."""
         while True:
-            self._results, self._hashes = [], []
+            self._applier.results, self._applier.hashes = [], []
             try:
                 with self._full_errors:
                     self._attempt()
             except PoisonError as poison:
                 self._roll_back()
-                self._poisoned.add(poison.at)
+                self._applier.poisoned.add(poison.at)
             except DamagedError as damage:
                 self._roll_back()
                 self._stop_replica(damage.partition, str(damage))
@@ -288,7 +272,7 @@ class ReplicaMachine:
                 self._roll_back()
                 raise
             else:
-                self._poisoned.clear()
+                self._applier.poisoned.clear()
                 return
 
     def _attempt(self) -> None:
@@ -305,7 +289,7 @@ class ReplicaMachine:
                 self._install(replica, ready.snapshot)
             self._log.persist(replica.partition, ready)
         for replica in self._applying.values():
-            self._apply(replica, replica.behind)
+            self._applier.apply(replica)
             if replica.is_compaction_due:
                 self.history.compact(replica)
         # Stage after installing, so that a new transfer cannot overwrite a snapshot that is about to be installed.
@@ -324,7 +308,7 @@ class ReplicaMachine:
         applied, self._applying = self._applying, {}
         bootstraps, self._bootstraps = self._bootstraps, []
         staging, self._staging = self._staging, []
-        results, self._results = self._results, []
+        results, self._applier.results = self._applier.results, []
         for ticket, answer in results:
             self._outlet.answer(ticket, answer)
         for replica in applied.values():
@@ -378,7 +362,7 @@ class ReplicaMachine:
 
     def _compare_hashes(self) -> None:
         """Report the state hashes to the logs, and stop any replica whose hash differs from that of a peer."""
-        hashes, self._hashes = self._hashes, []
+        hashes, self._applier.hashes = self._applier.hashes, []
         for replica, index, digest in hashes:
             replica.log.report_state_hash(index, digest)
             if replica.log.is_diverged:
@@ -399,7 +383,7 @@ class ReplicaMachine:
             self._outlet.report(SteppedDown(replica.partition, log.epoch))
 
     def _on_reads(self, replica: PartitionReplica, ready: Ready) -> None:
-        """Report `Serving` once a new leader has applied its read index, and so all earlier acknowledged writes (rules 3 and 6)."""
+        """Report `Serving` once a new leader has applied its read index, and so every acknowledged write (rules 3 and 6)."""
         for read in ready.reads:
             if isinstance(read.context, int):
                 replica.opening = (Epoch(read.context), read.index)
@@ -414,67 +398,6 @@ class ReplicaMachine:
             for ticket in pending.tickets:
                 self._outlet.answer(ticket, DriveUnavailable("the outcome is unknown"))
         replica.pending.clear()
-
-    # --- applying
-
-    def _apply(self, replica: PartitionReplica, entries: Sequence[Entry]) -> None:
-        try:
-            applier = self._applier(replica)
-            applier.read_ahead(commands_in(entries))
-            for entry in entries:
-                if entry.kind is EntryKind.COMMAND:
-                    self._apply_commands(replica, applier, entry)
-                elif entry.kind is EntryKind.MEMBERSHIP:
-                    check(isinstance(entry.payload, bytes), "a membership is not encoded")
-                    self._log.set_membership(replica.partition, bytes(entry.payload))  # type: ignore[call-overload]  # checked
-                applier.state.applied = entry.index
-                if replica.log.config.is_hash_point(entry.index):
-                    self._hashes.append((replica, entry.index, applier.state.state_hash))
-            applier.state.epoch = max(applier.state.epoch, entries[-1].epoch)
-            applier.state.flush()
-        except Corrupt as error:
-            raise DamagedError(replica.partition, error) from error
-        self.applied_count += len(entries)
-
-    def _apply_commands(self, replica: PartitionReplica, applier: Applier, entry: Entry) -> None:
-        pending = replica.pending.get(entry.index)
-        commands, at = read_entry(entry)
-        applier.is_cluster_entry = is_cluster_entry(entry)
-        results = [
-            self._apply_command(applier, command, (replica.partition, entry.index, position))
-            for position, command in enumerate(commands)
-        ]
-        applier.finish_entry(entry.index, at)
-        if pending is None:
-            return
-        if pending.epoch != entry.epoch:
-            results = [DriveUnavailable("the outcome is unknown")] * len(pending.tickets)
-        self._results.extend(zip(pending.tickets, results, strict=True))
-
-    def _apply_command(self, applier: Applier, command: Command, at: Refused) -> Answer:
-        if at in self._poisoned:
-            error = InvariantError("a command could not be applied")
-            applier.reject(command, error)
-            return error
-        try:
-            return applier.apply(command)
-        except Corrupt as error:
-            if is_seal_error(error):
-                raise PoisonError(at) from error
-            raise
-        except apsw.Error as error:
-            if isinstance(error, COMMAND_FAULTS):
-                raise PoisonError(at) from error
-            raise
-        except Exception as error:
-            raise PoisonError(at) from error
-
-    def _applier(self, replica: PartitionReplica) -> Applier:
-        if replica.applier is None:
-            replica.applier = Applier(
-                self._connection, replica.partition, self._inline_ids, is_replicated=True
-            )
-        return replica.applier
 
     # --- snapshots
 
@@ -598,7 +521,7 @@ class ReplicaMachine:
         except ObjstoreError as error:
             self._stop_replica(partition, str(error))
             return None
-        replica = self._replicas[partition] = PartitionReplica(partition, log)
+        replica = self._replicas[partition] = PartitionReplica(partition, log, log.membership)
         return replica
 
     def _stop_replica(self, partition: PartitionId, cause: str) -> None:

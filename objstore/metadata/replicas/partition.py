@@ -7,7 +7,8 @@ larger steps.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, TypeAlias
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -16,12 +17,12 @@ from objstore.consensus import (
     EntryKind,
     Epoch,
     LogConfig,
+    Membership,
     PartitionLog,
     Ready,
     ReplicaId,
 )
 from objstore.consensus.messages import payload_size
-from objstore.metadata.replicas.events import Proposal
 from objstore.metadata.sqlite.applier import Applier
 from objstore.metadata.state_machine.commands import AnyCommand, Command
 from objstore.model.instant import Instant
@@ -29,11 +30,8 @@ from objstore.model.names import PartitionId
 from objstore.model.versioned import RecordCodec
 
 __all__ = [
-    "DamagedError",
     "PartitionReplica",
     "Pending",
-    "PoisonError",
-    "Refused",
     "commands_in",
     "encode_commands",
     "is_cluster_entry",
@@ -70,10 +68,6 @@ HANDOVER_MS: Final = 500
 """How long a leadership transfer may block writes before the leader abandons it."""
 
 
-Refused: TypeAlias = tuple[PartitionId, int, int]
-"""The position of a command in the logs: its partition, entry index and offset within the entry."""
-
-
 def log_config(replica: ReplicaId) -> LogConfig:
     """Return the configuration that all partition logs of a store use."""
     return LogConfig(
@@ -84,22 +78,6 @@ def log_config(replica: ReplicaId) -> LogConfig:
         snapshot_ms=SNAPSHOT_MS,
         transfer_ms=HANDOVER_MS,
     )
-
-
-class PoisonError(Exception):
-    """A command fails deterministically, so every replica must skip it."""
-
-    def __init__(self, at: Refused) -> None:
-        super().__init__("a command cannot be applied")
-        self.at = at
-
-
-class DamagedError(Exception):
-    """A replica's state is damaged, so it must stop."""
-
-    def __init__(self, partition: PartitionId, cause: Exception) -> None:
-        super().__init__(str(cause))
-        self.partition = partition
 
 
 class _Payload(bytes):
@@ -150,49 +128,32 @@ def commands_in(entries: Sequence[Entry]) -> list[Command]:
     return [command for entry in commands for command in read_entry(entry)[0]]
 
 
-class Pending:
+class Pending(NamedTuple):
     """A proposed entry that is not applied yet, with the tickets of the callers that wait for it."""
 
-    __slots__ = ("epoch", "tickets")
-
-    def __init__(self, epoch: Epoch, proposals: Sequence[Proposal]) -> None:
-        self.epoch = epoch
-        self.tickets = [item.ticket for item in proposals]
+    epoch: Epoch
+    tickets: list[object]
 
 
+@dataclass(slots=True, eq=False)
 class PartitionReplica:
     """The in-memory state of one partition's replica: its log, pending proposals and apply backlog."""
 
-    __slots__ = (
-        "added_bytes",
-        "applier",
-        "behind",
-        "behind_bytes",
-        "compact_to",
-        "compactions",
-        "log",
-        "membership",
-        "opening",
-        "partition",
-        "pending",
-    )
-
-    def __init__(self, partition: PartitionId, log: PartitionLog) -> None:
-        self.partition = partition
-        self.log = log
-        self.membership = log.membership
-        """The membership that was last reported to the host."""
-        self.applier: Applier | None = None
-        self.pending: dict[int, Pending] = {}
-        self.opening: tuple[Epoch, int] | None = None
-        """For a new leader: its epoch, and the index that it must apply before it serves."""
-        self.behind: list[Entry] = []
-        """The apply backlog: committed entries that the log considers applied, but that are not in the tables yet."""
-        self.behind_bytes = 0
-        self.compact_to = 0
-        """Entries up to this index may be deleted from the file once they are applied."""
-        self.compactions = 0
-        self.added_bytes = 0
+    partition: PartitionId
+    log: PartitionLog
+    membership: Membership
+    """The membership that was last reported to the host."""
+    applier: Applier | None = None
+    pending: dict[int, Pending] = field(default_factory=dict)
+    opening: tuple[Epoch, int] | None = None
+    """For a new leader: its epoch, and the index that it must apply before it serves."""
+    behind: list[Entry] = field(default_factory=list)
+    """The apply backlog: committed entries that the log considers applied, but that are not in the tables yet."""
+    behind_bytes: int = 0
+    compact_to: int = 0
+    """Entries up to this index may be deleted from the file once they are applied."""
+    compactions: int = 0
+    added_bytes: int = 0
 
     def note(self, ready: Ready) -> None:
         """Record the parts of a `Ready` that can be deferred: committed entries and log compaction."""

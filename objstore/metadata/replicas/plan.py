@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from objstore.consensus import ChangeKind, Membership, MembershipChange, ReplicaId
@@ -14,7 +13,6 @@ __all__ = [
     "keeps_quorum",
     "next_change",
     "spread_leaders",
-    "survives_any",
     "with_majority_in",
 ]
 
@@ -106,12 +104,6 @@ def is_aligned(membership: Membership | None, wanted: Sequence[ReplicaId]) -> bo
     return (
         membership is not None and set(membership.voters) == set(wanted) and not membership.learners
     )
-
-
-def survives_any(voters: Collection[ReplicaId], node_of: Callable[[ReplicaId], str]) -> bool:
-    """Tell whether a majority of the voters is left whichever node is lost next; `node_of` is empty for one that is away."""
-    there = Counter(filter(None, map(node_of, voters)))
-    return 2 * (there.total() - max(there.values(), default=0)) > len(voters)
 
 
 def with_majority_in(

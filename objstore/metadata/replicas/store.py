@@ -39,7 +39,6 @@ from objstore.metadata.replicas.events import (
     Proposal,
     Report,
     SnapshotRead,
-    Stage,
     Survey,
 )
 from objstore.metadata.replicas.log import LogEnd, log_ends
@@ -449,8 +448,6 @@ class ReplicaStore:
                 self._failure = DriveUnavailable("closed while the drive was full")
             elif isinstance(event, Proposal):
                 self.answer(event.ticket, DriveUnavailable("the drive is full", drive=self.replica))
-            elif isinstance(event, Stage):
-                continue
         self._flush()
         self.busy_since = monotonic()
 

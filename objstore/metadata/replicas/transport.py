@@ -7,26 +7,16 @@ dropped; the logs tolerate lost messages.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
 
 from objstore.consensus import Message, ReplicaId
 from objstore.metadata.replicas.copy_target import CopyTarget, LocalTarget, StagingStore
 from objstore.metadata.replicas.events import Deliver
 from objstore.model.names import PartitionId
 
-__all__ = ["LocalTransport", "Receiver"]
+__all__ = ["LocalTransport"]
 
 QUEUED_MAX = 20_000
 """Messages to a store are dropped while it has this many events queued."""
-
-
-class Receiver(StagingStore, Protocol):
-    """The part of a replica store that the transport delivers to."""
-
-    @property
-    def queued(self) -> int:
-        """The number of events in the store's queue."""
-        ...
 
 
 class LocalTransport:
@@ -36,15 +26,15 @@ class LocalTransport:
     """
 
     def __init__(self) -> None:
-        self._stores: dict[ReplicaId, Receiver] = {}
+        self._stores: dict[ReplicaId, StagingStore] = {}
 
-    def join(self, replica: ReplicaId, store: Receiver) -> None:
+    def join(self, replica: ReplicaId, store: StagingStore) -> None:
         self._stores = {**self._stores, replica: store}
 
     def leave(self, replica: ReplicaId) -> None:
         self._stores = {key: value for key, value in self._stores.items() if key != replica}
 
-    def store(self, replica: ReplicaId) -> Receiver | None:
+    def store(self, replica: ReplicaId) -> StagingStore | None:
         return self._stores.get(replica)
 
     def target(self, replica: ReplicaId) -> CopyTarget | None:

@@ -163,7 +163,6 @@ def test_events_for_unknown_or_removed_peers_are_ignored():
     detector.connection_refused("p", 20_100)
     assert detector.next_deadline() is None
     assert detector.health("p") is Health.OUT
-    assert detector.all_health() == {}
 
 
 def test_adding_a_peer_twice_is_not_a_heartbeat():
@@ -171,7 +170,7 @@ def test_adding_a_peer_twice_is_not_a_heartbeat():
     detector = regular()
     detector.add("p", 21_400)
     assert detector.next_deadline() == 21_500
-    assert detector.all_health() == {"p": Health.ALIVE}
+    assert detector.health("p") is Health.ALIVE
 
 
 def test_phi_is_log10_of_2_at_the_mean_and_grows_without_overflow():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from objstore.consensus import Membership
 from objstore.metadata.replicas.decisions import (
-    ALIGNED_AT_ONCE,
+    STEPS_MAX,
     Picture,
     missing_leaders,
     next_steps,
@@ -49,7 +49,7 @@ def test_membership_changes_are_batched_and_the_leader_moves_last():
     wanted = ("b", "c", "d")
     growing = picture(dict.fromkeys(range(40), "a"), wanted=wanted)
     steps = next_steps(growing, range(40), usable="abcd", kept="bcd")
-    assert steps.aligning == dict.fromkeys(range(ALIGNED_AT_ONCE), ("a",))
+    assert steps.aligning == dict.fromkeys(range(STEPS_MAX), ("a",))
     grown = picture({3: "a"}, members=(*VOTERS, "d"), wanted=wanted)
     assert next_steps(grown, [3], usable="abcd", kept="abcd").moves == {3: "b"}
     assert next_steps(grown, [3], usable="abc", kept="abcd").moves == {}

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from objstore.consensus import Membership
-from objstore.metadata.replicas.plan import choose_leader, next_change, spread_leaders, survives_any
+from objstore.metadata.replicas.plan import choose_leader, next_change, spread_leaders
 
 NAMES = ("a", "b", "c", "d", "e")
 
@@ -69,21 +69,3 @@ def test_permanently_lost_voter_is_removed_first(lost_later):
         assert len(there) >= copies_left
         assert "c" not in membership.voters
     assert (membership.voters, steps) == (wanted, 3)
-
-
-@pytest.mark.parametrize(
-    ("homes", "survives"),
-    [
-        ("123", True),
-        ("112", False),
-        ("111", False),
-        ("1", False),
-        ("12", False),
-        ("12-", False),
-        ("11223", True),
-    ],
-)
-def test_partition_survives_if_losing_any_node_leaves_a_majority(homes, survives):
-    """Replicas on one node fail together, and an offline replica does not count."""
-    voters = [f"r{place}" for place in range(len(homes))]
-    assert survives_any(voters, lambda r: homes[int(r[1:])].strip("-")) == survives

@@ -1,0 +1,117 @@
+"""Applying committed log entries to the catalog tables, within the transaction of a `ReplicaMachine` round.
+
+A command that fails because of its own content, or because it needs a sealed record, gets `InvariantError` on every replica. Any
+other damaged row is a fault of this file only: that replica stops, and the others continue.
+"""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+import apsw
+
+from objstore.consensus import Entry, EntryKind
+from objstore.metadata.replicas.log import ReplicaLog
+from objstore.metadata.replicas.partition import (
+    PartitionReplica,
+    commands_in,
+    is_cluster_entry,
+    read_entry,
+)
+from objstore.metadata.sqlite.applier import COMMAND_FAULTS, Answer, Applier
+from objstore.metadata.sqlite.state import InlineIds
+from objstore.metadata.state_machine.commands import Command
+from objstore.model.errors import Corrupt, DriveUnavailable, InvariantError, check
+from objstore.model.names import PartitionId
+from objstore.model.versioned import is_seal_error
+
+__all__ = ["DamagedError", "EntryApplier", "PoisonError"]
+
+CommandPosition: TypeAlias = tuple[PartitionId, int, int]
+"""The position of a command in the logs: its partition, entry index and offset within the entry."""
+
+
+class PoisonError(Exception):
+    """A command fails deterministically, so every replica must skip it."""
+
+    def __init__(self, at: CommandPosition) -> None:
+        super().__init__("a command cannot be applied")
+        self.at = at
+
+
+class DamagedError(Exception):
+    """A replica's state is damaged, so it must stop."""
+
+    def __init__(self, partition: PartitionId, cause: Exception) -> None:
+        super().__init__(str(cause))
+        self.partition = partition
+
+
+class EntryApplier:
+    """Applies the entries of all replicas in one file, and collects the outputs of the current transaction."""
+
+    def __init__(self, connection: apsw.Connection, log: ReplicaLog, inline_ids: InlineIds) -> None:
+        self._connection = connection
+        self._log = log
+        self._inline_ids = inline_ids
+        self.results: list[tuple[object, Answer]] = []
+        """The ticket and result of each applied command that this store proposed."""
+        self.hashes: list[tuple[PartitionReplica, int, bytes]] = []
+        """The state hashes to compare with other replicas, each with its log index."""
+        self.poisoned: set[CommandPosition] = set()
+        """Commands that raised `PoisonError` in an earlier attempt of this round. They are rejected without being run."""
+
+    def apply(self, replica: PartitionReplica) -> None:
+        """Apply a replica's backlog. After `PoisonError` or `DamagedError`, the caller must roll the transaction back."""
+        entries = replica.behind
+        try:
+            applier = replica.applier = replica.applier or Applier(
+                self._connection, replica.partition, self._inline_ids, is_replicated=True
+            )
+            applier.read_ahead(commands_in(entries))
+            for entry in entries:
+                if entry.kind is EntryKind.COMMAND:
+                    self._apply_commands(replica, applier, entry)
+                elif entry.kind is EntryKind.MEMBERSHIP:
+                    check(isinstance(entry.payload, bytes), "a membership is not encoded")
+                    self._log.set_membership(replica.partition, bytes(entry.payload))  # type: ignore[call-overload]  # checked
+                applier.state.applied = entry.index
+                if replica.log.config.is_hash_point(entry.index):
+                    self.hashes.append((replica, entry.index, applier.state.state_hash))
+            applier.state.epoch = max(applier.state.epoch, entries[-1].epoch)
+            applier.state.flush()
+        except Corrupt as error:
+            raise DamagedError(replica.partition, error) from error
+
+    def _apply_commands(self, replica: PartitionReplica, applier: Applier, entry: Entry) -> None:
+        pending = replica.pending.get(entry.index)
+        commands, at = read_entry(entry)
+        applier.is_cluster_entry = is_cluster_entry(entry)
+        results = [
+            self._apply_command(applier, command, (replica.partition, entry.index, position))
+            for position, command in enumerate(commands)
+        ]
+        applier.finish_entry(entry.index, at)
+        if pending is None:
+            return
+        if pending.epoch != entry.epoch:
+            results = [DriveUnavailable("the outcome is unknown")] * len(pending.tickets)
+        self.results.extend(zip(pending.tickets, results, strict=True))
+
+    def _apply_command(self, applier: Applier, command: Command, at: CommandPosition) -> Answer:
+        if at in self.poisoned:
+            error = InvariantError("a command could not be applied")
+            applier.reject(command, error)
+            return error
+        try:
+            return applier.apply(command)
+        except Corrupt as error:
+            if is_seal_error(error):
+                raise PoisonError(at) from error
+            raise
+        except apsw.Error as error:
+            if isinstance(error, COMMAND_FAULTS):
+                raise PoisonError(at) from error
+            raise
+        except Exception as error:
+            raise PoisonError(at) from error
