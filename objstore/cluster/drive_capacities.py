@@ -15,7 +15,6 @@ from objstore.model.names import DriveId
 from objstore.model.versioned import RecordCodec
 
 __all__ = [
-    "CAPACITIES",
     "DriveCapacity",
     "read_capacities",
     "read_drive_counts",

@@ -146,7 +146,7 @@ class EtcdMirror:
         self._states = count(1)
         self._state = _CHANGING
         self._is_behind = False
-        self._publish: Callable[[int], None] = _ignore
+        self._publish: Callable[[int], None] = lambda _generation: None
         self.loaded = asyncio.Event()
         """Set when the mirror was first brought up to date in this process, from etcd or from a peer that follows it."""
         self.problem: Unavailable | None = None
@@ -598,7 +598,3 @@ class EtcdMirror:
 
 def _new_session() -> str:
     return os.urandom(8).hex()
-
-
-def _ignore(_state: int) -> None:
-    pass

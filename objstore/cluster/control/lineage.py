@@ -26,7 +26,6 @@ from objstore.cluster.control.store import CLUSTER_KEY, Item, Precondition, Stam
 from objstore.model.versioned import RecordCodec
 
 __all__ = [
-    "LINEAGE",
     "REPAIRS",
     "SESSIONS",
     "STAMPS",

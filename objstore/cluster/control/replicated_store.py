@@ -58,7 +58,7 @@ class ReplicatedControlStore:
         self._writing = asyncio.Lock()
         self._changed = asyncio.Event()
         self._failure: Exception | None = None
-        self._publish: Callable[[int], None] = _ignore
+        self._publish: Callable[[int], None] = lambda _generation: None
         self._needs_new_term = False
         """Some replicas may have a rejected write, so the next write needs a higher term."""
         self._waiting_for_space: set[str] = set()
@@ -367,10 +367,6 @@ def _choose(members: Sequence[str], usable: Sequence[str]) -> tuple[str, ...]:
     count = max(count if count % 2 else count - 1, min(len(members), COPIES_MIN))
     ordered += [name for name in members if name not in ordered]
     return tuple(ordered[:count])
-
-
-def _ignore(_revision: int) -> None:
-    pass
 
 
 def _retrieve(future: asyncio.Future[None]) -> None:

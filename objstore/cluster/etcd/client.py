@@ -12,7 +12,7 @@ Guarantees
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, TypeVar
 
 from objstore.cluster.etcd.members import EtcdSettings, Members
@@ -90,9 +90,16 @@ class EtcdClient:
     async def read(self, path: str, request: dict[str, Any], kind: type[T]) -> T:
         """Send a read, failing over between servers. Raises `Unavailable` or `HistoryForgotten`."""
         body = encode_request(request)
+
+        async def attempt(endpoint: Endpoint) -> T | Unavailable:
+            response = await self._request(endpoint, path, body)
+            if _is_unavailable(response):
+                return _error_from(response, endpoint)
+            return _result(response, kind, endpoint)
+
         try:
             async with asyncio.timeout(self._settings.call_s), self._slots:
-                return await self._read_with_failover(path, body, kind)
+                return await self._failover(attempt)
         except TimeoutError as error:
             raise Unavailable("etcd did not respond in time") from error
 
@@ -112,7 +119,7 @@ class EtcdClient:
         body = encode_request(request)
         try:
             async with asyncio.timeout(self._settings.call_s), self._slots:
-                connection = await self._connect()
+                connection = await self._failover(self._members.connect)
                 return await self._send_once(connection, path, body, kind)
         except TimeoutError as error:
             raise Unavailable("etcd did not respond in time: the outcome is unknown") from error
@@ -121,7 +128,7 @@ class EtcdClient:
         """Open a watch and wait for the server to confirm it. Raises `Unavailable` or `HistoryForgotten`."""
         try:
             async with asyncio.timeout(self._settings.call_s):
-                return await self._start_watch(await self._connect(), create)
+                return await self._start_watch(await self._failover(self._members.connect), create)
         except TimeoutError as error:
             raise Unavailable("etcd did not respond in time") from error
 
@@ -162,40 +169,27 @@ class EtcdClient:
             raise
         return stream
 
-    async def _read_with_failover(self, path: str, body: bytes, kind: type[T]) -> T:
+    async def _failover(self, attempt: Callable[[Endpoint], Awaitable[T | Unavailable]]) -> T:
+        """Try each server in order of preference, until `attempt` returns a result instead of an error."""
         failures: list[Unavailable] = []
         for endpoint in self._members.in_turn():
             try:
                 async with asyncio.timeout(self._settings.attempt_s):
-                    response = await self._request(endpoint, path, body)
+                    result = await attempt(endpoint)
             except OSError as error:
-                failures.append(self._unreachable(endpoint, error))
+                result = self._unreachable(endpoint, error)
             except ControlStoreUnfit as error:
-                failures.append(error)
-            else:
-                if not _is_unavailable(response):
-                    return _result(response, kind, endpoint)
-                failures.append(_error_from(response, endpoint))
+                result = error
+            if not isinstance(result, Unavailable):
+                return result
+            failures.append(result)
             self._members.pass_over(endpoint)
-        raise _most_severe(failures)
+        # An unfit server matters more to the operator than an offline one.
+        raise next((each for each in failures if isinstance(each, ControlStoreUnfit)), failures[-1])
 
     async def _request(self, endpoint: Endpoint, path: str, body: bytes) -> HttpAnswer:
         async with self._members.using(await self._members.connect(endpoint)) as connection:
             return await self._exchange(connection, path, body)
-
-    async def _connect(self) -> HttpConnection:
-        """Return a connection to the first reachable server. The caller's request has not been sent yet."""
-        failures: list[Unavailable] = []
-        for endpoint in self._members.in_turn():
-            try:
-                async with asyncio.timeout(self._settings.attempt_s):
-                    return await self._members.connect(endpoint)
-            except OSError as error:
-                failures.append(self._unreachable(endpoint, error))
-            except ControlStoreUnfit as error:
-                failures.append(error)
-            self._members.pass_over(endpoint)
-        raise _most_severe(failures)
 
     async def _exchange(self, connection: HttpConnection, path: str, body: bytes) -> HttpAnswer:
         response = await connection.exchange(path, body, await self._auth_headers(connection))
@@ -333,11 +327,6 @@ def _is_unavailable(response: HttpAnswer) -> bool:
 
 def _mentions(response: HttpAnswer, texts: tuple[str, ...]) -> bool:
     return response.status != _HTTP_OK and any(each in _failure(response).text for each in texts)
-
-
-def _most_severe(failures: list[Unavailable]) -> Unavailable:
-    """Choose the error to report. An unfit server matters more to the operator than an offline one."""
-    return next((each for each in failures if isinstance(each, ControlStoreUnfit)), failures[-1])
 
 
 def _reason(error: OSError) -> str:

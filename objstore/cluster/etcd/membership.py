@@ -82,7 +82,7 @@ async def add_member(
 ) -> str:
     """Add a node without data as a member. Return its `--initial-cluster`, or an empty string if etcd has its target size.
 
-    `is_anew` replaces the node's current member even if that has never served. Raises `Unavailable`; the next call resumes.
+    `is_anew` replaces the node's current member even if it never served. Raises `Unavailable`; the next call resumes.
     """
     members = await list_members(client)
     own = next((each for each in members if node.member_url in each.urls), None)

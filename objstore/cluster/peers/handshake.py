@@ -26,11 +26,9 @@ from objstore.model.instant import Instant
 
 __all__ = [
     "CLOCK_ALARM_MS",
-    "HANDSHAKE_BYTES_MAX",
     "LENGTH_BYTES",
     "NAME_FOR_TLS",
     "OPENING_BYTES",
-    "PROTOCOLS",
     "SECRET_ID_BYTES",
     "ClockReading",
     "Handshake",

@@ -6,7 +6,6 @@ import asyncio
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
-from types import TracebackType
 from typing import Final, Self
 
 import msgspec
@@ -93,13 +92,8 @@ class Peers:
         await self._stack.enter_async_context(background(self._run))
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        await self._stack.__aexit__(kind, error, trace)
+    async def __aexit__(self, *exception: object) -> None:
+        await self._stack.__aexit__(*exception)
 
     def refresh(self, cluster: str = "") -> None:
         """Connect to the nodes that joined the roster, and drop those that left. `cluster` is its ID, once known."""

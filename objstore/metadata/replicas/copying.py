@@ -41,8 +41,6 @@ DAMAGE_RETRY_S: Final = 1.0
 _NUMBERS: Final = count()
 """Transfer numbers are unique per process, so that a reopened store never reuses those of its predecessor."""
 
-_Post = Callable[[Event], None]
-
 
 class _SourceError(Exception):
     """The local file is damaged or unreadable, so it cannot be the source of a snapshot."""
@@ -55,7 +53,14 @@ class _SourceError(Exception):
 class SnapshotCopies:
     """The outgoing snapshot transfers of one store. `start` and `ended` are called on its writer thread."""
 
-    def __init__(self, path: Path, replica: ReplicaId, transport: LocalTransport) -> None:
+    def __init__(
+        self,
+        path: Path,
+        replica: ReplicaId,
+        transport: LocalTransport,
+        post: Callable[[Event], None],
+    ) -> None:
+        self._post = post
         self._path = path
         self._replica = replica
         self._transport = transport
@@ -76,9 +81,7 @@ class SnapshotCopies:
         if (repaired := self._damaged.pop(partition, None)) is not None:
             repaired.set()
 
-    def start(
-        self, partition: PartitionId, target: ReplicaId, point: Snapshot, post: _Post
-    ) -> None:
+    def start(self, partition: PartitionId, target: ReplicaId, point: Snapshot) -> None:
         """Start a transfer of the partition's current state, or queue it. Does nothing if that transfer is already running."""
         if (partition, target) in self._running:
             return
@@ -91,14 +94,13 @@ class SnapshotCopies:
         # The first read establishes the transaction's snapshot.
         connection.execute("SELECT 1 FROM partitions WHERE partition=?", (partition,)).fetchall()
         self._running.add((partition, target))
-        self._threads.submit(self._copy, connection, partition, target, point, post)
+        self._threads.submit(self._copy, connection, partition, target, point)
 
     def ended(
         self,
         partition: PartitionId,
         target: ReplicaId,
         point_of: Callable[[PartitionId], Snapshot | None],
-        post: _Post,
     ) -> None:
         """Record that a transfer has ended, and start the next queued one."""
         self._running.discard((partition, target))
@@ -106,7 +108,7 @@ class SnapshotCopies:
             partition, target = self._waiting.popleft()
             point = point_of(partition)
             if point is not None:
-                self.start(partition, target, point, post)
+                self.start(partition, target, point)
 
     def _copy(
         self,
@@ -114,7 +116,6 @@ class SnapshotCopies:
         partition: PartitionId,
         target: ReplicaId,
         point: Snapshot,
-        post: _Post,
     ) -> None:
         done: Snapshot | None = point
         damage, repaired = None, self._damaged.get(partition)
@@ -130,7 +131,7 @@ class SnapshotCopies:
             self._damaged[partition] = ThreadEvent()
         elif damage is not None and repaired is not None and repaired.wait(DAMAGE_RETRY_S):
             damage = None
-        post(SnapshotRead(partition, target, done, damage))
+        self._post(SnapshotRead(partition, target, done, damage))
 
     def _send(self, connection: apsw.Connection, partition: PartitionId, target: ReplicaId) -> None:
         store = self._transport.target(target)

@@ -97,8 +97,8 @@ class ReplicaHost:
         """Partitions that need a new leader, but cannot get one because the control store is full."""
         self._changed = asyncio.Event()
         self._wake = asyncio.Event()
-        self._show: Callable[[PartitionId, ReplicaStore | None], None] = _ignore
-        self._show_full: Callable[[Collection[PartitionId]], None] = _ignore
+        self._show: Callable[[PartitionId, ReplicaStore | None], None] = lambda *_: None
+        self._show_full: Callable[[Collection[PartitionId]], None] = lambda *_: None
 
     # --- stores
 
@@ -273,7 +273,7 @@ class ReplicaHost:
         return self._voters[partition].voters
 
     def can_spare(self, replica: ReplicaId, *, at_need: bool = False) -> bool:
-        """Return whether every partition keeps a quorum without a store. With `at_need`, recently stalled stores count too."""
+        """Return whether every partition keeps a quorum without a store. With `at_need`, suspect stores count too."""
         others = (self._answering() if at_need else self._usable()) - {replica}
         return all(
             2 * sum(v in others and self._trust.votes(v, partition) for v in voters) > len(voters)
@@ -511,7 +511,3 @@ class ReplicaHost:
         """Return the stores that are responding now, including suspect ones. They lead only if no healthy store can."""
         stalled = self._stalled()
         return {s.replica for s in self.stores if s.is_usable and s not in stalled}
-
-
-def _ignore(*_: object) -> None:
-    """The subscriber of a host without workers."""

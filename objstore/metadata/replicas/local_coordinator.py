@@ -18,19 +18,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from time import monotonic
 from typing import Final
 
 import structlog
 
 from objstore.cluster.control.store import ControlStore
-from objstore.consensus import ReplicaId
+from objstore.consensus import NO_REPLICA, ReplicaId
 from objstore.metadata.replicas.decisions import Picture, missing_leaders, next_steps
 from objstore.metadata.replicas.events import Align, HandOver, Lead, Serving, Told
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.metadata.replicas.leader_balance import LeaderBalance
-from objstore.metadata.replicas.plan import spread_leaders
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.model.errors import ObjstoreError, StorageFull
 from objstore.model.names import PartitionId
@@ -73,12 +73,13 @@ class LocalCoordinator(ReplicaHost):
     async def open(self) -> None:
         """Assign new leaders to all partitions. Every start does this."""
         await self._table.load()
-        usable = [store.replica for store in self.stores if store.is_usable]
+        usable = {store.replica for store in self.stores if store.is_usable}
         for replica in {v for member in self._voters.values() for v in member.voters}:
             if replica not in self._stores:
                 self._absence.leave(replica, monotonic())
-        voters = {partition: member.voters for partition, member in self._voters.items()}
-        await self._assign(spread_leaders(voters, self._members.wanted, usable))
+        view = self._picture(lambda _partition, voters: usable.intersection(voters))
+        leaderless = replace(view, leader_of=lambda _partition: NO_REPLICA)
+        await self._assign(missing_leaders(leaderless, is_late=lambda _partition: True))
 
     async def run(self) -> None:
         """Replace failed leaders, reconcile membership and balance leaders, until cancelled."""

@@ -12,7 +12,6 @@ __all__ = [
     "is_aligned",
     "keeps_quorum",
     "next_change",
-    "spread_leaders",
     "with_majority_in",
 ]
 
@@ -75,28 +74,6 @@ def choose_leader(
         candidates,
         key=lambda voter: (voter == not_this, voter not in wanted, load.get(voter, 0), voter),
     )
-
-
-def spread_leaders(
-    voters_of: Mapping[PartitionId, Collection[ReplicaId]],
-    wanted_of: Mapping[PartitionId, Collection[ReplicaId]],
-    usable: Collection[ReplicaId],
-) -> dict[PartitionId, ReplicaId]:
-    """Choose a leader for each partition that has a usable voter, spreading them evenly over the replicas."""
-    load: dict[ReplicaId, int] = {}
-    chosen: dict[PartitionId, ReplicaId] = {}
-    for partition in sorted(voters_of):
-        leader = choose_leader(
-            voters_of[partition],
-            load,
-            usable=usable,
-            wanted=wanted_of.get(partition, ()),
-            not_this=ReplicaId(""),
-        )
-        if leader is not None:
-            load[leader] = load.get(leader, 0) + 1
-            chosen[partition] = leader
-    return chosen
 
 
 def is_aligned(membership: Membership | None, wanted: Sequence[ReplicaId]) -> bool:

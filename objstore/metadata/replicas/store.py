@@ -117,7 +117,7 @@ class ReplicaStore:
         self.log_ends = log_ends(self._connection)
         """The end of each partition's log when the file was opened."""
         self.reader = CatalogReader(path)
-        self.copies = SnapshotCopies(path, replica, transport)
+        self.copies = SnapshotCopies(path, replica, transport, self.post)
         self._queue: SimpleQueue[Event | None] = SimpleQueue()
         self._batch_lock = threading.Lock()
         """Held while a batch is queued and while the queue is drained, so that a thread switch cannot split a batch."""
@@ -357,7 +357,7 @@ class ReplicaStore:
 
     def copy(self, partition: PartitionId, target: ReplicaId, point: Snapshot) -> None:
         self._flush_messages()
-        self.copies.start(partition, target, point, self.post)
+        self.copies.start(partition, target, point)
 
     # --- writer thread
 
@@ -395,7 +395,7 @@ class ReplicaStore:
                 machine.take(event, now)
                 if isinstance(event, SnapshotRead):
                     self.copies.ended(
-                        event.partition, event.target, partial(self._snapshot_point, now), self.post
+                        event.partition, event.target, partial(self._snapshot_point, now)
                     )
             machine.handle_timers(now)
             self._work(now)

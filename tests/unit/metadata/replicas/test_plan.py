@@ -7,7 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from objstore.consensus import Membership
-from objstore.metadata.replicas.plan import choose_leader, next_change, spread_leaders
+from objstore.metadata.replicas.decisions import Picture, missing_leaders
+from objstore.metadata.replicas.plan import choose_leader, next_change
 
 NAMES = ("a", "b", "c", "d", "e")
 
@@ -50,7 +51,9 @@ def test_unresponsive_leader_is_the_last_choice():
 
 def test_leaders_are_spread_evenly():
     voters = dict.fromkeys(range(256), ("a", "b", "c"))
-    leaders = list(spread_leaders(voters, voters, ("a", "b", "c")).values())
+    members = dict.fromkeys(voters, Membership(("a", "b", "c")))
+    view = Picture(lambda _: "", members, voters, serving=(), eligible=lambda _, voters: voters)
+    leaders = list(missing_leaders(view, is_late=lambda _: True).values())
     assert sorted(leaders.count(name) for name in "abc") == [85, 85, 86]
 
 
