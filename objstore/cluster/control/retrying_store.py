@@ -7,16 +7,17 @@ compare-and-set can fail because its first attempt succeeded. Callers handle tha
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Final, ParamSpec, TypeVar
 
 import structlog
 
-from objstore.cluster.control.store import ControlStore, Item
+from objstore.cluster.control.store import ControlStore
 from objstore.model.errors import OtherCluster, StorageFull, Unavailable
 
 __all__ = ["RetryingControlStore"]
 
+P = ParamSpec("P")
 T = TypeVar("T")
 
 RETRY_S: Final = 0.2
@@ -30,31 +31,20 @@ class RetryingControlStore:
     generation = 0
 
     def __init__(self, control: ControlStore) -> None:
-        self._control = control
         self.revision = control.revision
         self.list = control.list
         self.watch = control.watch
+        self.get = _retrying(control.get)
+        self.put = _retrying(control.put)
+        self.delete = _retrying(control.delete)
 
-    async def get(self, key: str) -> Item | None:
-        return await self._retry(lambda: self._control.get(key))
 
-    async def put(
-        self, key: str, value: bytes, *, expected_revision: int | None = None
-    ) -> int | None:
-        return await self._retry(
-            lambda: self._control.put(key, value, expected_revision=expected_revision)
-        )
-
-    async def delete(self, key: str, *, expected_revision: int | None = None) -> bool:
-        return await self._retry(
-            lambda: self._control.delete(key, expected_revision=expected_revision)
-        )
-
-    async def _retry(self, call: Callable[[], Awaitable[T]]) -> T:
+def _retrying(method: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+    async def call(*args: P.args, **kwargs: P.kwargs) -> T:
         is_logged = False
         while True:
             try:
-                return await call()
+                return await method(*args, **kwargs)
             except (OtherCluster, StorageFull):
                 raise
             except Unavailable as error:
@@ -62,3 +52,5 @@ class RetryingControlStore:
                     _log.warning("start_waits_for_control_store", cause=str(error))
                 is_logged = True
             await asyncio.sleep(RETRY_S)
+
+    return call

@@ -12,6 +12,7 @@ from __future__ import annotations
 import select
 import socket
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from time import monotonic
 from typing import Final, TypeVar
 
@@ -154,10 +155,8 @@ class BulkStream:
 
     def break_off(self) -> None:
         """Abort the connection from another thread. A thread that is blocked on it wakes immediately."""
-        try:
+        with suppress(OSError):
             socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
-        except OSError:
-            return
 
     def close(self) -> None:
         self._socket.close()

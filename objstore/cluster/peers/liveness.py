@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 import structlog
@@ -59,11 +60,9 @@ class LivenessMonitor:
         while True:
             self._wakeup.clear()
             planned = self._clock.monotonic_s() + self._pause_s()
-            try:
+            with suppress(TimeoutError):
                 async with asyncio.timeout(self._pause_s()):
                     await self._wakeup.wait()
-            except TimeoutError:
-                pass
             lag_ms = (self._clock.monotonic_s() - planned) * 1000
             self._detector.loop_lag(self._now(), max(0.0, lag_ms))
             for transition in self._detector.handle_timer(self._now()):

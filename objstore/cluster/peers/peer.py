@@ -6,6 +6,7 @@ import asyncio
 import random
 import socket
 from collections.abc import Awaitable, Sequence
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -177,11 +178,9 @@ class Peer:
 
     async def _pause(self, pause_s: float) -> None:
         """Sleep before redialing, but wake early if the peer connects to this node."""
-        try:
+        with suppress(TimeoutError):
             async with asyncio.timeout(pause_s * random.uniform(0.8, 1.2)):  # noqa: S311 - jitter
                 await self._redial.wait()
-        except TimeoutError:
-            return
 
     # --- connection events
 
@@ -203,11 +202,9 @@ class Peer:
             self._liveness.heard(self.node_id, took_s * 1000)
             self.control_position = beat.control_position
             self._read_clock(ClockReading(sent_at, clock.now(), beat.clock))
-            try:
+            with suppress(TimeoutError):
                 async with asyncio.timeout(max(_BEAT_S - took_s, 0)):
                     await connection.closed.wait()
-            except TimeoutError:
-                continue
 
     def _on_connected(self, handshake: Handshake) -> None:
         if self.node_id != handshake.node_id:

@@ -93,7 +93,7 @@ class Peers:
         return self
 
     async def __aexit__(self, *exception: object) -> None:
-        await self._stack.__aexit__(*exception)
+        await self._stack.__aexit__(*exception)  # type: ignore[arg-type]  # passed on unchanged
 
     def refresh(self, cluster: str = "") -> None:
         """Connect to the nodes that joined the roster, and drop those that left. `cluster` is its ID, once known."""

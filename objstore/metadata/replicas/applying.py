@@ -105,12 +105,8 @@ class EntryApplier:
             return error
         try:
             return applier.apply(command)
-        except Corrupt as error:
-            if is_seal_error(error):
-                raise PoisonError(at) from error
-            raise
-        except apsw.Error as error:
-            if isinstance(error, COMMAND_FAULTS):
+        except (Corrupt, apsw.Error) as error:
+            if is_seal_error(error) or isinstance(error, COMMAND_FAULTS):
                 raise PoisonError(at) from error
             raise
         except Exception as error:

@@ -13,7 +13,7 @@ from objstore.metadata.sqlite.partition_rows import CopyId, Slice, digest_of, st
 from objstore.model.errors import DriveUnavailable
 from objstore.model.names import PartitionId
 
-__all__ = ["STAGE_S", "CopyTarget", "LocalTarget", "StagingStore", "staged_digest"]
+__all__ = ["STAGE_S", "CopyTarget", "LocalTarget", "StagingStore"]
 
 STAGE_S: Final = 30.0
 """The timeout for a receiver to write one slice."""
@@ -64,10 +64,5 @@ class LocalTarget:
             raise DriveUnavailable("the snapshot's target replica does not respond") from None
 
     def digest(self, partition: PartitionId) -> bytes:
-        return staged_digest(self._store.path, partition)
-
-
-def staged_digest(path: Path, partition: PartitionId) -> bytes:
-    """Return the digest of the snapshot that is staged in a file for a partition."""
-    with closing(open_catalog_reader(path)) as connection:
-        return digest_of(connection, staged(partition))
+        with closing(open_catalog_reader(self._store.path)) as connection:
+            return digest_of(connection, staged(partition))

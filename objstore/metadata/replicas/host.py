@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from operator import itemgetter
 from time import monotonic
 from typing import Final, Protocol
@@ -311,11 +312,9 @@ class ReplicaHost:
         """Wait until any partition starts serving, or until the timeout."""
         changed = self._changed
         self._wake.set()
-        try:
+        with suppress(TimeoutError):
             async with asyncio.timeout(max(0.0, timeout_s)):
                 await changed.wait()
-        except TimeoutError:
-            return
 
     def unaligned(self) -> list[PartitionId]:
         """Return the partitions whose membership differs from the target."""

@@ -13,8 +13,8 @@ import msgspec
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import NO_REPLICA, Epoch, ReplicaId
 from objstore.metadata.partitioning import PARTITIONS_COUNT
-from objstore.model.names import PartitionId
 from objstore.model.errors import OperationAborted
+from objstore.model.names import PartitionId
 from objstore.model.versioned import RecordCodec
 
 __all__ = ["KEY", "LeaderAssignment", "LeaderAssignments", "decode_assignments"]

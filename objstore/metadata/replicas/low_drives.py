@@ -8,34 +8,26 @@ full overlap.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 
 from objstore.consensus import ReplicaId
 
 __all__ = ["LowDrives"]
 
 
-@dataclass(frozen=True, slots=True)
-class _Span:
-    """The times of the first and the latest consecutive probe that found a drive at its reserve."""
-
-    first: float
-    latest: float
-
-
 class LowDrives:
     """The stores whose drives have reached their free-space reserve."""
 
     def __init__(self) -> None:
-        self._spans: dict[ReplicaId, _Span] = {}
+        self._spans: dict[ReplicaId, tuple[float, float]] = {}
+        """The times of the first and the latest consecutive probe that found each drive at its reserve."""
 
     def note(self, replica: ReplicaId, now: float, *, lacks_room: bool) -> None:
         """Record the result of a probe."""
         if not lacks_room:
             self._spans.pop(replica, None)
         else:
-            known = self._spans.get(replica)
-            self._spans[replica] = _Span(known.first if known else now, now)
+            first, _ = self._spans.get(replica, (now, now))
+            self._spans[replica] = (first, now)
 
     def __contains__(self, replica: object) -> bool:
         return replica in self._spans
@@ -47,9 +39,9 @@ class LowDrives:
 
     def at_once(self) -> Iterator[frozenset[ReplicaId]]:
         """Yield the sets of stores that are known to have been at their reserve at the same time."""
-        for moment in {span.first for span in self._spans.values()}:
+        for moment in {first for first, _ in self._spans.values()}:
             yield frozenset(
                 replica
-                for replica, span in self._spans.items()
-                if span.first <= moment <= span.latest
+                for replica, (first, latest) in self._spans.items()
+                if first <= moment <= latest
             )
