@@ -40,7 +40,7 @@ async def open_remote(directory, _etcd):
         open_sqlite(directory, None) as owned,
         beside(directory, router_with(register_control_store, page, owned)) as owner,
     ):
-        yield ControlStoreProxy(owner, page)
+        yield ControlStoreProxy(owner, page, caches_misses=True)
 
 
 @asynccontextmanager
@@ -77,7 +77,7 @@ async def open_asked(directory, etcd):
     ):
         router = router_with(register_control_store, page, owned)
         async with beside(directory, router) as owner:
-            yield ControlStoreProxy(owner, reader)
+            yield ControlStoreProxy(owner, reader, caches_misses=not etcd)
     reader.close()
     page.close()
 

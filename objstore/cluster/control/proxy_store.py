@@ -27,6 +27,8 @@ STATE_WORD: Final = 0
 CALL_S: Final = 30.0
 WATCH_CALL_S: Final = 24 * 3_600.0
 """Timeout of a long poll for the next change."""
+MISS_KEY_MAX: Final = 256
+"""Misses of longer keys are not cached, because clients choose them and could exhaust memory."""
 SLICE_COUNT: Final = 1_000
 SLICE_BYTES: Final = 4 * 1024 * 1024
 
@@ -75,10 +77,12 @@ DELETE: Final = Method[_Delete, bool]("control.delete", CALL_S)
 class ControlStoreProxy:
     """`ControlStore` that calls the main process."""
 
-    def __init__(self, main: Client, page: Words) -> None:
+    def __init__(self, main: Client, page: Words, *, caches_misses: bool = False) -> None:
+        """`caches_misses` must be false for an etcd mirror: a missing item can appear in etcd before the generation changes."""
+        self._miss_key_max = MISS_KEY_MAX if caches_misses else -1
         self._main = main
         self._page = page
-        self._items = ControlCache[Item](self)
+        self._items = ControlCache[Item | None](self)
 
     @property
     def generation(self) -> int:
@@ -95,8 +99,10 @@ class ControlStoreProxy:
 
     async def get(self, key: str) -> Item | None:
         items = self._items.entries()
-        item = items.get(key)
-        if item is None and (item := await GET.call(self._main, key)) is not None:
+        if key in items:
+            return items[key]
+        item = await GET.call(self._main, key)
+        if item is not None or len(key) <= self._miss_key_max:
             items[key] = item
         return item
 

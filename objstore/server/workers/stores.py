@@ -56,7 +56,7 @@ async def open_worker_stores(
         catalog = await _open_replicated(process.stack, context)
     else:
         catalog = _open_single(process.stack, assignment.settings.storage.dirs[0], context)
-    control = ControlStoreProxy(context.main, context.page)
+    control = ControlStoreProxy(context.main, context.page, caches_misses=True)
     return WorkerStores(
         settings=assignment.settings,
         control=control,

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from objstore.cluster.control import proxy_store
 from objstore.cluster.control.proxy_store import (
     STATE_WORD,
@@ -71,3 +73,18 @@ def test_listing_larger_than_one_response_is_complete(tmp_path, monkeypatch):
         ]
 
     run(tmp_path, scenario)
+
+
+@pytest.mark.parametrize(("caches_misses", "calls"), [(True, 1), (False, 3)])
+def test_cached_miss_ends_when_the_item_is_created(tmp_path, caches_misses, calls):
+    async def scenario():
+        page = {}
+        async with SqliteControlStore.open(tmp_path / "control.sqlite") as store:
+            main = RouterClient(router_with(register_control_store, page, store))
+            proxy = ControlStoreProxy(main, page, caches_misses=caches_misses)
+            assert [await proxy.get("a") for _ in range(3)] == [None] * 3
+            assert len(main.transports) == calls
+            await store.put("a", b"1")
+            assert (await proxy.get("a")).value == b"1"
+
+    asyncio.run(scenario())
