@@ -95,12 +95,12 @@ class DetectorSettings:
     """The weight of the newest sample in the moving averages."""
 
     def __post_init__(self) -> None:
-        check(0 < self.heartbeat_ms < self.suspect_ms, "suspicion needs a missed heartbeat")
-        check(self.suspect_ms < self.down_ms, "a peer is suspected before it is given up")
-        check(self.down_ms * self.stretch_max < self.out_ms, "a peer is down before it is out")
-        check(self.stretch_max >= 1, "patience is stretched, not shortened")
-        check(0 < self.phi_suspect <= self.phi_down, "the level of down is the higher one")
-        check(0 < self.weight < 1, "a weight lies between 0 and 1")
+        check(0 < self.heartbeat_ms < self.suspect_ms, "suspect_ms must exceed heartbeat_ms")
+        check(self.suspect_ms < self.down_ms, "down_ms must exceed suspect_ms")
+        check(self.down_ms * self.stretch_max < self.out_ms, "out_ms must exceed down_ms")
+        check(self.stretch_max >= 1, "stretch_max must be at least 1")
+        check(0 < self.phi_suspect <= self.phi_down, "phi_down must not be below phi_suspect")
+        check(0 < self.weight < 1, "weight must be between 0 and 1")
 
 
 @dataclass(frozen=True, slots=True)

@@ -113,7 +113,7 @@ async def publish_ring(
         ring = await decide(newest)
         if ring is None:
             return rings
-        check(newest is None or ring.version == newest.version + 1, "a ring leaves out a version")
+        check(newest is None or ring.version == newest.version + 1, "a ring skips a version")
         require_valid(prefix, newest, ring)
         key = ring_key(prefix, ring.version)
         if await control.put(key, ring.encode(), expected_revision=0) is not None:

@@ -25,7 +25,7 @@ _MISSING: Final = (
 _LAUNCHER: Final = (
     "import ctypes, os, sys\n"
     f"ctypes.CDLL(None).prctl(1, {int(signal.SIGTERM)})\n"
-    "os.getppid() == int(sys.argv[1]) or sys.exit('who started this is gone')\n"
+    "os.getppid() == int(sys.argv[1]) or sys.exit('the parent process has exited')\n"
     "os.execv(sys.argv[2], sys.argv[2:])\n"
 )
 """A launcher that sets `PR_SET_PDEATHSIG` and executes etcd, so that the kernel stops etcd if the node is killed."""
