@@ -19,7 +19,7 @@ from hypothesis import HealthCheck, settings
 
 from objstore.drives import monitor as drive_monitor
 from objstore.metadata.replicas import host as replica_host
-from objstore.metadata.replicas import read_lane
+from objstore.metadata.replicas import read_thread
 from objstore.testing import S3Server
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.machines.etcd_members import EtcdMembers
@@ -94,7 +94,7 @@ def etcd_members(etcd_program, tmp_path_factory):
 @pytest.fixture
 def etcd_settings(etcd, request):
     """Give settings for the shared server with a key prefix that no other test has."""
-    from objstore.cluster.etcd.members import EtcdSettings
+    from objstore.cluster.etcd.server_pool import EtcdSettings
 
     return EtcdSettings(endpoints=(etcd.url,), key_prefix=f"{request.node.nodeid}/")
 
@@ -122,7 +122,7 @@ def _no_stall_detection():
     Server processes that tests start keep the product's limits.
     """
     with pytest.MonkeyPatch.context() as patch:
-        for module in (replica_host, read_lane, drive_monitor):
+        for module in (replica_host, read_thread, drive_monitor):
             patch.setattr(module, "STALLED_S", 600.0)
         yield
 

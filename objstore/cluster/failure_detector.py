@@ -25,7 +25,7 @@ Guarantees
     * A silent peer is SUSPECT within `suspect_ms * stretch_max`, DOWN within `down_ms * stretch_max`, and OUT after `out_ms`,
       except during a grace period.
     * Without a heartbeat, a state only gets worse and phi only grows.
-    * No state gets worse during a grace period. One lasts `doubt_ms` and starts when the detector learns that its event loop
+    * No state gets worse during a grace period. One lasts `grace_ms` and starts when the detector learns that its event loop
       lagged, or is called after its own deadline. It gives the node time to read what peers sent meanwhile.
     * Intervals observed during a grace period, and those that end a DOWN state, do not update the estimates.
 
@@ -90,7 +90,7 @@ class DetectorSettings:
     """A peer that refuses connections for this long is DOWN, because its process has exited."""
     lag_max_ms: int = 500
     """If the local event loop lags by more than this, its observations are unreliable and a grace period starts."""
-    doubt_ms: int = 1_000
+    grace_ms: int = 1_000
     weight: float = 0.1
     """The weight of the newest sample in the moving averages."""
 
@@ -188,7 +188,7 @@ class FailureDetector:
         if known is None:
             return ()
         silence_ms = self._now - known.last_seen_at
-        if known.health < Health.DOWN and not self.is_doubting(self._now):
+        if known.health < Health.DOWN and not self.is_in_grace_period(self._now):
             known.interval.learn(silence_ms, self._settings.weight)
             if rtt_ms is not None:
                 self._learn_round_trip(known, rtt_ms)
@@ -213,7 +213,7 @@ class FailureDetector:
         """Record the scheduling lag of the local event loop. A long lag starts a grace period."""
         self._advance(now)
         if lag_ms > self._settings.lag_max_ms:
-            self._grace_until = Instant(self._now + self._settings.doubt_ms)
+            self._grace_until = Instant(self._now + self._settings.grace_ms)
 
     # --- time
 
@@ -248,7 +248,7 @@ class FailureDetector:
         silence_ms = max(now, self._now) - known.last_seen_at
         return _phi((silence_ms - known.interval.mean - known.slack_ms) / deviation_ms)
 
-    def is_doubting(self, now: Instant) -> bool:
+    def is_in_grace_period(self, now: Instant) -> bool:
         """Return whether downgrades are suspended because the local event loop lagged."""
         return max(now, self._now) < self._grace_until
 

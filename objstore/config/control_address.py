@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from objstore.cluster.etcd.members import EtcdSettings, EtcdTls, parse_endpoint
+from objstore.cluster.etcd.server_pool import EtcdSettings, EtcdTls, parse_endpoint
 
 __all__ = ["KEY_PREFIX", "OWN_ETCD", "WATCH_PROBE_S", "parse_control"]
 

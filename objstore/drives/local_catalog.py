@@ -19,9 +19,9 @@ from objstore.consensus import Membership, ReplicaId
 from objstore.drives.directories import DataDirectory
 from objstore.drives.replica_stores import ReplicaStores
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
+from objstore.metadata.replicas.discard_check import can_do_without
 from objstore.metadata.replicas.local_coordinator import LocalCoordinator
 from objstore.metadata.replicas.store import ReplicaStore
-from objstore.metadata.replicas.survey import can_do_without
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId, NodeId, PartitionId
@@ -122,7 +122,7 @@ class NodeReplicas(ReplicaStores):
                 initial[partition] = Membership((ReplicaId(data_dir.drive_id),))
         for drive, store in stores.items():
             local = {p: m for p, m in initial.items() if m.is_voter(ReplicaId(drive))}
-            await store.found(local)
+            await store.bootstrap(local)
         await self._control.put(_BOOTSTRAPPED, b"1")
 
 

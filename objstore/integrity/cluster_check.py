@@ -24,7 +24,7 @@ from objstore.integrity.remedies import version_name
 from objstore.integrity.scrub.findings import SUPERSEDED, Finding, Findings, history_of
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.nodes.requests import position_bytes, position_of
-from objstore.metadata.replicas.comparison import ReplicaReading, judge, read_replicas
+from objstore.metadata.replicas.comparison import ReplicaReading, compare_replicas, read_replicas
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.metadata.sqlite.superseded import DamageHistory
@@ -183,7 +183,7 @@ class ClusterCheck:
             for drive, reading in told.items()
         }
         homes = {partition: frozenset(ring.homes(partition))}
-        for _, agreement, text in judge(homes, readings):
+        for _, agreement, text in compare_replicas(homes, readings):
             return agreement.value, self._as_people_say(text)
         return "", ""
 

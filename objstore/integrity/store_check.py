@@ -28,7 +28,12 @@ from objstore.integrity.store_reader import (
     read_layout,
     why_no_layout,
 )
-from objstore.metadata.replicas.comparison import Agreement, ReplicaReading, judge, read_replicas
+from objstore.metadata.replicas.comparison import (
+    Agreement,
+    ReplicaReading,
+    compare_replicas,
+    read_replicas,
+)
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.errors import DriveUnavailable, ObjstoreError
@@ -146,7 +151,7 @@ def check_store(directories: Sequence[Path]) -> StoreCheck:
     present = [checked.directory for checked, _ in by_slot.values()]
     result.key_problems = inspect_store_key(layout.control_file, present).problems
     result.directories += _not_named(layout, directories, by_slot.keys())
-    for partition, agreement, text in judge(_homes(layout.metadata, readings), readings):
+    for partition, agreement, text in compare_replicas(_homes(layout.metadata, readings), readings):
         result.partitions[agreement] += 1
         if agreement is not Agreement.SAME:
             result.findings.append(f"partition {partition}: {agreement.value} ({text})")

@@ -224,7 +224,7 @@ class ClusterRecovery:
     async def _assign_leaders(self, restarts: Mapping[PartitionId, Restart]) -> None:
         assignments = LeaderAssignments(self._control)
         await assignments.load()
-        await assignments.name(
+        await assignments.assign(
             {partition: each.replica for partition, each in restarts.items()},
             above={partition: each.epoch for partition, each in restarts.items()},
         )

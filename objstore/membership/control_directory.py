@@ -158,7 +158,7 @@ class ControlDirectory:
         try:
             await asyncio.to_thread(prepare)
         finally:
-            self.control.doubt()
+            self.control.reconnect()
             self._following.begin()
             asyncio.get_running_loop().call_later(wait_s, self.join)
 

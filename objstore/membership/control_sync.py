@@ -203,7 +203,7 @@ class PeerSync:
         mirror, position = self._mirror, Position.of(peer.control_position)
         if mirror.position.revision and position.recoveries > mirror.position.recoveries:
             mirror.on_wrong_etcd()
-            mirror.doubt()
+            mirror.reconnect()
             return False
         cursor = mirror.cursor()
         try:
@@ -233,7 +233,7 @@ class PeerSync:
                 continue
             with suppress(Unavailable):  # The repairer has logged it.
                 if await self._repairer.repair(self._mirror.snapshot()):
-                    self._mirror.doubt()
+                    self._mirror.reconnect()
             await asyncio.sleep(_RETRY_S)
 
     # --- forwarding

@@ -15,9 +15,9 @@ import structlog
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import ReplicaId
 from objstore.jobs.rebuild import mark_for_rebuild
+from objstore.metadata.replicas.discard_check import read_progress
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.log import LogEnd
-from objstore.metadata.replicas.survey import standings
 from objstore.model.names import DriveId, PartitionId
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
@@ -38,7 +38,7 @@ def register_acknowledged(router: Router, host: ReplicaHost) -> None:
         found: _Acknowledged = {}
         for replica in replicas:
             led = [each for each in host.voted_by(replica) if host.is_serving(each)]
-            progress = await standings(host, led) or {}
+            progress = await read_progress(host, led) or {}
             found[replica] = {p: each.durable.get(replica, 0) for p, each in progress.items()}
         return found
 

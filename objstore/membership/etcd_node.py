@@ -13,23 +13,23 @@ from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.initial_members import (
+    MemberReport,
     MemberState,
     NodeAddress,
-    Part,
     first_members,
-    founding_list,
+    initial_cluster_option,
     members_count,
     missing_members,
-    seats_for,
+    target_size_for,
 )
-from objstore.cluster.etcd.local_member import LocalMember, MemberProof
+from objstore.cluster.etcd.local_member import LocalMember, MemberCredentials
 from objstore.cluster.etcd.member_files import MemberFiles
-from objstore.cluster.etcd.members import EtcdSettings
 from objstore.cluster.etcd.membership import member_nodes
 from objstore.cluster.etcd.program import EtcdProgram, find_program
+from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.cluster.live_sequence import LiveSequence
 from objstore.cluster.nodes import REMOVED
-from objstore.cluster.peers.credentials import files_for, program_caller
+from objstore.cluster.peers.credentials import etcd_client_context, etcd_pem_files
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.roster import Roster
 from objstore.config.cluster_secret import read_secret_file
@@ -49,7 +49,7 @@ from objstore.rpc.method import Method
 
 __all__ = ["EtcdNode", "needed_program"]
 
-PART: Final = Method[None, Part]("etcd.part", 2.0)
+PART: Final = Method[None, MemberReport]("etcd.part", 2.0)
 """Returns the state of a node's etcd member."""
 _CHECK_S: Final = 2.0
 
@@ -88,7 +88,7 @@ class EtcdNode:
         self._peers = peers
         self._folder = folder
         self._had_part = had_part
-        self._calling = program_caller(self._secrets)
+        self._calling = etcd_client_context(self._secrets)
         self._member: LocalMember | None = None
         self.control: EtcdMirror | None = None
         self.home: ControlDirectory | None = None
@@ -164,36 +164,36 @@ class EtcdNode:
 
     async def run_member(self, program: EtcdProgram) -> None:
         """Run the member of this node until cancelled."""
-        files = files_for(self._secrets, [self._local.host, "127.0.0.1"])
+        files = etcd_pem_files(self._secrets, [self._local.host, "127.0.0.1"])
         self._member = LocalMember(
             self._folder / "etcd",
             self._nodes,
             self._local,
             program=program,
-            proof=MemberProof(*files, self._calling),
+            proof=MemberCredentials(*files, self._calling),
             knowledge=self,
         )
         await self._member.run(self._remote_part)
 
-    async def _remote_part(self, node: NodeAddress) -> Part:
+    async def _remote_part(self, node: NodeAddress) -> MemberReport:
         for peer in self._peers.others:
             if peer.address == str(node):
                 return await PART.call(peer, None)
         raise Unavailable("not a peer", peer=str(node))
 
-    async def _respond(self, _request: None) -> Part:
+    async def _respond(self, _request: None) -> MemberReport:
         if self.control is None:
             raise Unavailable("this node has not opened its control store yet")
         return await self._part()
 
-    async def _part(self) -> Part:
+    async def _part(self) -> MemberReport:
         standing = MemberState.MEMBER if self.has_cluster() else MemberState.BLANK
         is_serving = False
         if self._member is not None:
             standing, is_serving = self._member.part.standing, self._member.part.is_serving
-        return Part(
+        return MemberReport(
             standing,
-            founding_list(self._nodes),
+            initial_cluster_option(self._nodes),
             await self.recoveries(),
             is_serving,
             has_program=self._member is not None,
@@ -211,12 +211,12 @@ class EtcdNode:
             members = first_members(self._nodes)
         return tuple(map(str, missing_members(self._nodes, members, serving)))
 
-    async def _parts(self, nodes: Sequence[NodeAddress]) -> dict[NodeAddress, Part]:
+    async def _parts(self, nodes: Sequence[NodeAddress]) -> dict[NodeAddress, MemberReport]:
         """Return the reports of the nodes that respond."""
         parts = await asyncio.gather(*map(self._part_of, nodes))
         return {node: part for node, part in zip(nodes, parts, strict=True) if part is not None}
 
-    async def _part_of(self, node: NodeAddress) -> Part | None:
+    async def _part_of(self, node: NodeAddress) -> MemberReport | None:
         try:
             return await (self._part() if node == self._local else self._remote_part(node))
         except Unavailable:
@@ -224,7 +224,7 @@ class EtcdNode:
 
     # --- what its etcd has to know
 
-    async def seats(self) -> int:
+    async def target_size(self) -> int:
         roster = self._peers.roster
         if not roster.knows_cluster:
             initial = first_members(self._nodes)
@@ -240,11 +240,11 @@ class EtcdNode:
             for record in roster.records
             if is_eligible and record.address and record.has_drives and record.out != REMOVED
         ]
-        if not seats_for(self._local, members, nodes):
+        if not target_size_for(self._local, members, nodes):
             return 0
         parts = await self._parts(nodes)
         candidates = [node for node, part in parts.items() if part.has_program]
-        return seats_for(self._local, members, candidates)
+        return target_size_for(self._local, members, candidates)
 
     def has_cluster(self) -> bool:
         is_mirrored = self.control is not None and bool(self.control.cluster)

@@ -11,7 +11,7 @@ from typing import Final
 import structlog
 
 from objstore import __version__
-from objstore.cluster.peers.bulk_stream import TakeBuffer
+from objstore.cluster.peers.bulk_stream import Allocator
 from objstore.cluster.peers.credentials import credentials_of
 from objstore.cluster.peers.handshake import Handshake
 from objstore.cluster.peers.local_node import DIFFERENT_SECRETS, LocalNode
@@ -105,7 +105,7 @@ def asked_by_worker(
     return Peers(_local_node(cluster, secrets, "", clock, ()), [], take=_buffers(), roster=roster)
 
 
-def _buffers() -> TakeBuffer:
+def _buffers() -> Allocator:
     """Return the allocator of receive buffers for shards. They are aligned, so a drive writes them without a copy."""
     return AlignedBuffers(arena_bytes=_BUFFERS_KEPT_BYTES_MAX).take
 

@@ -190,7 +190,7 @@ class LocalEtcd(Protocol):
         """Begin with nothing; what is there stays for somebody to look at."""
         ...
 
-    def found_alone(self, recoveries: int) -> None:
+    def bootstrap_alone(self, recoveries: int) -> None:
         """Let it be the only member of a new cluster of etcd, which others join."""
         ...
 
@@ -388,7 +388,7 @@ class Recovery:
         """Begin an etcd on this node, and return when it serves."""
         if self._local_etcd is not None:
             local_etcd = self._local_etcd
-            await self._home.begin_anew(lambda: local_etcd.found_alone(recoveries))
+            await self._home.begin_anew(lambda: local_etcd.bootstrap_alone(recoveries))
         self._source.forget_servers()
         async with asyncio.timeout(_FOUNDING_S):
             while not await self._serves():  # noqa: ASYNC110 - nobody tells

@@ -14,9 +14,9 @@ from objstore.cluster.control.store import Change, ControlStore
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.initial_members import NodeAddress
-from objstore.cluster.etcd.members import EtcdSettings
 from objstore.cluster.etcd.membership import list_members, member_nodes, remove_member
 from objstore.cluster.etcd.messages import RangeReply
+from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.cluster.nodes import NODES, REMOVED, decode_node
 from objstore.config.addresses import parse_address
 from objstore.model.errors import InvalidArgument, Unavailable

@@ -15,10 +15,10 @@ from typing import Final, NamedTuple
 
 from objstore.cluster.peers.dial import Dialed, dial
 from objstore.cluster.peers.handshake import Handshake, objection
-from objstore.cluster.peers.local_node import NodeRefused
+from objstore.cluster.peers.local_node import HandshakeRejected
 from objstore.cluster.peers.peer import explain
 from objstore.cluster.peers.peers import DISCOVER, Peers
-from objstore.cluster.peers.roster import Report, Survey
+from objstore.cluster.peers.roster import DiscoveryReport, DiscoveryRound
 from objstore.config.addresses import Address, parse_address
 from objstore.membership.bootstrap import KNOWN
 from objstore.model.errors import ObjstoreError, Unavailable
@@ -31,7 +31,7 @@ _TIMEOUT_S: Final = 3.0
 
 class _Response(NamedTuple):
     handshake: Handshake
-    report: Report
+    report: DiscoveryReport
 
 
 class Seeds:
@@ -76,7 +76,7 @@ class Seeds:
             if self._is_self(response.handshake) or not objection(own, response.handshake)
         }
         waiting = peers.roster.learn(
-            Survey(reports, dict(sorted(failures.items()))),
+            DiscoveryRound(reports, dict(sorted(failures.items()))),
             is_isolated=not any(peer.is_connected for peer in peers.others),
         )
         peers.surveyed = {each.node_id: each.address for each in others}
@@ -106,7 +106,7 @@ class Seeds:
         async def call(endpoint: str) -> None:
             try:
                 responses[endpoint] = self._cached(endpoint) or await self._call(endpoint)
-            except NodeRefused as refusal:
+            except HandshakeRejected as refusal:
                 errors[endpoint] = "it rejects this node"
                 refusals.append(str(refusal))
             except (OSError, ObjstoreError) as error:
@@ -140,7 +140,7 @@ class Seeds:
             return _Response(dialed.handshake, await _report_of(dialed))
 
 
-async def _report_of(dialed: Dialed) -> Report:
+async def _report_of(dialed: Dialed) -> DiscoveryReport:
     try:
         return await DISCOVER.call(dialed.connection, None)
     except Unavailable as error:
@@ -149,8 +149,8 @@ async def _report_of(dialed: Dialed) -> Report:
     # An older node. Its `--join` lists all nodes.
     with suppress(Unavailable):
         if await KNOWN.call(dialed.connection, None):
-            return Report(members=dialed.handshake.nodes)
-    return Report(founders=dialed.handshake.nodes)
+            return DiscoveryReport(members=dialed.handshake.nodes)
+    return DiscoveryReport(founders=dialed.handshake.nodes)
 
 
 async def _resolve(seed: Address) -> Mapping[str, int]:

@@ -50,7 +50,7 @@ def _interrupted_bootstrap(folder: Path, address: str) -> Sequence[str]:
     """Return the founders with which this node began to bootstrap etcd. It must not agree to any others."""
     files = MemberFiles(folder / "etcd", node_address(address))
     with suppress(OSError):
-        members = files.founding_options()[0].partition("=")[2]
+        members = files.bootstrap_options()[0].partition("=")[2]
         return [member.partition("=")[0] for member in members.split(",") if member]
     return ()
 

@@ -9,7 +9,7 @@ from contextlib import aclosing
 import pytest
 
 from objstore.cluster.control.store import Precondition, Stamp
-from objstore.cluster.etcd.members import EtcdSettings
+from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.model.errors import HistoryForgotten
 

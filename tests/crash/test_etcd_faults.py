@@ -12,8 +12,8 @@ import pytest
 from objstore.cluster.control.store import Precondition
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.members import EtcdSettings, EtcdTls
 from objstore.cluster.etcd.messages import DeleteReply
+from objstore.cluster.etcd.server_pool import EtcdSettings, EtcdTls
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.model.errors import ControlStoreUnfit, HistoryForgotten, Unavailable
 from objstore.testing.ports import free_port
@@ -29,7 +29,7 @@ BRISK = EtcdSettings(
     attempt_s=0.5,
     call_s=2.0,
     watch_probe_s=0.3,
-    watch_patience_s=30.0,
+    watch_retry_s=30.0,
 )
 
 
@@ -182,7 +182,7 @@ def test_a_watch_ends_when_patience_ends_and_can_be_taken_up(server):
     """Every retry has an end; the revision of the last change is all that the next watch needs."""
 
     async def scenario():
-        async with opened(server, watch_patience_s=0.3) as store:
+        async with opened(server, watch_retry_s=0.3) as store:
             first = await store.put("w/a", b"1")
             changes = store.watch("w/", after_revision=first - 1)
             assert (await anext(changes)).revision == first
@@ -281,7 +281,7 @@ def test_what_is_known_keeps_working_while_the_server_is_stopped(server):
     """The data plane looks into its view and never waits for the store; changes wait for it (T14, T16)."""
 
     async def scenario():
-        async with opened(server, watch_patience_s=0.5) as store, asyncio.TaskGroup() as group:
+        async with opened(server, watch_retry_s=0.5) as store, asyncio.TaskGroup() as group:
             first = await store.put("w/leader", b"r1", expected_revision=0)
             told = asyncio.Queue()
             view = ControlView(store, "w/", jitter=random.Random(1), on_change=told.put_nowait)
@@ -311,7 +311,7 @@ def test_a_lost_member_is_passed_over_and_a_lost_majority_is_told(etcd_program, 
     """Reads, writes and watches go to another member; a member without a majority must not keep a watch quiet."""
 
     async def scenario(servers):
-        async with opened(*servers, attempt_s=1.5, call_s=8.0, watch_patience_s=1.0) as store:
+        async with opened(*servers, attempt_s=1.5, call_s=8.0, watch_retry_s=1.0) as store:
             await until_served(store)
             first = await store.put("w/a", b"1")
             changes = store.watch("w/", after_revision=first - 1)

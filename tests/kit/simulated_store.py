@@ -73,11 +73,11 @@ class SimulatedStore:
         for event in posted:
             if isinstance(event, events.Lead):
                 self._lead(event.partition, event.epoch)
-            elif isinstance(event, events.Told):
+            elif isinstance(event, events.LeaderChanged):
                 self._step_down(event.partition, event.epoch)
-            elif isinstance(event, events.Align) and event.partition in self._serving:
+            elif isinstance(event, events.Reconcile) and event.partition in self._serving:
                 self._align(event)
-            elif isinstance(event, events.HandOver) and event.partition in self._serving:
+            elif isinstance(event, events.TransferLeadership) and event.partition in self._serving:
                 self._hand_over(event)
         for partition in sorted(self._unsettled):
             if self._has_opened(partition) or self._take_over(partition):
@@ -131,7 +131,7 @@ class SimulatedStore:
     def _lead(self, partition: PartitionId, epoch: Epoch) -> None:
         log = self.disk.get(partition, Log())
         if epoch <= log.promised or self.replica not in log.membership.voters:
-            self._report(self, [events.NotLed(partition, epoch, Epoch(log.promised))])
+            self._report(self, [events.CannotLead(partition, epoch, Epoch(log.promised))])
             return
         self.disk[partition] = replace(log, promised=epoch)
         self._leading[partition] = epoch
@@ -186,7 +186,7 @@ class SimulatedStore:
                 self._serving.add(partition)
                 self._report(self, [events.Serving(partition, epoch, log.membership)])
 
-    def _align(self, event: events.Align) -> None:
+    def _align(self, event: events.Reconcile) -> None:
         partition, log = event.partition, self.disk[event.partition]
         change = next_change(
             log.membership,
@@ -197,13 +197,13 @@ class SimulatedStore:
         may_change = self._committed[partition].membership == log.membership
         if change and may_change and keeps_quorum(log.membership, change, event.offline):
             self._append(partition, change.applied_to(log.membership) or log.membership)
-        self._report(self, [events.Aligned(partition, self.disk[partition].membership)])
+        self._report(self, [events.Reconciled(partition, self.disk[partition].membership)])
 
-    def _hand_over(self, event: events.HandOver) -> None:
+    def _hand_over(self, event: events.TransferLeadership) -> None:
         partition = event.partition
         if self._has_caught_up(partition, event.target):
             self.transfers.add(partition)
-            ready = events.HandOverReady(partition, self._leading[partition], event.target)
+            ready = events.TransferReady(partition, self._leading[partition], event.target)
             self._report(self, [ready])
 
     def rejoined(self) -> None:

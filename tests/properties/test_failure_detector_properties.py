@@ -135,14 +135,14 @@ def test_in_doubt_nobody_is_accused_whatever_happens(events):
             late_ms = amount
             detector.loop_lag(now, amount)
         if late_ms > SETTINGS.lag_max_ms:
-            doubt_until = now + SETTINGS.doubt_ms
+            doubt_until = now + SETTINGS.grace_ms
         if kind == "heartbeat":
             detector.heartbeat(peer, now, float(amount))
         elif kind == "refused":
             detector.connection_refused(peer, now)
         elif kind in {"timer", "deadline"}:
             detector.handle_timer(now)
-        assert detector.is_doubting(now) == (now < doubt_until)
+        assert detector.is_in_grace_period(now) == (now < doubt_until)
         worse = [name for name, health in before.items() if detector.health(name) > health]
         assert not worse or (now >= doubt_until and kind in {"timer", "deadline"})
 

@@ -37,7 +37,7 @@ DEPLOYMENTS = {
     "cluster": ({"nodes": 3}, ()),
 }
 """Arguments of `MixedCluster` and options of `serve`."""
-LOG_METHODS = frozenset({"debug", "info", "warning", "error", "exception", "critical", "_tell"})
+LOG_METHODS = frozenset({"debug", "info", "warning", "error", "exception", "critical", "_warn"})
 ADMIN_READS = (
     *("activity", "buckets", "cluster", "metrics", "shares"),
     *("explain?bucket=box&key=large", "search?bucket=box"),

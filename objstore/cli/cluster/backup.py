@@ -11,8 +11,8 @@ import apsw
 import msgspec
 
 from objstore.cli.cluster.connection import Given, dial_node
-from objstore.cluster.control.copy import ControlCopy
 from objstore.cluster.control.reader import ControlReader
+from objstore.cluster.control.replica import ControlReplica
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import CLUSTER_KEY, Item
 from objstore.drives.control_mirror import FOLDER
@@ -106,9 +106,9 @@ def _check_replaceable(path: Path, saved: SavedControl) -> None:
 
 
 async def _write(path: Path, items: Mapping[str, Item], revision: int) -> None:
-    copy = ControlCopy(str(path.parent), path)
+    copy = ControlReplica(str(path.parent), path)
     try:
-        await copy.take_over(items, revision)
+        await copy.install_snapshot(items, revision)
     finally:
         copy.close()
 

@@ -13,7 +13,7 @@ from objstore.clock import SystemClock
 from objstore.cluster.peers.credentials import credentials_of
 from objstore.cluster.peers.dial import dial
 from objstore.cluster.peers.handshake import Handshake
-from objstore.cluster.peers.local_node import LocalNode, NodeRefused
+from objstore.cluster.peers.local_node import HandshakeRejected, LocalNode
 from objstore.config.cluster_secret import read_secret_file
 from objstore.config.nodes import own_node
 from objstore.config.settings import ClusterSettings
@@ -64,7 +64,7 @@ def dial_node(
         )
     try:
         return asyncio.run(_run_session(cluster, cluster.cluster_secret_file, session))
-    except (OSError, ValueError, ObjstoreError, NodeRefused) as error:
+    except (OSError, ValueError, ObjstoreError, HandshakeRejected) as error:
         raise NodeUnavailable(
             f"{cluster.peer_address} does not respond: {str(error) or 'the connection timed out'}",
             next_step=_OTHER_NODE + ", or start this one",

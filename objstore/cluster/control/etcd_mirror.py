@@ -26,7 +26,6 @@ import apsw
 import structlog
 
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY, RESTORED_KEY
-from objstore.cluster.control.copy import ControlCopy
 from objstore.cluster.control.lineage import (
     REPAIRS,
     SESSIONS,
@@ -41,6 +40,7 @@ from objstore.cluster.control.lineage import (
 from objstore.cluster.control.mirror_messages import Cursor, EtcdCall, Link, Position, Update
 from objstore.cluster.control.problems import BEHIND, ROLLED_BACK, explained, public_error
 from objstore.cluster.control.reader import WATCH_ROWS_MAX, ControlReader
+from objstore.cluster.control.replica import ControlReplica
 from objstore.cluster.control.store import (
     CLUSTER_KEY,
     STATE_BEHIND,
@@ -129,7 +129,7 @@ class EtcdMirror:
         self._source = source
         self._jitter = jitter
         self._on_fatal = on_fatal
-        self._copy = ControlCopy(str(path.parent), path)
+        self._replica = ControlReplica(str(path.parent), path)
         self._reader = ControlReader(path)
         self._writing = asyncio.Lock()
         self._applied = 0
@@ -164,7 +164,7 @@ class EtcdMirror:
 
     async def __aexit__(self, *_exception: object) -> None:
         self._reader.close()
-        self._copy.close()
+        self._replica.close()
 
     @property
     def is_blank(self) -> bool:
@@ -218,22 +218,22 @@ class EtcdMirror:
         """
         async with self._writing:
             self._set_state(_CHANGING)
-            copy = await asyncio.to_thread(ControlCopy, str(path.parent), path)
+            replica = await asyncio.to_thread(ControlReplica, str(path.parent), path)
             try:
                 try:
                     known = self.snapshot()
                 except (apsw.Error, CorruptRecord):
                     known = Snapshot.of(*await self._source.snapshot())
-                await copy.take_over(known.items, known.revision)
+                await replica.install_snapshot(known.items, known.revision)
                 reader = ControlReader(path)
             except BaseException:
-                copy.close()
+                replica.close()
                 raise
             self._reader.close()
-            self._copy.close()
-            self._copy, self._reader = copy, reader
+            self._replica.close()
+            self._replica, self._reader = replica, reader
 
-    def doubt(self) -> None:
+    def reconnect(self) -> None:
         """Reconnect to etcd now, and check its lineage again."""
         self._detach()
         self._retry_now.set()
@@ -318,7 +318,7 @@ class EtcdMirror:
                 return None
             await self._until(lambda: self._applied >= revision)
         except HistoryForgotten as error:
-            self.doubt()
+            self.reconnect()
             raise public_error(ROLLED_BACK) from error
         except Unavailable as error:
             public = explained(error)
@@ -397,7 +397,7 @@ class EtcdMirror:
 
     def cursor(self) -> Cursor:
         """Return the cursor to pass to a peer's `updates_after`. After a failed write, the cursor requests a full snapshot."""
-        if self._copy.failure is not None:
+        if self._replica.failure is not None:
             return Cursor()
         return Cursor(tuple(self.position), newest_write(self._sessions()))
 
@@ -431,7 +431,7 @@ class EtcdMirror:
     async def apply(self, cursor: Cursor, update: Update) -> Snapshot | None:
         """Apply a peer's update. If the two mirrors have diverged, apply nothing and return the peer's snapshot."""
         async with self._writing:
-            if self._copy.failure is not None and not self._copy.is_full:
+            if self._replica.failure is not None and not self._replica.is_full:
                 raise Unavailable("the mirror's drive has failed")
             if update.items is None:
                 if Position.of(cursor.position).generation != self._position.generation:
@@ -562,19 +562,19 @@ class EtcdMirror:
 
     def _is_fatal(self, error: Unavailable) -> bool:
         """Return whether an error must stop the node. A full drive does not: the next connection rewrites the whole mirror."""
-        has_failed = self._copy.failure is not None and not self._copy.is_full
+        has_failed = self._replica.failure is not None and not self._replica.is_full
         return has_failed or isinstance(error, OtherCluster)
 
     # --- writing the file, with the lock held
 
     async def _append(self, changes: Sequence[Change]) -> None:
         self._set_state(_CHANGING)
-        await self._copy.append(*changes)
+        await self._replica.append(*changes)
         self._advance(changes[-1].revision)
 
     async def _replace(self, known: Snapshot, found: Snapshot) -> None:
         self._set_state(_CHANGING)
-        await self._copy.take_over(found.items, found.revision)
+        await self._replica.install_snapshot(found.items, found.revision)
         self._reloads += known.items != found.items
         self._advance(found.revision)
 

@@ -17,7 +17,7 @@ from objstore.sqlite.file import open_reader
 
 __all__ = [
     "CACHE_KIB",
-    "TAKEN_OVER_KEY",
+    "SNAPSHOT_KEY",
     "WATCH_ROWS_MAX",
     "ControlReader",
     "digest_of",
@@ -30,7 +30,7 @@ WATCH_ROWS_MAX: Final = 1_000
 _KEY_END: Final = "\x7f"
 """Sorts after every key, because keys are printable ASCII."""
 
-TAKEN_OVER_KEY: Final = ""
+SNAPSHOT_KEY: Final = ""
 """The key of a marker row that starts the history when the file was initialized from a snapshot at that revision."""
 
 
@@ -68,7 +68,7 @@ class ControlReader:
         first: Any = self._connection.execute(
             "SELECT revision, key FROM changes ORDER BY revision LIMIT 1"
         ).fetchone()
-        if first is not None and after_revision + (first[1] != TAKEN_OVER_KEY) < first[0]:
+        if first is not None and after_revision + (first[1] != SNAPSHOT_KEY) < first[0]:
             raise HistoryForgotten(revision=after_revision)
         rows: Iterable[Any] = self._connection.execute(
             "SELECT revision, key, value, digest FROM changes "

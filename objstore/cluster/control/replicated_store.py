@@ -26,7 +26,7 @@ from typing import Final, Self
 import apsw
 import msgspec
 
-from objstore.cluster.control.copy import MEMBERS_KEY, TERM_KEY, ControlCopy, ControlState
+from objstore.cluster.control.replica import MEMBERS_KEY, TERM_KEY, ControlReplica, ControlState
 from objstore.cluster.control.store import Change, Item, check_value
 from objstore.model.errors import (
     DriveUnavailable,
@@ -36,10 +36,10 @@ from objstore.model.errors import (
     StorageFull,
 )
 
-__all__ = ["COPIES_MAX", "ReplicatedControlStore"]
+__all__ = ["REPLICAS_MAX", "ReplicatedControlStore"]
 
-COPIES_MAX: Final = 5
-COPIES_MIN: Final = 3
+REPLICAS_MAX: Final = 5
+REPLICAS_MIN: Final = 3
 """Once the store has had this many members, it never has fewer."""
 _INTERNAL: Final = "control/"
 
@@ -51,7 +51,7 @@ class ReplicatedControlStore:
         """`paths` has the replica file of each drive, by drive name. An odd number of them become members."""
         self._paths = dict(paths)
         self._on_fatal = on_fatal
-        self._copies: dict[str, ControlCopy] = {}
+        self._replicas: dict[str, ControlReplica] = {}
         self._groups: list[tuple[str, ...]] = []
         """A write needs a majority in each group: the members, and during a membership change also the new members."""
         self._state = ControlState({}, [])
@@ -89,7 +89,7 @@ class ReplicatedControlStore:
     @property
     def has_majority(self) -> bool:
         """Whether enough replicas are in service to commit a write."""
-        return self._is_quorum({*filter(self._is_in_service, self._copies)})
+        return self._is_quorum({*filter(self._is_in_service, self._replicas)})
 
     def publish_to(self, publish: Callable[[int], None]) -> None:
         """Call `publish` with the current revision, and with each new one before its write is acknowledged."""
@@ -148,8 +148,8 @@ class ReplicatedControlStore:
 
     def was_full(self, name: str) -> bool:
         """Return whether `adopt` should be retried for a replica, because its drive was full or its file is not open."""
-        copy = self._copies.get(name)
-        return copy is None or copy.is_full
+        replica = self._replicas.get(name)
+        return replica is None or replica.is_full
 
     def lose(self, name: str) -> None:
         """Close a replica whose drive has gone offline. It remains a member."""
@@ -157,10 +157,12 @@ class ReplicatedControlStore:
         self._close_replica(name)
 
     def _close_replica(self, name: str) -> None:
-        copy = self._copies.pop(name, None)
-        if copy is not None:
-            copy.failure = copy.failure or DriveUnavailable("its drive is offline", drive=name)
-            copy.close()
+        replica = self._replicas.pop(name, None)
+        if replica is not None:
+            replica.failure = replica.failure or DriveUnavailable(
+                "its drive is offline", drive=name
+            )
+            replica.close()
 
     async def adopt(self, name: str, path: Path, *, instead_of: str) -> None:
         """Write a snapshot to a replica and make it a member, in place of `instead_of` or in addition to the others.
@@ -169,32 +171,32 @@ class ReplicatedControlStore:
         """
         async with self._writing:
             self._check_service()
-            if name not in self._copies or self._copies[name].failure is not None:
+            if name not in self._replicas or self._replicas[name].failure is not None:
                 if name in self._full():
                     self._waiting_for_space.add(name)
                 await self._install_snapshot(name, path)
             self._waiting_for_space.discard(name)
             members = tuple(name if m == instead_of else m for m in self.members)
             if name not in members:
-                members = _choose(members, list(self._copies))
+                members = _choose(members, list(self._replicas))
             if members != self.members:
                 await self._raise_term_if_needed()
                 await self._change_members(members)
 
     async def _install_snapshot(self, name: str, path: Path) -> None:
         """Write a snapshot to a replica. After a full drive, reuse the open file, because reopening it would need free space."""
-        own = self._copies.get(name)
+        own = self._replicas.get(name)
         if own is not None and own.is_full:
             await own.replace(self._state.items, self._state.changes)
             return
         self._close_replica(name)
-        copy = _open(name, path)
+        replica = _open(name, path)
         try:
-            await copy.replace(self._state.items, self._state.changes)
+            await replica.replace(self._state.items, self._state.changes)
         except ObjstoreError:
-            copy.close()
+            replica.close()
             raise
-        self._copies[name] = copy
+        self._replicas[name] = replica
 
     # --- opening
 
@@ -202,8 +204,8 @@ class ReplicatedControlStore:
         found: dict[str, ControlState] = {}
         for name, path in self._paths.items():
             try:
-                copy = self._copies[name] = _open(name, path)
-                found[name] = copy.load()
+                replica = self._replicas[name] = _open(name, path)
+                found[name] = replica.load()
             except (ObjstoreError, apsw.Error):
                 self.lose(name)
         best = max(found.values(), key=lambda state: state.rank, default=ControlState({}, []))
@@ -216,19 +218,19 @@ class ReplicatedControlStore:
                 members=len(members),
             )
         self._state = best
-        if not self._copies:
+        if not self._replicas:
             raise QuorumNotReached("no control store replica can be opened")
         behind = [n for n, state in found.items() if state.rank != best.rank or n not in members]
         for name in behind:
             await self._catch_up(name)
-        chosen = _choose(members, [name for name in found if name in self._copies])
+        chosen = _choose(members, [name for name in found if name in self._replicas])
         self._groups = [group for group in (members, chosen) if group]
         await self._raise_term()
         await self._change_members(chosen)
 
     async def _catch_up(self, name: str) -> None:
         try:
-            await self._copies[name].replace(self._state.items, self._state.changes)
+            await self._replicas[name].replace(self._state.items, self._state.changes)
         except ObjstoreError:
             self.lose(name)
 
@@ -279,8 +281,8 @@ class ReplicatedControlStore:
         self._require_quorum()
         change = Change(key, value, self._state.revision + 1)
         waiting: dict[asyncio.Future[None], str] = {
-            asyncio.get_running_loop().create_task(copy.append(change)): name
-            for name, copy in self._copies.items()
+            asyncio.get_running_loop().create_task(replica.append(change)): name
+            for name, replica in self._replicas.items()
         }
         stored: set[str] = set()
         while waiting and not self._is_quorum(stored):
@@ -303,26 +305,26 @@ class ReplicatedControlStore:
 
     def _full(self) -> set[str]:
         """Return the names of the replicas whose drives are full."""
-        full = {name for name, copy in self._copies.items() if copy.is_full}
+        full = {name for name, replica in self._replicas.items() if replica.is_full}
         return full | {name for name in self._waiting_for_space if not self._is_in_service(name)}
 
     def _is_in_service(self, name: str) -> bool:
-        copy = self._copies.get(name)
-        return copy is not None and copy.failure is None
+        replica = self._replicas.get(name)
+        return replica is not None and replica.failure is None
 
     def _require_quorum(self) -> None:
         """Reject a write early if it cannot reach a quorum, so that it leaves no trace on any replica."""
         if self.has_majority:
             return
-        if self._is_quorum({*filter(self._is_in_service, self._copies), *self._full()}):
+        if self._is_quorum({*filter(self._is_in_service, self._replicas), *self._full()}):
             raise StorageFull("the drives of the control store are full")
         raise DriveUnavailable("too few control store replicas are writable")
 
     def _abort_change(self) -> None:
         """Abort a write that a majority had no space for. Any replica may have it, so all need a snapshot before further use."""
         self._needs_new_term = True
-        for copy in self._copies.values():
-            copy.failure = copy.failure or apsw.FullError(
+        for replica in self._replicas.values():
+            replica.failure = replica.failure or apsw.FullError(
                 "other replicas had no free space for a change"
             )
         raise StorageFull("the drives of the control store are full")
@@ -341,14 +343,14 @@ class ReplicatedControlStore:
             raise DriveUnavailable("the control store is out of service")
 
     def _close(self) -> None:
-        for copy in self._copies.values():
-            copy.close()
-        self._copies.clear()
+        for replica in self._replicas.values():
+            replica.close()
+        self._replicas.clear()
 
 
-def _open(name: str, path: Path) -> ControlCopy:
+def _open(name: str, path: Path) -> ControlReplica:
     try:
-        return ControlCopy(name, path)
+        return ControlReplica(name, path)
     except apsw.Error as error:
         raise DriveUnavailable(
             "a control store replica cannot be opened", drive=name, reason=str(error)
@@ -363,8 +365,8 @@ def _choose(members: Sequence[str], usable: Sequence[str]) -> tuple[str, ...]:
     """
     ordered = [name for name in members if name in usable]
     ordered += [name for name in usable if name not in ordered]
-    count = min(COPIES_MAX, len(ordered))
-    count = max(count if count % 2 else count - 1, min(len(members), COPIES_MIN))
+    count = min(REPLICAS_MAX, len(ordered))
+    count = max(count if count % 2 else count - 1, min(len(members), REPLICAS_MIN))
     ordered += [name for name in members if name not in ordered]
     return tuple(ordered[:count])
 

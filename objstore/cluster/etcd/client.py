@@ -15,7 +15,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, TypeVar
 
-from objstore.cluster.etcd.members import EtcdSettings, Members
 from objstore.cluster.etcd.messages import (
     Authenticated,
     Failure,
@@ -24,6 +23,7 @@ from objstore.cluster.etcd.messages import (
     decode_reply,
     encode_request,
 )
+from objstore.cluster.etcd.server_pool import EtcdSettings, ServerPool
 from objstore.model.errors import (
     ControlStoreUnfit,
     CorruptRecord,
@@ -57,17 +57,17 @@ class EtcdClient:
 
     def __init__(self, settings: EtcdSettings) -> None:
         self._settings = settings
-        self._members = Members(settings, self._exchange)
+        self._servers = ServerPool(settings, self._exchange)
         self._slots = asyncio.Semaphore(settings.connections_max)
         self._token = ""
 
     def close(self) -> None:
-        self._members.close()
+        self._servers.close()
 
     def forget_servers(self) -> None:
         """Accept a different etcd cluster ID from now on, and try another server first."""
-        self._members.begin_anew()
-        self._members.pass_over(self._members.in_turn()[0])
+        self._servers.reset()
+        self._servers.demote(self._servers.by_preference()[0])
 
     async def check_servers(self) -> Sequence[str]:
         """Check the version and cluster ID of every server, and return the URLs of those that do not respond.
@@ -75,15 +75,15 @@ class EtcdClient:
         Raises `ControlStoreUnfit` if any server is unfit, because it takes part in the quorum even if it gets no requests.
         """
         silent: list[str] = []
-        for endpoint in self._members.in_turn():
-            self._members.forget(endpoint)
+        for endpoint in self._servers.by_preference():
+            self._servers.forget(endpoint)
             try:
                 async with asyncio.timeout(self._settings.attempt_s):
-                    connection = await self._members.connect(endpoint)
+                    connection = await self._servers.connect(endpoint)
             except OSError:
                 silent.append(endpoint.url)
             else:
-                async with self._members.using(connection):
+                async with self._servers.using(connection):
                     continue
         return silent
 
@@ -119,7 +119,7 @@ class EtcdClient:
         body = encode_request(request)
         try:
             async with asyncio.timeout(self._settings.call_s), self._slots:
-                connection = await self._failover(self._members.connect)
+                connection = await self._failover(self._servers.connect)
                 return await self._send_once(connection, path, body, kind)
         except TimeoutError as error:
             raise Unavailable("etcd did not respond in time: the outcome is unknown") from error
@@ -128,7 +128,7 @@ class EtcdClient:
         """Open a watch and wait for the server to confirm it. Raises `Unavailable` or `HistoryForgotten`."""
         try:
             async with asyncio.timeout(self._settings.call_s):
-                return await self._start_watch(await self._failover(self._members.connect), create)
+                return await self._start_watch(await self._failover(self._servers.connect), create)
         except TimeoutError as error:
             raise Unavailable("etcd did not respond in time") from error
 
@@ -137,7 +137,7 @@ class EtcdClient:
     ) -> T:
         endpoint = connection.endpoint
         try:
-            async with self._members.using(connection):
+            async with self._servers.using(connection):
                 response = await self._exchange(connection, path, body)
         except OSError as error:
             self._drop(endpoint)
@@ -172,7 +172,7 @@ class EtcdClient:
     async def _failover(self, attempt: Callable[[Endpoint], Awaitable[T | Unavailable]]) -> T:
         """Try each server in order of preference, until `attempt` returns a result instead of an error."""
         failures: list[Unavailable] = []
-        for endpoint in self._members.in_turn():
+        for endpoint in self._servers.by_preference():
             try:
                 async with asyncio.timeout(self._settings.attempt_s):
                     result = await attempt(endpoint)
@@ -183,12 +183,12 @@ class EtcdClient:
             if not isinstance(result, Unavailable):
                 return result
             failures.append(result)
-            self._members.pass_over(endpoint)
+            self._servers.demote(endpoint)
         # An unfit server matters more to the operator than an offline one.
         raise next((each for each in failures if isinstance(each, ControlStoreUnfit)), failures[-1])
 
     async def _request(self, endpoint: Endpoint, path: str, body: bytes) -> HttpAnswer:
-        async with self._members.using(await self._members.connect(endpoint)) as connection:
+        async with self._servers.using(await self._servers.connect(endpoint)) as connection:
             return await self._exchange(connection, path, body)
 
     async def _exchange(self, connection: HttpConnection, path: str, body: bytes) -> HttpAnswer:
@@ -215,8 +215,8 @@ class EtcdClient:
         return Unavailable("etcd does not respond", endpoint=endpoint.url, reason=_reason(error))
 
     def _drop(self, endpoint: Endpoint) -> None:
-        self._members.forget(endpoint)
-        self._members.pass_over(endpoint)
+        self._servers.forget(endpoint)
+        self._servers.demote(endpoint)
 
 
 class WatchStream:

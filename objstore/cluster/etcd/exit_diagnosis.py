@@ -56,7 +56,7 @@ class ExitDiagnosis:
         self._last: deque[str] = deque(maxlen=_LINES_MAX)
         self._fatal = ""
 
-    def hear(self, line: bytes) -> None:
+    def feed(self, line: bytes) -> None:
         """Process the next log line."""
         text = line.decode("utf-8", "replace")
         self._last.append(text)

@@ -21,16 +21,16 @@ from enum import Enum
 from typing import Final
 
 __all__ = [
+    "MemberReport",
     "MemberState",
     "NodeAddress",
-    "Part",
-    "Step",
+    "StartAction",
     "first_members",
-    "founding_list",
+    "initial_cluster_option",
     "members_count",
     "missing_members",
     "next_step",
-    "seats_for",
+    "target_size_for",
 ]
 
 CLIENT_OFFSET: Final = 1
@@ -74,12 +74,12 @@ class MemberState(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class MemberReport:
     """A node's report on its etcd member."""
 
     standing: MemberState
     founding: str
-    """The initial members according to this node's configuration, as returned by `founding_list`."""
+    """The initial members according to this node's configuration, as returned by `initial_cluster_option`."""
     recoveries: int = 0
     """The number of times that a recovery has replaced etcd, as far as the node knows."""
     is_serving: bool = True
@@ -88,12 +88,12 @@ class Part:
     """Whether the node can run a member: it has a directory and the etcd executable. Older nodes do not report this."""
 
 
-class Step(Enum):
+class StartAction(Enum):
     """The next step for a node that has no etcd data."""
 
     WAIT = "wait"
     JOIN = "join"
-    FOUND = "found"
+    BOOTSTRAP = "found"
     COMPARE = "compare"
     """The nodes disagree on the initial members. Wait until an operator gives all of them the same list."""
 
@@ -108,17 +108,17 @@ def first_members(nodes: Sequence[NodeAddress]) -> tuple[NodeAddress, ...]:
     return tuple(nodes[: members_count(len(nodes))])
 
 
-def seats_for(
+def target_size_for(
     node: NodeAddress, members: Collection[NodeAddress], candidates: Collection[NodeAddress]
 ) -> int:
     """Return the target size of the etcd cluster if a node is a member or may become one, and otherwise 0.
 
     `candidates` are the running nodes that can run a member. An offline member still counts until it is removed.
     """
-    seats = members_count(len({*members, *candidates}))
+    target_size = members_count(len({*members, *candidates}))
     if node in members:
-        return max(seats, len(members))
-    return seats if node in candidates and seats > len(members) else 0
+        return max(target_size, len(members))
+    return target_size if node in candidates and target_size > len(members) else 0
 
 
 def missing_members(
@@ -132,20 +132,22 @@ def missing_members(
     return (*absent, *[node for node in nodes if node not in members][:vacancies])
 
 
-def founding_list(nodes: Sequence[NodeAddress]) -> str:
+def initial_cluster_option(nodes: Sequence[NodeAddress]) -> str:
     """Return the value of etcd's `--initial-cluster` option for a list of nodes."""
     return ",".join(f"{each}={each.member_url}" for each in first_members(nodes))
 
 
-def next_step(nodes: Sequence[NodeAddress], reports: Mapping[NodeAddress, Part]) -> Step:
+def next_step(
+    nodes: Sequence[NodeAddress], reports: Mapping[NodeAddress, MemberReport]
+) -> StartAction:
     """Decide the next step of a node without etcd data, from the reports of all reachable nodes, including itself.
 
     If etcd has only one member, no other member can reveal that it existed before, so all listed nodes must respond.
     """
     if any(part.standing is MemberState.MEMBER for part in reports.values()):
-        return Step.JOIN
+        return StartAction.JOIN
     members = first_members(nodes)
     required = members if len(members) > 1 else nodes
-    if any(part.founding != founding_list(nodes) for part in reports.values()):
-        return Step.COMPARE
-    return Step.FOUND if all(each in reports for each in required) else Step.WAIT
+    if any(part.founding != initial_cluster_option(nodes) for part in reports.values()):
+        return StartAction.COMPARE
+    return StartAction.BOOTSTRAP if all(each in reports for each in required) else StartAction.WAIT

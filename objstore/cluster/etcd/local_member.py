@@ -32,21 +32,21 @@ from objstore.cluster.etcd.exit_diagnosis import STEADY_S, ExitDiagnosis, Failed
 from objstore.cluster.etcd.initial_members import (
     CLIENT_OFFSET,
     MEMBER_OFFSET,
+    MemberReport,
     MemberState,
     NodeAddress,
-    Part,
-    Step,
-    founding_list,
+    StartAction,
+    initial_cluster_option,
     next_step,
 )
 from objstore.cluster.etcd.member_files import MemberFiles
-from objstore.cluster.etcd.members import EtcdSettings
 from objstore.cluster.etcd.membership import add_member, correct_address, list_members
 from objstore.cluster.etcd.messages import RangeReply
 from objstore.cluster.etcd.program import EtcdProgram, child_environment
+from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.model.errors import Unavailable
 
-__all__ = ["Knowledge", "LocalMember", "MemberProof"]
+__all__ = ["KnownCluster", "LocalMember", "MemberCredentials"]
 
 _ADDRESS_CHECK_S: Final = 5.0
 RETRY_MIN_S: Final = 0.2
@@ -60,26 +60,26 @@ _LOST: Final = (
     "if a majority of the etcd members is permanently lost, run `objstore-node cluster recover`"
 )
 
-QueryMember = Callable[[NodeAddress], Awaitable[Part]]
+QueryMember = Callable[[NodeAddress], Awaitable[MemberReport]]
 """Fetches another node's report on its etcd member. Raises `Unavailable`."""
 
 
 @dataclass(frozen=True, slots=True)
-class MemberProof:
+class MemberCredentials:
     """The TLS credentials of an etcd member, all derived from the cluster secret."""
 
     authority: bytes
     """The CA certificate that all members trust, as PEM."""
     chain: bytes
     """This member's private key and certificate chain, as PEM."""
-    calling: ssl.SSLContext
+    client_context: ssl.SSLContext
     """The TLS context for this process's etcd clients."""
 
 
-class Knowledge(Protocol):
+class KnownCluster(Protocol):
     """The cluster state that a node knows locally, even while etcd is unavailable."""
 
-    async def seats(self) -> int:
+    async def target_size(self) -> int:
         """Return the size of the etcd cluster that this node may bootstrap or join, or 0. Raises `Unavailable`."""
         ...
 
@@ -102,8 +102,8 @@ class LocalMember:
         own: NodeAddress,
         *,
         program: EtcdProgram,
-        proof: MemberProof,
-        knowledge: Knowledge,
+        proof: MemberCredentials,
+        knowledge: KnownCluster,
     ) -> None:
         """`nodes` is a live list: the initial nodes during bootstrap, and afterwards all nodes that have directories."""
         self._files = MemberFiles(directory, own)
@@ -123,13 +123,15 @@ class LocalMember:
         """Set while the etcd process is running, once it has served a quorum read."""
 
     @property
-    def part(self) -> Part:
+    def part(self) -> MemberReport:
         """This node's report on its etcd member, for other nodes."""
         is_known = self._files.has_data() or self._cluster.has_cluster()
         standing = MemberState.MEMBER if is_known else MemberState.BLANK
-        if self._files.is_founding:
+        if self._files.is_bootstrapping:
             standing = MemberState.FOUNDING
-        return Part(standing, founding_list(self._nodes), is_serving=self.serving.is_set())
+        return MemberReport(
+            standing, initial_cluster_option(self._nodes), is_serving=self.serving.is_set()
+        )
 
     async def run(self, query: QueryMember) -> None:
         """Keep the member running until cancelled, and then stop it."""
@@ -160,18 +162,18 @@ class LocalMember:
             files.set_aside()
         if files.has_data():
             return []
-        if files.is_founding:
-            return files.founding_options()
-        if not await self._cluster.seats():
+        if files.is_bootstrapping:
+            return files.bootstrap_options()
+        if not await self._cluster.target_size():
             return None
-        founding = founding_list(self._nodes)
+        founding = initial_cluster_option(self._nodes)
         reports = await self._query_nodes(query)
         step = next_step(self._nodes, reports)
-        if step is Step.FOUND:
-            return files.begin_founding(founding)
-        if step is Step.JOIN:
+        if step is StartAction.BOOTSTRAP:
+            return files.begin_bootstrap(founding)
+        if step is StartAction.JOIN:
             return await self._join()
-        if step is Step.COMPARE:
+        if step is StartAction.COMPARE:
             others = [str(node) for node, part in reports.items() if part.founding != founding]
             self._warn("etcd_waits_for_the_same_list_on_all_nodes", sorted(others), own=founding)
             return None
@@ -179,7 +181,7 @@ class LocalMember:
         self._warn("etcd_waits_for_first_start_of", silent)
         return None
 
-    async def _query_nodes(self, query: QueryMember) -> Mapping[NodeAddress, Part]:
+    async def _query_nodes(self, query: QueryMember) -> Mapping[NodeAddress, MemberReport]:
         reports = {self._own: self.part}
 
         async def query_one(node: NodeAddress) -> None:
@@ -199,7 +201,7 @@ class LocalMember:
         try:
             with self._others() as client:
                 await _quorum_read(client)
-            start = await self._join(is_anew=True)
+            start = await self._join(is_replacement=True)
         except Unavailable:
             return None
         if start is not None:
@@ -230,20 +232,24 @@ class LocalMember:
 
     def _client(self, nodes: Sequence[NodeAddress]) -> closing[EtcdClient]:
         urls = [node.client_url for node in nodes]
-        return closing(EtcdClient(EtcdSettings(urls, "objstore/", tls=self._credentials.calling)))
+        return closing(
+            EtcdClient(EtcdSettings(urls, "objstore/", tls=self._credentials.client_context))
+        )
 
-    async def _join(self, *, is_anew: bool = False) -> list[str] | None:
-        seats = await self._cluster.seats()
-        if not seats:
+    async def _join(self, *, is_replacement: bool = False) -> list[str] | None:
+        target_size = await self._cluster.target_size()
+        if not target_size:
             return None
-        if seats == 1 or len(self._nodes) == 1:
+        if target_size == 1 or len(self._nodes) == 1:
             self._warn(
                 "etcd_is_lost",
                 "this node ran the cluster's only etcd member, and its data is missing",
             )
             return None
         with self._others() as client:
-            members = await add_member(client, self._own, members_max=seats, is_anew=is_anew)
+            members = await add_member(
+                client, self._own, members_max=target_size, is_replacement=is_replacement
+            )
         if not members:
             self._warn(
                 "etcd_has_all_members",
@@ -310,7 +316,7 @@ class LocalMember:
             "--auto-compaction-retention=1",
             "--logger=zap",
             "--log-level=warn",
-            self._program.trusting_option,
+            self._program.skip_san_option,
         ]
         for prefix in ("", "peer-"):
             options += [
@@ -330,7 +336,7 @@ class LocalMember:
                     await correct_address(client, self._own)
                     break
                 await asyncio.sleep(RETRY_MIN_S)
-            self._files.note_served()
+            self._files.record_served()
             self._last_warning = None
             self.serving.set()
             _log.info("etcd_serves", member=str(self._own))
@@ -358,7 +364,7 @@ async def _read_log(process: asyncio.subprocess.Process, diagnosis: ExitDiagnosi
     while data := await process.stderr.read(65_536):
         *lines, rest = (rest[-65_536:] + data).split(b"\n")
         for line in lines:
-            diagnosis.hear(line)
+            diagnosis.feed(line)
 
 
 async def _stop(process: asyncio.subprocess.Process) -> None:

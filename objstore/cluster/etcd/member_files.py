@@ -37,7 +37,7 @@ class MemberFiles:
         self._recoveries = directory / "recoveries"
 
     @property
-    def is_founding(self) -> bool:
+    def is_bootstrapping(self) -> bool:
         """Whether the member is bootstrapping a new etcd cluster and has not served yet."""
         return self._bootstrap.exists()
 
@@ -66,12 +66,12 @@ class MemberFiles:
             return self._address.read_text(encoding="ascii")
         return self._own.member_url
 
-    def begin_founding(self, members: str) -> list[str]:
+    def begin_bootstrap(self, members: str) -> list[str]:
         """Record that the member bootstraps a new etcd cluster, and return its command-line options."""
         self._write(self._bootstrap, members)
-        return self.founding_options()
+        return self.bootstrap_options()
 
-    def founding_options(self) -> list[str]:
+    def bootstrap_options(self) -> list[str]:
         """Return the command-line options that resume the recorded bootstrap."""
         members, _, token = self._bootstrap.read_text(encoding="ascii").partition("\n")
         options = [f"--initial-cluster={members}", "--initial-cluster-state=new"]
@@ -83,7 +83,7 @@ class MemberFiles:
         self._write(self._joining, members)
         return [f"--initial-cluster={members}", "--initial-cluster-state=existing"]
 
-    def note_served(self) -> None:
+    def record_served(self) -> None:
         """Record that the bootstrap or join has finished, and the peer URL that the other members now know."""
         self._remove_markers()
         if not self._address.exists() or self.address() != self._own.member_url:
@@ -106,7 +106,7 @@ class MemberFiles:
         self._address.unlink(missing_ok=True)
         self._remove_markers()
 
-    def found_alone(self, recoveries: int) -> None:
+    def bootstrap_alone(self, recoveries: int) -> None:
         """Prepare the member to bootstrap a new single-member etcd, with a cluster token that differs from all earlier ones."""
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.set_aside()

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.initial_members import MEMBER_OFFSET, NodeAddress
-from objstore.cluster.etcd.messages import DeleteReply, MemberFound, MembersReply, StatusReply
+from objstore.cluster.etcd.messages import DeleteReply, MemberInfo, MembersReply, StatusReply
 from objstore.model.errors import Unavailable
 
 __all__ = ["add_member", "correct_address", "list_members", "member_nodes", "remove_member"]
@@ -30,7 +30,7 @@ _STATUS: Final = "/v3/maintenance/status"
 _TRANSFER: Final = "/v3/maintenance/transfer-leadership"
 
 
-async def list_members(client: EtcdClient) -> list[MemberFound]:
+async def list_members(client: EtcdClient) -> list[MemberInfo]:
     """Return all members. Needs no quorum. Raises `Unavailable`."""
     return (await client.read(_LIST, {}, MembersReply)).members
 
@@ -59,7 +59,7 @@ async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
 
 
 async def _transfer_leadership(
-    client: EtcdClient, own: MemberFound, members: Sequence[MemberFound]
+    client: EtcdClient, own: MemberInfo, members: Sequence[MemberInfo]
 ) -> None:
     """Transfer leadership away from a moved member. Other moved members know only its old address and would ignore it."""
     for other in members:
@@ -68,25 +68,25 @@ async def _transfer_leadership(
                 await client.write(_TRANSFER, {"targetID": str(other.id)}, DeleteReply)
 
 
-async def _set_url(client: EtcdClient, member: MemberFound, url: str) -> None:
+async def _set_url(client: EtcdClient, member: MemberInfo, url: str) -> None:
     await client.write(_UPDATE, {"ID": str(member.id), "peerURLs": [url]}, DeleteReply)
 
 
-async def remove_member(client: EtcdClient, member: MemberFound) -> None:
+async def remove_member(client: EtcdClient, member: MemberInfo) -> None:
     """Remove a member. Raises `Unavailable`, also if the remaining members would have no quorum."""
     await client.write(_REMOVE, {"ID": str(member.id)}, DeleteReply)
 
 
 async def add_member(
-    client: EtcdClient, node: NodeAddress, *, members_max: int, is_anew: bool = False
+    client: EtcdClient, node: NodeAddress, *, members_max: int, is_replacement: bool = False
 ) -> str:
     """Add a node without data as a member. Return its `--initial-cluster`, or an empty string if etcd has its target size.
 
-    `is_anew` replaces the node's current member even if it never served. Raises `Unavailable`; the next call resumes.
+    `is_replacement` replaces the node's current member even if it never served. Raises `Unavailable`; the next call resumes.
     """
     members = await list_members(client)
     own = next((each for each in members if node.member_url in each.urls), None)
-    if own is not None and (own.client_urls or is_anew):
+    if own is not None and (own.client_urls or is_replacement):
         await remove_member(client, own)
         members.remove(own)
         own = None

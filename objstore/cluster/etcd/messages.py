@@ -18,7 +18,7 @@ __all__ = [
     "DeleteReply",
     "Failure",
     "Header",
-    "MemberFound",
+    "MemberInfo",
     "MembersReply",
     "PutReply",
     "RangeReply",
@@ -111,7 +111,7 @@ class VersionReply(msgspec.Struct, frozen=True):
     etcdserver: str
 
 
-class MemberFound(msgspec.Struct, frozen=True):
+class MemberInfo(msgspec.Struct, frozen=True):
     """An entry of etcd's member list. A member that was added but has not started yet has no name."""
 
     id: int = msgspec.field(name="ID")
@@ -125,7 +125,7 @@ class MembersReply(msgspec.Struct, frozen=True):
     """The response to a member list request."""
 
     header: Header
-    members: list[MemberFound] = []
+    members: list[MemberInfo] = []
 
 
 class StatusReply(msgspec.Struct, frozen=True):

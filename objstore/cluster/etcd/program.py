@@ -53,7 +53,7 @@ class EtcdProgram:
         ]
 
     @property
-    def trusting_option(self) -> str:
+    def skip_san_option(self) -> str:
         """The option that authenticates members by their certificates alone, without checking their source addresses."""
         major, minor = (int(part) for part in self.version.split(".")[:2])
         prefix = "" if (major, minor) >= (3, 6) else "experimental-"

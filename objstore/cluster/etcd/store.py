@@ -6,7 +6,7 @@ Guarantees
     * A listing shows one revision, however many pages it takes.
     * A watch survives lost connections and server restarts. It resumes from the last revision that it delivered, without gaps or
       repeats; this works because every write has its own revision. It raises `HistoryForgotten` if etcd has compacted the
-      revisions that it needs, and `Unavailable` after `watch_patience_s` without a reachable server.
+      revisions that it needs, and `Unavailable` after `watch_retry_s` without a reachable server.
 
 The store uses the JSON gateway that every etcd server has (docs/adr/0009). The watch works around two etcd defects. Progress
 notifications can overtake events, so none are requested. A watch that starts exactly at the compacted revision can miss a delete,
@@ -23,8 +23,8 @@ from typing import Any, Final, Self
 
 from objstore.cluster.control.store import Change, Item, Precondition, Stamp, check_value
 from objstore.cluster.etcd.client import EtcdClient, WatchStream
-from objstore.cluster.etcd.members import EtcdSettings
 from objstore.cluster.etcd.messages import DeleteReply, PutReply, RangeReply, TxnReply, range_end
+from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.model.errors import HistoryForgotten, Unavailable, check
 
 __all__ = ["EtcdControlStore"]
@@ -135,7 +135,7 @@ class EtcdControlStore:
 
     async def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]:
         revision = after_revision
-        back_off = _BackOff(self._settings.watch_patience_s, self._jitter)
+        back_off = _BackOff(self._settings.watch_retry_s, self._jitter)
         while True:
             try:
                 stream = await self._open_watch(prefix, revision)

@@ -19,15 +19,15 @@ from typing import Final, NamedTuple
 from objstore import machine, tracing
 from objstore.cluster.peers.bulk_stream import (
     IDLE_S,
+    Allocator,
+    BulkReply,
+    BulkRequest,
     BulkStream,
-    Order,
-    Reply,
-    TakeBuffer,
     fresh_buffer,
 )
 from objstore.cluster.peers.dial import CONNECT_S
-from objstore.cluster.peers.handshake import ClockReading, Kind, opening
-from objstore.cluster.peers.local_node import LocalNode, NodeRefused
+from objstore.cluster.peers.handshake import ClockReading, ConnectionKind, preamble
+from objstore.cluster.peers.local_node import HandshakeRejected, LocalNode
 from objstore.model.errors import CorruptRecord, SlowDown, Unavailable, error_from_parts
 from objstore.rpc.client import Buffer
 from objstore.rpc.tcp import HANDSHAKE_S
@@ -54,7 +54,7 @@ class BulkPool:
         self,
         address: str,
         local: LocalNode,
-        take: TakeBuffer = fresh_buffer,
+        take: Allocator = fresh_buffer,
         *,
         retry_timeout_s: float = RETRY_TIMEOUT_S,
         expected: Callable[[], str] = str,
@@ -84,7 +84,7 @@ class BulkPool:
             self._slots.release()
             raise Unavailable("the node is no longer a peer; nothing was sent", peer=self._address)
         loop = asyncio.get_running_loop()
-        request = Order(method, body, sum(map(len, payload)), tracing.traceparent())
+        request = BulkRequest(method, body, sum(map(len, payload)), tracing.traceparent())
         work = self._threads.submit(self._exchange, request, payload, monotonic() + deadline_s)
         # Release the slot when the thread finishes, even if the caller was cancelled earlier.
         work.add_done_callback(lambda _: loop.call_soon_threadsafe(self._slots.release))
@@ -94,20 +94,22 @@ class BulkPool:
         """Abort the requests in flight and wait for their threads. Later requests raise `Unavailable`."""
         self._is_closed = True
         for stream in tuple(self._busy):
-            stream.break_off()
+            stream.abort()
         await asyncio.to_thread(self._threads.shutdown)
         for _, stream in self._idle:
             stream.close()
 
     # --- on a thread
 
-    def _exchange(self, request: Order, payload: Sequence[Buffer], until_s: float) -> BulkResponse:
+    def _exchange(
+        self, request: BulkRequest, payload: Sequence[Buffer], until_s: float
+    ) -> BulkResponse:
         stream = self._idle_stream() or self._open()
         self._busy.add(stream)
         try:
             stream.set_timeout(max(until_s - monotonic(), 0.001))
             stream.send(request, payload)
-            reply, received = stream.receive(Reply, self._allocate, until_s)
+            reply, received = stream.receive(BulkReply, self._allocate, until_s)
         except (OSError, CorruptRecord) as error:
             stream.close()
             raise Unavailable(
@@ -123,7 +125,7 @@ class BulkPool:
     def _idle_stream(self) -> BulkStream | None:
         while self._idle:
             since_s, stream = self._idle.pop()
-            if monotonic() - since_s < _IDLE_S and not stream.is_over:
+            if monotonic() - since_s < _IDLE_S and not stream.is_closed_by_peer:
                 return stream
             stream.close()
         return None
@@ -131,14 +133,14 @@ class BulkPool:
     def _open(self) -> BulkStream:
         try:
             return self._dial()
-        except (OSError, CorruptRecord, NodeRefused) as error:
+        except (OSError, CorruptRecord, HandshakeRejected) as error:
             raise Unavailable(f"cannot connect: {error}", peer=self._address) from error
 
     def _dial(self) -> BulkStream:
         for credentials in self._local.credentials:
             connected = socket.create_connection(self._local.endpoint(self._address), CONNECT_S)
             connected.settimeout(HANDSHAKE_S)
-            connected.sendall(opening(Kind.BULK, credentials.secret_id))
+            connected.sendall(preamble(ConnectionKind.BULK, credentials.secret_id))
             stream = BulkStream(connected, credentials, is_caller=True)
             try:
                 stream.verify()
@@ -150,12 +152,14 @@ class BulkPool:
                 raise
             else:
                 return stream
-        raise self._local.stranger(self._address)
+        raise self._local.secret_mismatch(self._address)
 
     def _handshake(self, stream: BulkStream) -> None:
         sent_at = self._local.clock.now()
         stream.send_handshake(self._local.handshake())
         remote = stream.read_handshake()
-        self._local.judge(remote, ClockReading(sent_at, self._local.clock.now(), remote.clock))
+        self._local.validate_response(
+            remote, ClockReading(sent_at, self._local.clock.now(), remote.clock)
+        )
         if self._expected() not in {"", remote.node_id}:
             raise ConnectionResetError("a different node now has this address")

@@ -13,10 +13,10 @@ import structlog
 from objstore import tracing
 from objstore.cluster.peers.bulk_stream import (
     IDLE_S,
+    Allocator,
+    BulkReply,
+    BulkRequest,
     BulkStream,
-    Order,
-    Reply,
-    TakeBuffer,
     fresh_buffer,
 )
 from objstore.cluster.peers.credentials import Credentials
@@ -44,7 +44,7 @@ class BulkService:
         self,
         local: LocalNode,
         router: Router,
-        take: TakeBuffer = fresh_buffer,
+        take: Allocator = fresh_buffer,
     ) -> None:
         self._local = local
         self._router = router
@@ -74,7 +74,7 @@ class BulkService:
         """Abort the requests in flight, and wait for their threads."""
         self._is_closing = True
         for stream in tuple(self._streams):
-            stream.break_off()
+            stream.abort()
         for task in tuple(self._handlers):
             task.cancel()
         for thread in tuple(self._threads):
@@ -118,23 +118,25 @@ class BulkService:
 
     def _serve(self, stream: BulkStream, caller: str) -> None:
         """Serve the next request."""
-        request, payload = stream.receive(Order, self._allocate)
+        request, payload = stream.receive(BulkRequest, self._allocate)
         if caller in self._local.expelled:
             raise ConnectionRefusedError("the caller was expelled from the cluster")
         try:
             handling = self._handle(request, payload)
             body, parts = asyncio.run_coroutine_threadsafe(handling, self._loop).result()
         except ObjstoreError as error:
-            stream.send(Reply(b"", 0, error.to_parts()))
+            stream.send(BulkReply(b"", 0, error.to_parts()))
         except Exception as error:  # noqa: BLE001 - the caller must receive every error
             bug = InvariantError(f"{request.method}: {error!r}")
-            stream.send(Reply(b"", 0, bug.to_parts()))
+            stream.send(BulkReply(b"", 0, bug.to_parts()))
         else:
-            stream.send(Reply(body, sum(map(len, parts))), parts)
+            stream.send(BulkReply(body, sum(map(len, parts))), parts)
 
     # --- on the event loop again
 
-    async def _handle(self, request: Order, payload: memoryview) -> tuple[bytes, Sequence[Buffer]]:
+    async def _handle(
+        self, request: BulkRequest, payload: memoryview
+    ) -> tuple[bytes, Sequence[Buffer]]:
         if self._is_closing:
             raise Draining
         task = cast("asyncio.Task[None]", asyncio.current_task())

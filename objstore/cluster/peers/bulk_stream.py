@@ -1,7 +1,7 @@
 """A bulk connection, used by one thread: each side in turn sends a small frame and then a raw payload of known length.
 
     4 bytes     length of the frame, big endian
-    frame       MessagePack of `Order` or `Reply`
+    frame       MessagePack of `BulkRequest` or `BulkReply`
     payload     `payload_bytes` bytes
 
 All calls block. TLS runs without the GIL, and payloads are read directly into the caller's buffer.
@@ -34,10 +34,10 @@ from objstore.rpc.client import Buffer
 __all__ = [
     "IDLE_S",
     "PAYLOAD_BYTES_MAX",
+    "Allocator",
+    "BulkReply",
+    "BulkRequest",
     "BulkStream",
-    "Order",
-    "Reply",
-    "TakeBuffer",
     "fresh_buffer",
 ]
 
@@ -47,18 +47,18 @@ IDLE_S: Final = 600.0
 """The server closes a connection that is idle for this long."""
 _FRAME_BYTES_MAX: Final = MIB
 
-TakeBuffer = Callable[[int], memoryview]
+Allocator = Callable[[int], memoryview]
 """Allocates a writable buffer for a payload of the given size."""
 
-_Frame = TypeVar("_Frame", "Order", "Reply")
+_Frame = TypeVar("_Frame", "BulkRequest", "BulkReply")
 
 
 def fresh_buffer(size: int) -> memoryview:
-    """Allocate a new buffer. This `TakeBuffer` has no pool, so it suits only small or rare payloads."""
+    """Allocate a new buffer. This `Allocator` has no pool, so it suits only small or rare payloads."""
     return memoryview(bytearray(size))
 
 
-class Order(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+class BulkRequest(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """The header of a bulk request. `payload_bytes` raw bytes follow it."""
 
     method: str
@@ -68,7 +68,7 @@ class Order(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """Sent only within a sampled trace. Older nodes ignore trailing elements."""
 
 
-class Reply(msgspec.Struct, frozen=True, array_like=True):
+class BulkReply(msgspec.Struct, frozen=True, array_like=True):
     """The header of a bulk response. `payload_bytes` raw bytes follow it."""
 
     body: bytes
@@ -84,7 +84,7 @@ class BulkStream:
         self, connected: socket.socket, credentials: Credentials, *, is_caller: bool
     ) -> None:
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        context = credentials.calling if is_caller else credentials.answering
+        context = credentials.client_context if is_caller else credentials.server_context
         self._socket = context.wrap_socket(
             connected,
             server_side=not is_caller,
@@ -101,7 +101,7 @@ class BulkStream:
         self._socket.settimeout(timeout_s)
 
     @property
-    def is_over(self) -> bool:
+    def is_closed_by_peer(self) -> bool:
         """Whether the peer has closed an idle connection. It sends nothing else between requests."""
         return self._socket.pending() > 0 or bool(select.select([self._socket], (), (), 0)[0])
 
@@ -111,7 +111,7 @@ class BulkStream:
     def read_handshake(self) -> Handshake:
         return decode_handshake(self._read(length_of(self._read(LENGTH_BYTES))))
 
-    def send(self, frame: Order | Reply, payload: Sequence[Buffer] = ()) -> None:
+    def send(self, frame: BulkRequest | BulkReply, payload: Sequence[Buffer] = ()) -> None:
         """Send a frame and its payload."""
         content = msgspec.msgpack.encode(frame)
         if len(content) > _FRAME_BYTES_MAX:
@@ -121,7 +121,7 @@ class BulkStream:
             self._socket.sendall(part)
 
     def receive(
-        self, kind: type[_Frame], take: TakeBuffer, until_s: float | None = None
+        self, kind: type[_Frame], take: Allocator, until_s: float | None = None
     ) -> tuple[_Frame, memoryview]:
         """Read the next frame and its payload. `until_s` is an optional deadline on the monotonic clock."""
         length = int.from_bytes(self._read(LENGTH_BYTES), "big")
@@ -153,7 +153,7 @@ class BulkStream:
         self._fill(memoryview(data))
         return bytes(data)
 
-    def break_off(self) -> None:
+    def abort(self) -> None:
         """Abort the connection from another thread. A thread that is blocked on it wakes immediately."""
         with suppress(OSError):
             socket.socket.shutdown(self._socket, socket.SHUT_RDWR)

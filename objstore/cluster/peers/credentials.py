@@ -38,8 +38,8 @@ from objstore.cluster.peers.secret import ClusterSecret
 __all__ = [
     "Credentials",
     "credentials_of",
-    "files_for",
-    "program_caller",
+    "etcd_client_context",
+    "etcd_pem_files",
     "secret_id",
 ]
 
@@ -58,8 +58,8 @@ class Credentials:
 
     secret_id: bytes
     """Identifies the secret without revealing it."""
-    calling: ssl.SSLContext
-    answering: ssl.SSLContext
+    client_context: ssl.SSLContext
+    server_context: ssl.SSLContext
 
 
 def secret_id(secret: ClusterSecret) -> bytes:
@@ -70,20 +70,20 @@ def secret_id(secret: ClusterSecret) -> bytes:
 def credentials_of(secret: ClusterSecret) -> Credentials:
     """Derive the CA and issue a certificate for this process. Takes a few milliseconds."""
     trusted, chain = _authorities([secret], Encoding.DER), _chain([secret])
-    calling, answering = (
+    client_context, server_context = (
         _context(protocol, trusted, chain)
         for protocol in (ssl.PROTOCOL_TLS_CLIENT, ssl.PROTOCOL_TLS_SERVER)
     )
-    return Credentials(secret_id(secret), calling, answering)
+    return Credentials(secret_id(secret), client_context, server_context)
 
 
-def files_for(secrets: Sequence[ClusterSecret], hosts: Sequence[str]) -> tuple[bytes, bytes]:
+def etcd_pem_files(secrets: Sequence[ClusterSecret], hosts: Sequence[str]) -> tuple[bytes, bytes]:
     """Return the PEM files for etcd: the CA certificates, and a key with a certificate chain that is valid for `hosts`."""
     return _authorities(secrets, Encoding.PEM), _chain(secrets, hosts)
 
 
-def program_caller(secrets: Sequence[ClusterSecret]) -> ssl.SSLContext:
-    """Return the TLS client context for connecting to an etcd that uses the files of `files_for`."""
+def etcd_client_context(secrets: Sequence[ClusterSecret]) -> ssl.SSLContext:
+    """Return the TLS client context for connecting to an etcd that uses the files of `etcd_pem_files`."""
     return _context(ssl.PROTOCOL_TLS_CLIENT, _authorities(secrets, Encoding.DER), _chain(secrets))
 
 

@@ -13,12 +13,12 @@ from objstore.cluster.peers.handshake import (
     LENGTH_BYTES,
     NAME_FOR_TLS,
     ClockReading,
+    ConnectionKind,
     Handshake,
-    Kind,
     decode_handshake,
     encode_handshake,
     length_of,
-    opening,
+    preamble,
 )
 from objstore.cluster.peers.local_node import LocalNode
 from objstore.model.errors import CorruptRecord, InvariantError
@@ -64,7 +64,7 @@ async def dial(address: str, local: LocalNode) -> AsyncIterator[Dialed]:
         async with asyncio.timeout(HANDSHAKE_S):
             remote = await read_handshake(reader)
         reading = ClockReading(sent_at, local.clock.now(), remote.clock)
-        local.judge(remote, reading)
+        local.validate_response(remote, reading)
         connection = FramedConnection(stream, address, _reject_request, TransportLimits())
         serving = asyncio.get_running_loop().create_task(connection.run())
         try:
@@ -92,15 +92,15 @@ async def _open(address: str, local: LocalNode) -> Streams:
         async with asyncio.timeout(CONNECT_S):
             connected = await connect(*local.endpoint(address))
         try:
-            await loop.sock_sendall(connected, opening(Kind.TALK, credentials.secret_id))
+            await loop.sock_sendall(connected, preamble(ConnectionKind.RPC, credentials.secret_id))
         except BaseException:
             connected.close()
             raise
         try:
-            return await open_streams(connected, credentials.calling, NAME_FOR_TLS)
+            return await open_streams(connected, credentials.client_context, NAME_FOR_TLS)
         except ssl.SSLCertVerificationError:
             continue
-    raise local.stranger(address)
+    raise local.secret_mismatch(address)
 
 
 async def _reject_request(method: str, _body: bytes) -> bytes:

@@ -28,25 +28,25 @@ __all__ = [
     "CLOCK_ALARM_MS",
     "LENGTH_BYTES",
     "NAME_FOR_TLS",
-    "OPENING_BYTES",
+    "PREAMBLE_BYTES",
     "SECRET_ID_BYTES",
     "ClockReading",
+    "ConnectionKind",
     "Handshake",
-    "Kind",
     "decode_handshake",
     "encode_handshake",
     "length_of",
     "lists_differ",
     "objection",
-    "opening",
-    "read_opening",
+    "preamble",
+    "read_preamble",
 ]
 
 PROTOCOLS: Final = (1, 1)
 """The oldest and the newest version of the peer protocol that this release supports."""
 _MAGIC: Final = b"objpeer"
 SECRET_ID_BYTES: Final = 8
-OPENING_BYTES: Final = len(_MAGIC) + 1 + SECRET_ID_BYTES
+PREAMBLE_BYTES: Final = len(_MAGIC) + 1 + SECRET_ID_BYTES
 NAME_FOR_TLS: Final = "objstore"
 """A placeholder server name. `ssl` requires one, but it is not verified."""
 HANDSHAKE_BYTES_MAX: Final = 64 * 1024
@@ -57,27 +57,27 @@ _CLOCK_SKEW_MAX_MS: Final = 60_000
 """A node with this much clock skew cannot join, because signature expiry and object ages would be wrong."""
 
 
-class Kind(Enum):
+class ConnectionKind(Enum):
     """The type of a peer connection."""
 
-    TALK = b"t"
+    RPC = b"t"
     """Many small concurrent requests, as frames."""
     BULK = b"b"
     """One request at a time, with a large payload."""
 
 
-def opening(kind: Kind, secret_id: bytes) -> bytes:
+def preamble(kind: ConnectionKind, secret_id: bytes) -> bytes:
     """Return the plaintext preamble that the dialing node sends before TLS."""
     return _MAGIC + kind.value + secret_id
 
 
-def read_opening(data: bytes) -> tuple[Kind, bytes]:
+def read_preamble(data: bytes) -> tuple[ConnectionKind, bytes]:
     """Decode the preamble into the connection type and secret ID. Raises `CorruptRecord` if the sender is not a node."""
     try:
-        kind = Kind(data[len(_MAGIC) : len(_MAGIC) + 1])
+        kind = ConnectionKind(data[len(_MAGIC) : len(_MAGIC) + 1])
     except ValueError:
         kind = None
-    if kind is None or not data.startswith(_MAGIC) or len(data) != OPENING_BYTES:
+    if kind is None or not data.startswith(_MAGIC) or len(data) != PREAMBLE_BYTES:
         raise CorruptRecord("the peer is not an objstore node")
     return kind, data[-SECRET_ID_BYTES:]
 

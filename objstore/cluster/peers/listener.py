@@ -23,11 +23,11 @@ from objstore.cluster.peers.dial import (
     read_handshake,
 )
 from objstore.cluster.peers.handshake import (
-    OPENING_BYTES,
+    PREAMBLE_BYTES,
+    ConnectionKind,
     Handshake,
-    Kind,
     encode_handshake,
-    read_opening,
+    read_preamble,
 )
 from objstore.cluster.peers.local_node import LocalNode
 from objstore.model.errors import CorruptRecord, Unavailable
@@ -124,7 +124,7 @@ class PeerListener:
         try:
             async with asyncio.timeout(HANDSHAKE_S):
                 kind, credentials = await self._read_preamble(connected, caller)
-            if kind is Kind.BULK:
+            if kind is ConnectionKind.BULK:
                 await self._take_bulk(connected, credentials)
                 return None
             reader, writer = await _start_tls(connected, credentials)
@@ -147,15 +147,15 @@ class PeerListener:
 
     async def _read_preamble(
         self, connected: socket.socket, caller: str
-    ) -> tuple[Kind, Credentials]:
+    ) -> tuple[ConnectionKind, Credentials]:
         loop = asyncio.get_running_loop()
         data = b""
-        while len(data) < OPENING_BYTES:
-            piece = await loop.sock_recv(connected, OPENING_BYTES - len(data))
+        while len(data) < PREAMBLE_BYTES:
+            piece = await loop.sock_recv(connected, PREAMBLE_BYTES - len(data))
             if not piece:
                 raise ConnectionResetError("the peer closed the connection before the handshake")
             data += piece
-        kind, secret_id = read_opening(data)
+        kind, secret_id = read_preamble(data)
         for credentials in self._local.credentials:
             if credentials.secret_id == secret_id:
                 return kind, credentials
@@ -205,7 +205,7 @@ async def _start_tls(
     transport, _ = await loop.connect_accepted_socket(
         lambda: protocol,
         connected,
-        ssl=credentials.answering,
+        ssl=credentials.server_context,
         ssl_handshake_timeout=HANDSHAKE_S,
         ssl_shutdown_timeout=TLS_SHUTDOWN_S,
     )

@@ -45,7 +45,7 @@ class LivenessMonitor:
     def health(self, node: NodeId) -> Health:
         return self._detector.health(node)
 
-    def heard(self, node: NodeId, round_trip_ms: float | None = None) -> None:
+    def record_heartbeat(self, node: NodeId, round_trip_ms: float | None = None) -> None:
         """Record a response from a node as a heartbeat."""
         for transition in self._detector.heartbeat(node, self._now(), round_trip_ms):
             self._report(transition)

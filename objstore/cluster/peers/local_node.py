@@ -12,16 +12,16 @@ from objstore.cluster.peers.credentials import Credentials
 from objstore.cluster.peers.handshake import ClockReading, Handshake, objection
 from objstore.model.instant import Clock
 
-__all__ = ["DIFFERENT_SECRETS", "LocalNode", "NodeRefused", "Route"]
+__all__ = ["DIFFERENT_SECRETS", "HandshakeRejected", "LocalNode", "Route"]
 
 DIFFERENT_SECRETS = "have different cluster secrets"
-"""Part of the error message of `LocalNode.stranger`. It does not say which of the two nodes is misconfigured."""
+"""Part of the error message of `LocalNode.secret_mismatch`. It does not say which of the two nodes is misconfigured."""
 
 Route = Callable[[str], str]
 """Maps a node's peer address to the address to dial. The two differ only if a proxy is in between."""
 
 
-class NodeRefused(Exception):
+class HandshakeRejected(Exception):
     """A peer handshake was rejected, and an operator must fix the cause that the message names."""
 
     def __init__(self, reason: str, *, is_copy: bool = False, is_expelled: bool = False) -> None:
@@ -68,17 +68,17 @@ class LocalNode:
         host, _, port = self.route(address).rpartition(":")
         return host.strip("[]"), int(port)
 
-    def judge(self, remote: Handshake, reading: ClockReading) -> None:
-        """Validate a peer's handshake response. Raises `NodeRefused` if either side objects to the connection."""
+    def validate_response(self, remote: Handshake, reading: ClockReading) -> None:
+        """Validate a peer's handshake response. Raises `HandshakeRejected` if either side objects to the connection."""
         reason = remote.objection or self._objection(remote)
         if reason := reason or reading.objection(self.about, remote):
             is_copy = self.about.node_id == remote.node_id != ""
             is_copy = is_copy and self.about.session != remote.session
-            raise NodeRefused(reason, is_copy=is_copy, is_expelled=remote.expels)
+            raise HandshakeRejected(reason, is_copy=is_copy, is_expelled=remote.expels)
 
-    def stranger(self, address: str) -> NodeRefused:
+    def secret_mismatch(self, address: str) -> HandshakeRejected:
         """Return the error for a node that shares no cluster secret with this one."""
-        return NodeRefused(
+        return HandshakeRejected(
             f"{address} and {self.about.name} have different cluster secrets: copy "
             "the cluster_secret_file from one to the other"
         )

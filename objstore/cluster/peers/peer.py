@@ -13,11 +13,11 @@ import msgspec
 import structlog
 
 from objstore.cluster.peers.bulk_pool import BulkPool, BulkResponse
-from objstore.cluster.peers.bulk_stream import TakeBuffer
+from objstore.cluster.peers.bulk_stream import Allocator
 from objstore.cluster.peers.dial import Dialed, dial
 from objstore.cluster.peers.handshake import CLOCK_ALARM_MS, ClockReading, Handshake, lists_differ
 from objstore.cluster.peers.liveness import LivenessMonitor
-from objstore.cluster.peers.local_node import LocalNode, NodeRefused
+from objstore.cluster.peers.local_node import HandshakeRejected, LocalNode
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.instant import Instant
 from objstore.model.names import NodeId
@@ -68,7 +68,7 @@ class Peer:
     """The connections to one other node. Usable while `keep` runs."""
 
     def __init__(
-        self, address: str, local: LocalNode, watch: LivenessMonitor, take: TakeBuffer
+        self, address: str, local: LocalNode, watch: LivenessMonitor, take: Allocator
     ) -> None:
         self.address = address
         self.tried = asyncio.Event()
@@ -125,7 +125,7 @@ class Peer:
         """Send a request with a large payload or response over a bulk connection."""
         return self._bulk.exchange(method, body, payload, deadline_s=deadline_s)
 
-    def has_called(self) -> None:
+    def on_incoming(self) -> None:
         """Record that the peer has connected to this node, so that it is redialed without delay."""
         self._redial.set()
 
@@ -162,7 +162,7 @@ class Peer:
                     async with dial(self.address, self._local) as dialed:
                         pause_s = 0.0
                         await self._send_heartbeats(dialed)
-                except NodeRefused as refusal:
+                except HandshakeRejected as refusal:
                     self.is_copy, self.expels = refusal.is_copy, refusal.is_expelled
                     self._on_rejected(str(refusal))
                 except (OSError, ObjstoreError) as error:
@@ -199,7 +199,7 @@ class Peer:
             took_s = clock.monotonic_s() - started_s
             # The peer at this node's former address may have removed it from the monitor.
             self._liveness.add(self.node_id)
-            self._liveness.heard(self.node_id, took_s * 1000)
+            self._liveness.record_heartbeat(self.node_id, took_s * 1000)
             self.control_position = beat.control_position
             self._read_clock(ClockReading(sent_at, clock.now(), beat.clock))
             with suppress(TimeoutError):
@@ -212,7 +212,7 @@ class Peer:
             self._liveness.add(NodeId(handshake.node_id))
         self._handshake = handshake
         self.refusal = self._problem = ""
-        self._liveness.heard(self.node_id)
+        self._liveness.record_heartbeat(self.node_id)
         _log.info("node_connected", address=self.address, node=self.node_id)
         if self.objection:
             _log.warning("node_has_another_list", address=self.address, cause=self.objection)

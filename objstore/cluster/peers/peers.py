@@ -13,13 +13,13 @@ import structlog
 
 from objstore.cluster.failure_detector import DetectorSettings
 from objstore.cluster.peers.bulk_service import BulkService
-from objstore.cluster.peers.bulk_stream import TakeBuffer, fresh_buffer
+from objstore.cluster.peers.bulk_stream import Allocator, fresh_buffer
 from objstore.cluster.peers.handshake import Handshake
 from objstore.cluster.peers.listener import PeerListener
 from objstore.cluster.peers.liveness import LivenessMonitor
 from objstore.cluster.peers.local_node import LocalNode
 from objstore.cluster.peers.peer import BEAT, Beat, NodeView, Peer
-from objstore.cluster.peers.roster import Report, Roster
+from objstore.cluster.peers.roster import DiscoveryReport, Roster
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 from objstore.tasks import background
@@ -28,7 +28,7 @@ __all__ = ["DISCOVER", "VIEWS", "Peers"]
 
 VIEWS: Final = Method[None, list[NodeView]]("nodes", 10.0)
 """Returns a node's `Peers.views`."""
-DISCOVER: Final = Method[None, Report]("cluster.discover", 5.0)
+DISCOVER: Final = Method[None, DiscoveryReport]("cluster.discover", 5.0)
 """Returns the cluster's members as the node knows them, or the nodes that will bootstrap it."""
 
 _DEFAULT_DETECTOR: Final = DetectorSettings()
@@ -46,7 +46,7 @@ class Peers:
         local: LocalNode,
         listening: Sequence[socket.socket],
         detector: DetectorSettings = _DEFAULT_DETECTOR,
-        take: TakeBuffer = fresh_buffer,
+        take: Allocator = fresh_buffer,
         roster: Roster | None = None,
     ) -> None:
         """`take` allocates the buffers for bulk payloads. Without a `roster`, the nodes are those in the handshake."""
@@ -177,12 +177,12 @@ class Peers:
         self.refresh()
         for peer in self.others:
             if peer.address == handshake.address:
-                peer.has_called()
+                peer.on_incoming()
 
     async def _beat(self, _request: None) -> Beat:
         return Beat(self.local.clock.now(), self.control_position())
 
-    async def _report(self, _request: None) -> Report:
+    async def _report(self, _request: None) -> DiscoveryReport:
         return self.roster.report(self.addresses)
 
     async def _views(self, _request: None) -> list[NodeView]:

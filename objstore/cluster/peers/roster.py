@@ -24,13 +24,13 @@ import msgspec
 
 from objstore.cluster.nodes import REMOVED, NodeRecord
 
-__all__ = ["FOUNDERS_MIN", "Report", "Roster", "Survey"]
+__all__ = ["FOUNDERS_MIN", "DiscoveryReport", "DiscoveryRound", "Roster"]
 
 FOUNDERS_MIN: Final = 3
 """The minimum number of nodes with directories to bootstrap a cluster, unless `--join` lists each node explicitly."""
 
 
-class Report(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class DiscoveryReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A node's response to a discovery request."""
 
     members: tuple[str, ...] = ()
@@ -41,10 +41,10 @@ class Report(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     has_directories: bool = False
 
 
-class Survey(NamedTuple):
+class DiscoveryRound(NamedTuple):
     """The result of one discovery round, which calls every address of the seeds once."""
 
-    reports: Mapping[str, Report]
+    reports: Mapping[str, DiscoveryReport]
     """The responses by peer address, including this node's own if a seed resolves to it."""
     failures: Mapping[str, str]
     """The cause for each seed that did not resolve, and for each address that did not respond."""
@@ -101,17 +101,17 @@ class Roster:
             if address in connected and connected[address] not in recorded
         ]
 
-    def report(self, addresses: Sequence[str]) -> Report:
+    def report(self, addresses: Sequence[str]) -> DiscoveryReport:
         """Return the response to another node's discovery request, given the current `addresses`."""
         if self.has_cluster:
-            return Report(members=tuple(addresses))
-        return Report(
+            return DiscoveryReport(members=tuple(addresses))
+        return DiscoveryReport(
             founders=() if self.is_joining else tuple(self.founders),
             seen=self._seen,
             has_directories=self.has_directories,
         )
 
-    def learn(self, survey: Survey, *, is_isolated: bool = False) -> str:
+    def learn(self, survey: DiscoveryRound, *, is_isolated: bool = False) -> str:
         """Update the roster from a discovery round. Return what this node waits for, or an empty string if it can continue.
 
         Node records take precedence unless the node `is_isolated`: all members may have been replaced while it was offline.
@@ -128,7 +128,7 @@ class Roster:
             return ""
         return self._agree_on_founders(survey)
 
-    def _agree_on_founders(self, survey: Survey) -> str:
+    def _agree_on_founders(self, survey: DiscoveryRound) -> str:
         reports = survey.reports
         if proposals := [report.founders for report in reports.values() if report.founders]:
             if self.address not in proposals[0]:

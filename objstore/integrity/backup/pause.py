@@ -10,8 +10,8 @@ from pathlib import Path
 
 import apsw
 
-from objstore.cluster.control.copy import TERM_KEY
 from objstore.cluster.control.reader import ControlReader
+from objstore.cluster.control.replica import TERM_KEY
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
 from objstore.jobs.pauses import pause_all
 from objstore.model.errors import Corrupt, ObjstoreError

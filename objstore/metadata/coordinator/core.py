@@ -20,10 +20,10 @@ import msgspec
 from objstore.consensus import Epoch, Membership, ReplicaId
 from objstore.metadata.coordinator.connectivity import Connectivity, is_quorum
 from objstore.metadata.coordinator.layout import Layout
-from objstore.metadata.replicas.decisions import Picture, missing_leaders, next_steps
+from objstore.metadata.replicas.decisions import ReplicaView, missing_leaders, next_steps
 from objstore.metadata.replicas.leader_assignments import LeaderAssignment
 from objstore.metadata.replicas.leader_balance import LeaderBalance
-from objstore.metadata.replicas.plan import is_aligned
+from objstore.metadata.replicas.plan import matches_target
 from objstore.metadata.replicas.stripe_balance import stripe_swaps
 from objstore.model.names import NodeId, PartitionId
 
@@ -115,7 +115,7 @@ class Coordinator:
     def is_balanced(self) -> bool:
         """Whether the leader of every partition has reported the members that the ring assigns."""
         return all(
-            is_aligned(self._members.get(partition), wanted)
+            matches_target(self._members.get(partition), wanted)
             for partition, wanted in self.layout.wanted.items()
         )
 
@@ -138,7 +138,7 @@ class Coordinator:
             partition: candidates.eligible(partition, assignment, is_serving=partition in serving)
             for partition, assignment in assignments.items()
         }
-        picture = Picture(
+        picture = ReplicaView(
             leader_of=lambda partition: assignments[partition].leader,
             members={partition: Membership(each) for partition, each in eligible.items()},
             wanted=self.layout.wanted,
@@ -241,7 +241,7 @@ class Coordinator:
     # --- planned leadership transfers
 
     def _replace_removed(
-        self, picture: Picture, healthy: Collection[ReplicaId]
+        self, picture: ReplicaView, healthy: Collection[ReplicaId]
     ) -> dict[PartitionId, ReplicaId]:
         """Return successors for leaders that the ring no longer lists, once all target replicas are voters."""
         unwanted = [p for p in self._members if picture.leader_of(p) not in picture.wanted[p]]
@@ -251,7 +251,7 @@ class Coordinator:
         return next_steps(reported, unwanted, usable=healthy, kept=self.layout.homes).moves
 
     def _rebalance(
-        self, picture: Picture, healthy: Collection[ReplicaId], now: float
+        self, picture: ReplicaView, healthy: Collection[ReplicaId], now: float
     ) -> dict[PartitionId, ReplicaId]:
         """Plan transfers that balance the leader counts, and return those whose target has caught up."""
         handed_over, self._ready_transfers = self._ready_transfers, {}

@@ -167,6 +167,6 @@ class CoordinatorDriver:
             self._assignments = loaded
         assignments = {partition: self._assignments[partition] for partition in core.layout.wanted}
         if leaders := core.missing(assignments, self._clock()):
-            await self._assignments.name(leaders, above=core.promised)
+            await self._assignments.assign(leaders, above=core.promised)
             core.record_assigned(leaders, self._clock())
             _log.info("leaders_named", partitions=len(leaders))

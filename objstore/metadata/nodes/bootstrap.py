@@ -44,7 +44,7 @@ async def bootstrap_replicas(
         return
     members = members_of(ring)
     for store in stores:
-        await store.found({p: m for p, m in members.items() if m.is_voter(store.replica)})
+        await store.bootstrap({p: m for p, m in members.items() if m.is_voter(store.replica)})
     await control.put(FOUNDERS + own, b"%d" % ring.version)
 
 

@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from objstore.consensus import ReplicaId
-from objstore.metadata.replicas.copy_target import STAGE_S, CopyTarget
+from objstore.metadata.replicas.snapshot_receiver import STAGE_S, SnapshotReceiver
 from objstore.metadata.sqlite.partition_rows import CopyId, Slice
 from objstore.model.errors import DriveUnavailable
 from objstore.model.names import PartitionId
@@ -39,7 +39,7 @@ DIGEST: Final = BulkMethod[_Staging, bytes]("replicas.digest", 600.0)
 
 
 class RemoteTarget:
-    """A `CopyTarget` for a store on another node. Its methods block, and run their RPC on `loop`."""
+    """A `SnapshotReceiver` for a store on another node. Its methods block, and run their RPC on `loop`."""
 
     def __init__(
         self, node: RemoteNode, replica: ReplicaId, loop: asyncio.AbstractEventLoop
@@ -69,7 +69,7 @@ class RemoteTarget:
 class CopyService:
     """RPC handlers that receive partition snapshots for the stores of this node."""
 
-    def __init__(self, target_of: Callable[[ReplicaId], CopyTarget | None]) -> None:
+    def __init__(self, target_of: Callable[[ReplicaId], SnapshotReceiver | None]) -> None:
         """`target_of` returns the local store of a replica, or None."""
         self._target_of = target_of
 
@@ -86,7 +86,7 @@ class CopyService:
     async def _digest(self, staging: _Staging, _payload: memoryview) -> tuple[bytes, tuple[()]]:
         return await asyncio.to_thread(self._target(staging).digest, staging.partition), ()
 
-    def _target(self, staging: _Staging) -> CopyTarget:
+    def _target(self, staging: _Staging) -> SnapshotReceiver:
         target = self._target_of(staging.replica)
         if target is None:
             raise DriveUnavailable("this store is out of service", drive=staging.replica)

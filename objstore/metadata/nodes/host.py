@@ -12,13 +12,13 @@ from objstore.metadata.coordinator.core import NodeReport
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.quorum_read import Claim, Promises, QuorumReadCheck
 from objstore.metadata.replicas.events import (
-    Align,
-    HandOver,
-    HandOverReady,
     Lead,
+    LeaderChanged,
+    Reconcile,
     Reconfigured,
     Rejoined,
-    Told,
+    TransferLeadership,
+    TransferReady,
 )
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.leader_assignments import LeaderAssignment
@@ -76,7 +76,7 @@ class NodeHost(ReplicaHost):
                 if store.replica == assignment.leader:
                     store.post(Lead(partition, assignment.epoch))
                 elif store.is_usable:
-                    store.post(Told(partition, assignment.epoch, assignment.leader))
+                    store.post(LeaderChanged(partition, assignment.epoch, assignment.leader))
 
     def _on_ring(self, ring: Ring) -> None:
         self.want(
@@ -109,7 +109,7 @@ class NodeHost(ReplicaHost):
     def rejoined(self, replicas: Collection[ReplicaId]) -> None:
         """Make local leaders check the progress of replicas whose node has restarted or was unreachable."""
         for replica in replicas:
-            self._absence.come_back(replica, monotonic())
+            self._retention.record_return(replica, monotonic())
             for partition, store in self._serving.items():
                 if replica in self._voters[partition].members:
                     store.post(Rejoined(partition, replica))
@@ -118,7 +118,7 @@ class NodeHost(ReplicaHost):
         """Record the nodes that are down, and retain log entries for their replicas."""
         for node in down - self._down:
             for replica in self._map.replicas_on(node):
-                self._absence.leave(replica, monotonic())
+                self._retention.leave(replica, monotonic())
         self._down = down
 
     @property
@@ -152,7 +152,7 @@ class NodeHost(ReplicaHost):
             self._node_id,
             tuple(sorted(self._may_lead())),
             {partition: names[partition].epoch for partition in self._serving},
-            {p: epoch for p, epoch in self._spent.items() if epoch >= names[p].epoch},
+            {p: epoch for p, epoch in self._used_epochs.items() if epoch >= names[p].epoch},
             self.down,
             {p: known[p] for p in unaligned if p in known},
             self._take_handed_over(),
@@ -162,7 +162,7 @@ class NodeHost(ReplicaHost):
         )
 
     def _take_handed_over(self) -> dict[PartitionId, ReplicaId]:
-        handed_over, self._handed_over = self._handed_over, {}
+        handed_over, self._ready_transfers = self._ready_transfers, {}
         return handed_over
 
     def hand_over(self, moves: Mapping[PartitionId, ReplicaId]) -> None:
@@ -170,10 +170,10 @@ class NodeHost(ReplicaHost):
         for partition, target in moves.items():
             store = self._serving.get(partition)
             if store is not None:
-                store.post(HandOver(partition, target))
+                store.post(TransferLeadership(partition, target))
 
-    def _on_hand_over_ready(self, store: ReplicaStore, report: HandOverReady) -> None:
-        super()._on_hand_over_ready(store, report)
+    def _on_transfer_ready(self, store: ReplicaStore, report: TransferReady) -> None:
+        super()._on_transfer_ready(store, report)
         self.on_change_to_report()
 
     def _on_reconfigured(self, _store: ReplicaStore, report: Reconfigured) -> None:
@@ -190,7 +190,7 @@ class NodeHost(ReplicaHost):
             self._wake.clear()
             self._retain_entries()
             self._suspect_stalled()
-            self._refuse_where_full()
+            self._reject_if_full()
             ticks += 1
             if ticks % RECONCILE_EVERY_TICKS == 0:
                 self.align()
@@ -203,7 +203,7 @@ class NodeHost(ReplicaHost):
             if store is not None:
                 wanted = self._members.wanted[partition]
                 offline = self._offline({*wanted, *self._voters[partition].members})
-                store.post(Align(partition, wanted, offline=offline))
+                store.post(Reconcile(partition, wanted, offline=offline))
 
     def _stop_serving(self, partitions: Iterable[PartitionId]) -> None:
         super()._stop_serving(partitions)

@@ -1,6 +1,6 @@
 """Replication status of the catalog: each leader reports which replicas have all committed entries.
 
-It is checked before a store is emptied, and by operators before they shut a node down. `objstore.metadata.replicas.survey` does
+It is checked before a store is emptied, and by operators before they shut a node down. `replicas.discard_check` does
 the same on a standalone node.
 """
 
@@ -19,7 +19,7 @@ from objstore.metadata.coordinator.connectivity import Connectivity, is_quorum
 from objstore.metadata.nodes.copy_sources import CopySources
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.partition_map import PartitionMap
-from objstore.metadata.replicas.survey import ON_THE_WAY_S, ReplicaProgress, standings
+from objstore.metadata.replicas.discard_check import SAMPLE_GAP_S, ReplicaProgress, read_progress
 from objstore.model.names import NodeId, PartitionId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
@@ -159,12 +159,12 @@ class ReplicationStatusBoard:
         """
         partitions = map(PartitionId, range(self.partitions_count))
         served = [p for p in partitions if self._host.is_serving(p)]
-        before = await standings(self._host, served)
+        before = await read_progress(self._host, served)
         until = monotonic() + LAG_MAX_S
         led: dict[PartitionId, Holders] = {}
         while before is not None:
-            await asyncio.sleep(ON_THE_WAY_S)
-            now = await standings(self._host, served)
+            await asyncio.sleep(SAMPLE_GAP_S)
+            now = await read_progress(self._host, served)
             if now is None:
                 break
             led = {p: _holders(before[p], progress) for p, progress in now.items()}

@@ -19,7 +19,7 @@ from objstore.metadata.catalog import DueItem
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.replicas.host import RETRY_TIMEOUT_S
-from objstore.metadata.replicas.read_lane import FileFault, ReadLane
+from objstore.metadata.replicas.read_thread import FileFault, ReadThread
 from objstore.metadata.routing import Read, RoutedCatalog
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.state_machine.commands import Command, CommandResult
@@ -85,7 +85,7 @@ class Replicas(Stores, Protocol):
 class _TrackedStores:
     """A `Stores` that tells the read thread which store is about to be read, so that a hang or damage can be attributed."""
 
-    def __init__(self, replicas: Replicas, lane: ReadLane[Store]) -> None:
+    def __init__(self, replicas: Replicas, lane: ReadThread[Store]) -> None:
         self._replicas = replicas
         self._lane = lane
         self.scanned: tuple[PartitionId, ...] = ()
@@ -93,7 +93,7 @@ class _TrackedStores:
 
     def at(self, partition: PartitionId) -> Store:
         store = self._replicas.at(partition)
-        self._lane.looks_at(store)
+        self._lane.record_file(store)
         return store
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
@@ -116,7 +116,7 @@ class ReplicatedCatalog(RoutedCatalog):
     def __init__(self, replicas: Replicas) -> None:
         self._replicas = replicas
         self._inner = SqlCatalog(replicas)
-        self._lane: ReadLane[Store] = ReadLane(replicas.hangs, replicas.goes_on)
+        self._lane: ReadThread[Store] = ReadThread(replicas.hangs, replicas.goes_on)
         self._tracked = _TrackedStores(replicas, self._lane)
         self._reads = SqlCatalog(self._tracked)
         self.retry_timeout_s = RETRY_TIMEOUT_S

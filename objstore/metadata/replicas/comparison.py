@@ -23,7 +23,7 @@ from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.metadata.sqlite.superseded import DamageHistory
 from objstore.model.names import DriveId, PartitionId
 
-__all__ = ["Agreement", "ReplicaReading", "judge", "read_replicas"]
+__all__ = ["Agreement", "ReplicaReading", "compare_replicas", "read_replicas"]
 
 _CURSORS = "SELECT partition, applied, state_hash FROM partitions WHERE partition>=0"
 
@@ -94,7 +94,7 @@ def _read(
     return ReplicaReading(applied, state_hash, digest.value())
 
 
-def judge(
+def compare_replicas(
     placement: Mapping[PartitionId, frozenset[DriveId]],
     readings: Mapping[DriveId, Mapping[PartitionId, ReplicaReading]],
 ) -> Iterator[tuple[PartitionId, Agreement, str]]:

@@ -1,7 +1,7 @@
 """Leader assignments and membership changes, decided for all partitions at once. Pure.
 
 Both kinds of coordinator use this module: the local coordinator, which observes its stores directly, and the cluster coordinator,
-which relies on reports. Each passes its view of the replicas as a `Picture`.
+which relies on reports. Each passes its view of the replicas as a `ReplicaView`.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from objstore.consensus import Membership, ReplicaId
 from objstore.metadata.replicas.plan import choose_leader
 from objstore.model.names import PartitionId
 
-__all__ = ["Picture", "Steps", "missing_leaders", "next_steps"]
+__all__ = ["MembershipSteps", "ReplicaView", "missing_leaders", "next_steps"]
 
 STEPS_MAX: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
-class Picture:
+class ReplicaView:
     """A coordinator's current view of the replicas of all partitions."""
 
     leader_of: Callable[[PartitionId], ReplicaId]
@@ -35,7 +35,7 @@ class Picture:
 
 
 @dataclass(frozen=True, slots=True)
-class Steps:
+class MembershipSteps:
     """The next actions that move memberships toward their targets."""
 
     moves: dict[PartitionId, ReplicaId] = field(default_factory=dict)
@@ -45,7 +45,7 @@ class Steps:
 
 
 def missing_leaders(
-    picture: Picture,
+    picture: ReplicaView,
     *,
     is_late: Callable[[PartitionId], bool],
     full: Collection[ReplicaId] = (),
@@ -73,7 +73,7 @@ def missing_leaders(
             load,
             usable=picture.eligible(partition, voters),
             wanted=picture.wanted.get(partition, ()),
-            not_this=picture.leader_of(partition),
+            avoid=picture.leader_of(partition),
         )
         if found is not None:
             chosen[partition] = found
@@ -82,17 +82,17 @@ def missing_leaders(
 
 
 def next_steps(
-    picture: Picture,
+    picture: ReplicaView,
     unaligned: Sequence[PartitionId],
     *,
     usable: Collection[ReplicaId],
     kept: Collection[ReplicaId],
-) -> Steps:
+) -> MembershipSteps:
     """Return the next membership steps. A leader outside the target is replaced only after all target members are voters.
 
     `kept` has the replicas that are in use or may return. All other voters count as permanently lost.
     """
-    steps = Steps()
+    steps = MembershipSteps()
     for partition in unaligned:
         wanted, leader = picture.wanted[partition], picture.leader_of(partition)
         if partition not in picture.serving or not all(replica in usable for replica in wanted):

@@ -14,19 +14,19 @@ from objstore.metadata.state_machine.commands import Command
 from objstore.model.names import PartitionId
 
 __all__ = [
-    "Align",
-    "Aligned",
+    "Bootstrap",
+    "CannotLead",
     "Damaged",
     "Deliver",
     "Event",
     "Force",
-    "Found",
-    "HandOver",
-    "HandOverReady",
+    "InspectLogs",
     "Lead",
-    "NotLed",
-    "Outlet",
+    "LeaderChanged",
+    "MachineOutput",
     "Proposal",
+    "Reconcile",
+    "Reconciled",
     "Reconfigured",
     "Rejoined",
     "Report",
@@ -36,8 +36,8 @@ __all__ = [
     "SnapshotRead",
     "Stage",
     "SteppedDown",
-    "Survey",
-    "Told",
+    "TransferLeadership",
+    "TransferReady",
     "Unreadable",
 ]
 
@@ -64,7 +64,7 @@ class Lead(msgspec.Struct, frozen=True):
     epoch: Epoch
 
 
-class Told(msgspec.Struct, frozen=True):
+class LeaderChanged(msgspec.Struct, frozen=True):
     """The coordinator has assigned another replica as the leader of an epoch."""
 
     partition: PartitionId
@@ -72,7 +72,7 @@ class Told(msgspec.Struct, frozen=True):
     leader: ReplicaId
 
 
-class Align(msgspec.Struct, frozen=True):
+class Reconcile(msgspec.Struct, frozen=True):
     """If this replica leads, propose the next membership change toward the target members, `wanted`."""
 
     partition: PartitionId
@@ -83,7 +83,7 @@ class Align(msgspec.Struct, frozen=True):
     """Replicas that are currently unreachable."""
 
 
-class HandOver(msgspec.Struct, frozen=True):
+class TransferLeadership(msgspec.Struct, frozen=True):
     """Start a leadership transfer. The leader accepts no new commands until the target has caught up."""
 
     partition: PartitionId
@@ -110,7 +110,7 @@ class Resume(msgspec.Struct, frozen=True):
     partition: PartitionId
 
 
-class Found(msgspec.Struct, frozen=True):
+class Bootstrap(msgspec.Struct, frozen=True):
     """Create partitions with these initial members, and call `done` when that is durable."""
 
     memberships: Mapping[PartitionId, Membership]
@@ -137,26 +137,26 @@ class SnapshotRead(msgspec.Struct, frozen=True):
     """The error, if the transfer failed because the local file is damaged or unreadable."""
 
 
-class Survey(msgspec.Struct, frozen=True):
-    """Call `look` with this file's partition logs, between two rounds. It must not keep references to them."""
+class InspectLogs(msgspec.Struct, frozen=True):
+    """Call `inspect` with this file's partition logs, between two rounds. It must not keep references to them."""
 
-    look: Callable[[Mapping[PartitionId, PartitionLog]], None]
+    inspect: Callable[[Mapping[PartitionId, PartitionLog]], None]
 
 
 Event: TypeAlias = (
     Proposal
     | Deliver
     | Lead
-    | Told
-    | Align
-    | HandOver
+    | LeaderChanged
+    | Reconcile
+    | TransferLeadership
     | Rejoined
     | Force
     | Resume
-    | Found
+    | Bootstrap
     | Stage
     | SnapshotRead
-    | Survey
+    | InspectLogs
 )
 
 
@@ -175,7 +175,7 @@ class SteppedDown(msgspec.Struct, frozen=True):
     epoch: Epoch
 
 
-class HandOverReady(msgspec.Struct, frozen=True):
+class TransferReady(msgspec.Struct, frozen=True):
     """The target of a leadership transfer has caught up, so it can be assigned as leader."""
 
     partition: PartitionId
@@ -183,7 +183,7 @@ class HandOverReady(msgspec.Struct, frozen=True):
     target: ReplicaId
 
 
-class NotLed(msgspec.Struct, frozen=True):
+class CannotLead(msgspec.Struct, frozen=True):
     """The replica cannot lead the epoch that it was assigned. `promised` is the highest epoch that it has promised."""
 
     partition: PartitionId
@@ -191,8 +191,8 @@ class NotLed(msgspec.Struct, frozen=True):
     promised: Epoch
 
 
-class Aligned(msgspec.Struct, frozen=True):
-    """The leader's response to `Align`: the partition's current voters and learners."""
+class Reconciled(msgspec.Struct, frozen=True):
+    """The leader's response to `Reconcile`: the partition's current voters and learners."""
 
     partition: PartitionId
     membership: Membership
@@ -228,9 +228,9 @@ class Unreadable(msgspec.Struct, frozen=True):
 Report: TypeAlias = (
     Serving
     | SteppedDown
-    | HandOverReady
-    | NotLed
-    | Aligned
+    | TransferReady
+    | CannotLead
+    | Reconciled
     | Reconfigured
     | Damaged
     | Resumed
@@ -238,7 +238,7 @@ Report: TypeAlias = (
 )
 
 
-class Outlet(Protocol):
+class MachineOutput(Protocol):
     """Receives the effects of a `ReplicaMachine`. Methods are called on the machine's thread and must not block."""
 
     def send(self, partition: PartitionId, message: Message) -> None:

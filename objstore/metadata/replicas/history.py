@@ -18,7 +18,7 @@ from objstore.model.names import PartitionId
 
 __all__ = ["LogHistory"]
 
-KEPT_BYTES_MAX: Final = 1024 * 1024 * 1024
+RETAINED_BYTES_MAX: Final = 1024 * 1024 * 1024
 """The limit on the log entries that one file retains for offline replicas."""
 
 
@@ -26,7 +26,7 @@ class LogHistory:
     """Decides which log entries a catalog file retains. Used only on the store's writer thread."""
 
     def __init__(self, replica: ReplicaId, log: ReplicaLog) -> None:
-        self.missed: frozenset[ReplicaId] = frozenset()
+        self.retained_for: frozenset[ReplicaId] = frozenset()
         """The recently offline replicas for which entries are retained. Other threads replace the set."""
         self._replica = replica
         self._log = log
@@ -68,9 +68,9 @@ class LogHistory:
         return next((p for p, (replica, _, _) in retained if not self._is_retained(replica)), None)
 
     def _is_retained(self, replica: PartitionReplica) -> bool:
-        if self.missed.isdisjoint(replica.log.membership.peers_of(self._replica)):
+        if self.retained_for.isdisjoint(replica.log.membership.peers_of(self._replica)):
             return False
-        return sum(size for _, _, size in self._surplus.values()) <= KEPT_BYTES_MAX
+        return sum(size for _, _, size in self._surplus.values()) <= RETAINED_BYTES_MAX
 
     def _shorten(self, partition: PartitionId) -> None:
         if not self._log.compact(partition, self._surplus[partition][1]):

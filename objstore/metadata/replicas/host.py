@@ -21,10 +21,9 @@ import structlog
 
 from objstore.consensus import Epoch, ReplicaId
 from objstore.metadata.replicas.events import (
-    Aligned,
+    CannotLead,
     Damaged,
-    HandOverReady,
-    NotLed,
+    Reconciled,
     Reconfigured,
     Rejoined,
     Report,
@@ -32,6 +31,7 @@ from objstore.metadata.replicas.events import (
     Resumed,
     Serving,
     SteppedDown,
+    TransferReady,
     Unreadable,
 )
 from objstore.metadata.replicas.leader_assignments import LeaderAssignment
@@ -49,7 +49,7 @@ from objstore.model.errors import Corrupt, CorruptRecord, DriveUnavailable, Stor
 from objstore.model.names import PartitionId
 from objstore.model.versioned import is_seal_error
 
-__all__ = ["RETRY_TIMEOUT_S", "Names", "ReplicaHost"]
+__all__ = ["RETRY_TIMEOUT_S", "AssignmentTable", "ReplicaHost"]
 
 RETRY_TIMEOUT_S: Final = 15.0
 """How long a command may wait for a majority."""
@@ -65,7 +65,7 @@ CONDEMNED_S: Final = 15.0
 _log = structlog.get_logger("objstore.replicas")
 
 
-class Names(Protocol):
+class AssignmentTable(Protocol):
     """The latest leader assignment of each partition."""
 
     def __getitem__(self, partition: PartitionId, /) -> LeaderAssignment: ...
@@ -74,39 +74,41 @@ class Names(Protocol):
 class ReplicaHost:
     """Maps each partition to the local store that serves it as leader. Use from one event loop."""
 
-    def __init__(self, names: Names, wanted: Mapping[PartitionId, Sequence[ReplicaId]]) -> None:
+    def __init__(
+        self, names: AssignmentTable, wanted: Mapping[PartitionId, Sequence[ReplicaId]]
+    ) -> None:
         self.retry_timeout_s = RETRY_TIMEOUT_S
-        self._names = names
+        self._assignments = names
         self._members = PartitionMembers(wanted)
         self._stores: dict[ReplicaId, ReplicaStore] = {}
         self._voters = self._members.known
         self._serving: dict[PartitionId, ReplicaStore] = {}
-        self._named_at: dict[PartitionId, float] = {}
-        self._spent: dict[PartitionId, Epoch] = {}
+        self._assigned_at: dict[PartitionId, float] = {}
+        self._used_epochs: dict[PartitionId, Epoch] = {}
         self._suspect_until: dict[ReplicaId, float] = {}
         self._condemned_until: dict[ReplicaId, float] = {}
         self._trust = ReplicaTrust()
-        self._absence = OfflineReplicas()
-        self._handed_over: dict[PartitionId, ReplicaId] = {}
+        self._retention = OfflineReplicas()
+        self._ready_transfers: dict[PartitionId, ReplicaId] = {}
         """Leadership transfers whose target has caught up and can now be assigned."""
         self._hanging: set[ReplicaStore] = set()
         self._scheduling_lag = SchedulingLag()
         self._low = LowDrives()
         self._stuck: frozenset[PartitionId] = frozenset()
         """Partitions that reject all writes because drives are full."""
-        self._unnamed: frozenset[PartitionId] = frozenset()
+        self._unassigned: frozenset[PartitionId] = frozenset()
         """Partitions that need a new leader, but cannot get one because the control store is full."""
         self._changed = asyncio.Event()
         self._wake = asyncio.Event()
-        self._show: Callable[[PartitionId, ReplicaStore | None], None] = lambda *_: None
-        self._show_full: Callable[[Collection[PartitionId]], None] = lambda *_: None
+        self._publish: Callable[[PartitionId, ReplicaStore | None], None] = lambda *_: None
+        self._publish_full: Callable[[Collection[PartitionId]], None] = lambda *_: None
 
     # --- stores
 
     def add(self, store: ReplicaStore) -> None:
         """Register a store that has been started."""
         self._stores[store.replica] = store
-        self._absence.come_back(store.replica, monotonic())
+        self._retention.record_return(store.replica, monotonic())
         self._members.find(store.log_ends)
         self._announce(store)
         self._wake.set()
@@ -114,7 +116,7 @@ class ReplicaHost:
     def _announce(self, store: ReplicaStore) -> None:
         """Notify the leaders of a returning store's partitions, so that they bring it up to date."""
         for partition, membership in self._voters.items():
-            leader = self._stores.get(self._names[partition].leader)
+            leader = self._stores.get(self._assignments[partition].leader)
             if leader is not None and leader is not store and store.replica in membership.members:
                 leader.post(Rejoined(partition, store.replica))
 
@@ -123,7 +125,7 @@ class ReplicaHost:
         store = self._stores.pop(replica, None)
         if store is not None:
             self._trust.forget(replica)
-            self._absence.leave(replica, monotonic())
+            self._retention.leave(replica, monotonic())
             self._retain_entries()  # Do not wait for the coordinator, which may be blocked on a slow drive.
             self._stop_serving_from(store)
         self._wake.set()
@@ -131,9 +133,9 @@ class ReplicaHost:
 
     def _retain_entries(self) -> None:
         """Make every store that has enough free space retain log entries for the offline replicas."""
-        missed = self._absence.missed(monotonic())
+        retained_for = self._retention.retained_for(monotonic())
         for store in self.stores:
-            store.miss(missed if store.replica not in self._low else frozenset())
+            store.retain_for(retained_for if store.replica not in self._low else frozenset())
 
     def want(self, wanted: Mapping[PartitionId, Sequence[ReplicaId]]) -> None:
         """Set the target members of each partition."""
@@ -157,13 +159,15 @@ class ReplicaHost:
         if local.failure is not None or not is_unreadable(error):
             return True
         served = [p for p in partitions if self._serving.get(p) is local]
-        have_alternative = [self._doubt(local, partition, error) for partition in served]
+        have_alternative = [self._mark_unreadable(local, partition, error) for partition in served]
         return all(have_alternative)
 
-    def _doubt(self, store: ReplicaStore, partition: PartitionId, error: Exception) -> bool:
+    def _mark_unreadable(
+        self, store: ReplicaStore, partition: PartitionId, error: Exception
+    ) -> bool:
         """Mark a replica as unreadable. If another voter may be intact, stop serving the partition and return True."""
         _log.error("replica_unreadable", drive=store.replica, partition=partition, cause=str(error))
-        others = self._answering().intersection(self._voters[partition].voters) - {store.replica}
+        others = self._responding().intersection(self._voters[partition].voters) - {store.replica}
         has_alternative = self._trust.note_unreadable(
             store.replica, partition, error, others=others, now=monotonic()
         )
@@ -188,10 +192,10 @@ class ReplicaHost:
         if not lacks_room and not self._low.replicas:
             return
         self._low.note(replica, monotonic(), lacks_room=lacks_room)
-        stuck = (with_majority_in(self._voters, low) for low in self._low.at_once())
+        stuck = (with_majority_in(self._voters, low) for low in self._low.simultaneous())
         without = frozenset[PartitionId]().union(*stuck)
         for store in self.stores:
-            store.without_room = without
+            store.at_reserve = without
 
     def hangs(self, store: Store) -> None:
         """Record that a read of a store hangs.
@@ -226,7 +230,7 @@ class ReplicaHost:
         show_full: Callable[[Collection[PartitionId]], None],
     ) -> None:
         """Publish the serving stores and the full partitions, now and at each change, before anything acts on the change."""
-        self._show, self._show_full = show, show_full
+        self._publish, self._publish_full = show, show_full
         show_full(self._stuck)
         for partition, store in self._serving.items():
             show(partition, store)
@@ -273,9 +277,9 @@ class ReplicaHost:
         """Return the voters of a partition that this node serves."""
         return self._voters[partition].voters
 
-    def can_spare(self, replica: ReplicaId, *, at_need: bool = False) -> bool:
-        """Return whether every partition keeps a quorum without a store. With `at_need`, suspect stores count too."""
-        others = (self._answering() if at_need else self._usable()) - {replica}
+    def can_spare(self, replica: ReplicaId, *, include_suspect: bool = False) -> bool:
+        """Return whether every partition keeps a quorum without a store. With `include_suspect`, suspect stores count too."""
+        others = (self._responding() if include_suspect else self._usable()) - {replica}
         return all(
             2 * sum(v in others and self._trust.votes(v, partition) for v in voters) > len(voters)
             for partition in self.voted_by(replica)
@@ -361,33 +365,33 @@ class ReplicaHost:
 
     def _on_serving(self, store: ReplicaStore, report: Serving) -> None:
         self._members.hear(report.partition, report.membership)
-        name = self._names[report.partition]
+        name = self._assignments[report.partition]
         if (name.epoch, name.leader) != (report.epoch, store.replica) or not store.is_usable:
             return
         self._serving[report.partition] = store
-        self._show(report.partition, store)
+        self._publish(report.partition, store)
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
     def _on_stepped_down(self, store: ReplicaStore, report: SteppedDown) -> None:
-        name = self._names[report.partition]
+        name = self._assignments[report.partition]
         if name.leader == store.replica and report.epoch >= name.epoch:
             self._stop_serving([report.partition])
-            self._spend(report.partition, report.epoch)
+            self._mark_epoch_used(report.partition, report.epoch)
 
-    def _on_hand_over_ready(self, store: ReplicaStore, report: HandOverReady) -> None:
-        name = self._names[report.partition]
+    def _on_transfer_ready(self, store: ReplicaStore, report: TransferReady) -> None:
+        name = self._assignments[report.partition]
         if (name.epoch, name.leader) == (report.epoch, store.replica):
-            self._handed_over[report.partition] = report.target
+            self._ready_transfers[report.partition] = report.target
             self._wake.set()
 
-    def _on_not_led(self, store: ReplicaStore, report: NotLed) -> None:
-        name = self._names[report.partition]
+    def _on_cannot_lead(self, store: ReplicaStore, report: CannotLead) -> None:
+        name = self._assignments[report.partition]
         if (name.epoch, name.leader) == (report.epoch, store.replica):
             self._stop_serving([report.partition])
-            self._spend(report.partition, report.promised)
+            self._mark_epoch_used(report.partition, report.promised)
 
-    def _on_aligned(self, _store: ReplicaStore, report: Aligned) -> None:
+    def _on_reconciled(self, _store: ReplicaStore, report: Reconciled) -> None:
         self._members.hear(report.partition, report.membership)
 
     def _on_reconfigured(self, _store: ReplicaStore, report: Reconfigured) -> None:
@@ -400,25 +404,25 @@ class ReplicaHost:
         self._trust.note_damaged(store.replica, report.partition)
         if self._serving.get(report.partition) is store:
             self._stop_serving([report.partition])
-        self._named_at.pop(report.partition, None)
+        self._assigned_at.pop(report.partition, None)
         self._wake.set()
 
     def _on_resumed(self, store: ReplicaStore, report: Resumed) -> None:
         _log.info("replica_resumed", drive=store.replica, partition=report.partition)
         self._trust.note_resumed(store.replica, report.partition)
-        name = self._names[report.partition]
+        name = self._assignments[report.partition]
         if name.leader == store.replica:  # It cannot lead the same epoch again.
-            self._spend(report.partition, name.epoch)
+            self._mark_epoch_used(report.partition, name.epoch)
         self._announce(store)
         self._wake.set()
 
     def _on_unreadable(self, store: ReplicaStore, report: Unreadable) -> None:
         if is_unreadable(report.cause) and self._serving.get(report.partition) is store:
-            self._doubt(store, report.partition, report.cause)
+            self._mark_unreadable(store, report.partition, report.cause)
 
-    def _spend(self, partition: PartitionId, epoch: Epoch) -> None:
-        self._spent[partition] = max(epoch, self._spent.get(partition, Epoch(0)))
-        self._named_at.pop(partition, None)
+    def _mark_epoch_used(self, partition: PartitionId, epoch: Epoch) -> None:
+        self._used_epochs[partition] = max(epoch, self._used_epochs.get(partition, Epoch(0)))
+        self._assigned_at.pop(partition, None)
         self._wake.set()
 
     def _stop_serving_from(self, store: ReplicaStore) -> None:
@@ -427,15 +431,15 @@ class ReplicaHost:
     def _stop_serving(self, partitions: Iterable[PartitionId]) -> None:
         for partition in partitions:
             self._serving.pop(partition, None)
-            self._show(partition, None)
-            self._named_at.pop(partition, None)
+            self._publish(partition, None)
+            self._assigned_at.pop(partition, None)
 
     _reports: Final[Mapping[type[object], str]] = {
         Serving: "_on_serving",
         SteppedDown: "_on_stepped_down",
-        HandOverReady: "_on_hand_over_ready",
-        NotLed: "_on_not_led",
-        Aligned: "_on_aligned",
+        TransferReady: "_on_transfer_ready",
+        CannotLead: "_on_cannot_lead",
+        Reconciled: "_on_reconciled",
         Reconfigured: "_on_reconfigured",
         Damaged: "_on_damaged",
         Resumed: "_on_resumed",
@@ -464,18 +468,18 @@ class ReplicaHost:
         are_many = 2 * len(slow | known) > len(self._stores)
         return self._hanging | (slow & known if are_many else slow)
 
-    def _refuse_where_full(self) -> None:
+    def _reject_if_full(self) -> None:
         """Reject writes to partitions that have a majority of full drives, instead of letting them time out."""
         before = monotonic() - FULL_S
         full = {s.replica for s in self.stores if (s.full_since or before) < before}
-        if not (full or self._unnamed or self._stuck):
+        if not (full or self._unassigned or self._stuck):
             return
         stuck = with_majority_in(self._voters, full).union(
-            filter(self._lacks_leader, self._unnamed)
+            filter(self._lacks_leader, self._unassigned)
         )
         if stuck != self._stuck:
             _log.warning("replicas_full", drives=sorted(full), partitions=len(stuck))
-            self._show_full(stuck)
+            self._publish_full(stuck)
         self._stuck = stuck
         for store in self.stores:
             store.stuck = stuck
@@ -506,7 +510,7 @@ class ReplicaHost:
             if store.is_usable and now >= self._suspect_until.get(store.replica, 0.0)
         }
 
-    def _answering(self) -> set[ReplicaId]:
+    def _responding(self) -> set[ReplicaId]:
         """Return the stores that are responding now, including suspect ones. They lead only if no healthy store can."""
         stalled = self._stalled()
         return {s.replica for s in self.stores if s.is_usable and s not in stalled}

@@ -57,7 +57,7 @@ class LeaderAssignments:
             self._assignments = list(decode_assignments(item.value))
             self._revision = item.revision
 
-    async def name(
+    async def assign(
         self, leaders: Mapping[PartitionId, ReplicaId], *, above: Mapping[PartitionId, Epoch]
     ) -> dict[PartitionId, LeaderAssignment]:
         """Assign leaders, each with a new epoch that is higher than its partition's previous epoch and than `above`.

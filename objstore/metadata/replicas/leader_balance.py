@@ -17,14 +17,14 @@ from typing import Final
 from objstore.consensus import ReplicaId
 from objstore.model.names import PartitionId
 
-__all__ = ["LeaderBalance", "level"]
+__all__ = ["LeaderBalance", "balancing_moves"]
 
 STEADY_S: Final = 5.0
 STEADY_S_MAX: Final = 900.0
 FORGIVEN_S: Final = 900.0
 """Each period of this length in good health cancels one past failure of a replica."""
 GAP_MIN: Final = 4
-MOVES_AT_ONCE: Final = 8
+MOVES_MAX: Final = 8
 EVERY_S: Final = 0.5
 
 
@@ -71,7 +71,7 @@ class LeaderBalance:
         self._next_at = now + EVERY_S
         fit = self.fit(now)
         gap_max = 1 if self._is_moving else GAP_MIN - 1
-        found = level(leaders, voters_of, fit, gap_max=gap_max, moves_max=MOVES_AT_ONCE)
+        found = balancing_moves(leaders, voters_of, fit, gap_max=gap_max, moves_max=MOVES_MAX)
         self._is_moving = bool(found)
         return found
 
@@ -80,7 +80,7 @@ class LeaderBalance:
         return max(0.0, self._failures.get(replica, 0.0) - healthy_s / FORGIVEN_S)
 
 
-def level(
+def balancing_moves(
     leaders: Mapping[PartitionId, ReplicaId],
     voters_of: Mapping[PartitionId, Collection[ReplicaId]],
     fit: Collection[ReplicaId],

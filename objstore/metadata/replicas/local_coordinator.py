@@ -26,8 +26,14 @@ import structlog
 
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import NO_REPLICA, ReplicaId
-from objstore.metadata.replicas.decisions import Picture, missing_leaders, next_steps
-from objstore.metadata.replicas.events import Align, HandOver, Lead, Serving, Told
+from objstore.metadata.replicas.decisions import ReplicaView, missing_leaders, next_steps
+from objstore.metadata.replicas.events import (
+    Lead,
+    LeaderChanged,
+    Reconcile,
+    Serving,
+    TransferLeadership,
+)
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.metadata.replicas.leader_balance import LeaderBalance
@@ -76,7 +82,7 @@ class LocalCoordinator(ReplicaHost):
         usable = {store.replica for store in self.stores if store.is_usable}
         for replica in {v for member in self._voters.values() for v in member.voters}:
             if replica not in self._stores:
-                self._absence.leave(replica, monotonic())
+                self._retention.leave(replica, monotonic())
         view = self._picture(lambda _partition, voters: usable.intersection(voters))
         leaderless = replace(view, leader_of=lambda _partition: NO_REPLICA)
         await self._assign(missing_leaders(leaderless, is_late=lambda _partition: True))
@@ -98,9 +104,9 @@ class LocalCoordinator(ReplicaHost):
     async def _tick(self) -> None:
         self._retain_entries()
         self._suspect_stalled()
-        self._refuse_where_full()
+        self._reject_if_full()
         leaders = self._missing_leaders()
-        self._unnamed &= leaders.keys()
+        self._unassigned &= leaders.keys()
         if leaders:
             await self._assign_unless_full(leaders)
         await self._reconcile()
@@ -108,18 +114,19 @@ class LocalCoordinator(ReplicaHost):
 
     def _missing_leaders(self) -> dict[PartitionId, ReplicaId]:
         """Choose new leaders for the partitions whose leader is unusable or did not start serving in time."""
-        usable, responding, now = self._may_lead(), self._answering(), monotonic()
+        usable, responding, now = self._may_lead(), self._responding(), monotonic()
         full = {s.replica: since for s in self.stores if (since := s.full_since) is not None}
         if any(now - since < FULL_GRACE_S for since in full.values()):
             return {}
         leading = {store.replica for store in self._serving.values()}
         is_settled = len(self._serving) == len(self._voters) and leading <= usable
-        if is_settled and not self._trust.has_doubts:
+        if is_settled and not self._trust.has_unreadable:
             return {}
         return missing_leaders(
             self._picture(lambda p, voters: self._trust.eligible(p, voters, usable, responding)),
             is_late=lambda p: (
-                p not in self._named_at or now - self._named_at[p] > self._takeover_s.get(p, 0.0)
+                p not in self._assigned_at
+                or now - self._assigned_at[p] > self._takeover_s.get(p, 0.0)
             ),
             full=full,
         )
@@ -132,9 +139,9 @@ class LocalCoordinator(ReplicaHost):
     def _picture(
         self,
         eligible: Callable[[PartitionId, Collection[ReplicaId]], Collection[ReplicaId]],
-    ) -> Picture:
-        return Picture(
-            leader_of=lambda partition: self._names[partition].leader,
+    ) -> ReplicaView:
+        return ReplicaView(
+            leader_of=lambda partition: self._assignments[partition].leader,
             members=self._voters,
             wanted=self._members.wanted,
             serving=self._serving,
@@ -145,10 +152,10 @@ class LocalCoordinator(ReplicaHost):
         try:
             await self._assign(leaders)
         except StorageFull:
-            self._unnamed = frozenset(leaders)
-            self._refuse_where_full()
+            self._unassigned = frozenset(leaders)
+            self._reject_if_full()
             raise
-        self._unnamed = frozenset()
+        self._unassigned = frozenset()
 
     async def _assign(self, leaders: Mapping[PartitionId, ReplicaId]) -> None:
         """Assign leaders: stop serving, commit the new epochs, then notify the stores.
@@ -159,29 +166,29 @@ class LocalCoordinator(ReplicaHost):
             served = {p: self._serving[p] for p in leaders if p in self._serving}
             self._stop_serving(leaders)
             try:
-                fresh = await self._table.name(leaders, above=self._spent)
+                fresh = await self._table.assign(leaders, above=self._used_epochs)
             except StorageFull:
                 self._resume_serving(served)
                 raise
             now = monotonic()
             for partition, name in fresh.items():
-                self._named_at[partition] = now
+                self._assigned_at[partition] = now
                 doubled_s = 2 * self._takeover_s.get(partition, 0.0)
                 self._takeover_s[partition] = min(max(TAKEOVER_S, doubled_s), TAKEOVER_S_MAX)
                 for replica, store in self._stores.items():
                     if replica == name.leader:
                         store.post(Lead(partition, name.epoch))
                     elif store.is_usable:
-                        store.post(Told(partition, name.epoch, name.leader))
+                        store.post(LeaderChanged(partition, name.epoch, name.leader))
 
     def _resume_serving(self, served: Mapping[PartitionId, ReplicaStore]) -> None:
         """Resume serving after a failed assignment. No store learned of a new epoch, so the old leaders are still valid."""
         for partition, store in served.items():
-            is_leader = self._spent.get(partition, 0) < self._names[partition].epoch
+            is_leader = self._used_epochs.get(partition, 0) < self._assignments[partition].epoch
             is_healthy = store.failure is None and self._trust.votes(store.replica, partition)
             if is_leader and is_healthy and self._stores.get(store.replica) is store:
                 self._serving[partition] = store
-                self._show(partition, store)
+                self._publish(partition, store)
 
     # --- membership
 
@@ -195,8 +202,8 @@ class LocalCoordinator(ReplicaHost):
         picture = self._picture(lambda _partition, voters: voters)
         steps = next_steps(picture, unaligned, usable=usable, kept=kept)
         for partition, gone in steps.aligning.items():
-            leader = self._stores[self._names[partition].leader]
-            leader.post(Align(partition, self._members.wanted[partition], gone))
+            leader = self._stores[self._assignments[partition].leader]
+            leader.post(Reconcile(partition, self._members.wanted[partition], gone))
         if steps.moves:
             await self._assign(steps.moves)
 
@@ -205,14 +212,14 @@ class LocalCoordinator(ReplicaHost):
         healthy = self._may_lead()
         now = monotonic()
         self.balance.observe(healthy - self._low.replicas, now)
-        handed_over, self._handed_over = self._handed_over, {}
+        handed_over, self._ready_transfers = self._ready_transfers, {}
         ready = {p: to for p, to in handed_over.items() if p in self._serving and to in healthy}
         if ready:
             await self._assign(ready)
-        is_stable = len(self._serving) == len(self._voters) and not self._trust.has_doubts
+        is_stable = len(self._serving) == len(self._voters) and not self._trust.has_unreadable
         if not is_stable or not self.balance.is_due(now) or self.unaligned():
             return
         leaders = {partition: store.replica for partition, store in self._serving.items()}
         voters = {partition: members.voters for partition, members in self._voters.items()}
         for partition, target in self.balance.moves(leaders, voters, now).items():
-            self._serving[partition].post(HandOver(partition, target))
+            self._serving[partition].post(TransferLeadership(partition, target))

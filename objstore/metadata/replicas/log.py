@@ -115,7 +115,7 @@ class ReplicaLog:
         rows: Iterable[Any] = self._execute(_PROMISES).fetchall()
         self.promises.update({partition: (epoch, leader) for partition, epoch, leader in rows})
 
-    def found(self, memberships: Mapping[PartitionId, Membership]) -> None:
+    def bootstrap(self, memberships: Mapping[PartitionId, Membership]) -> None:
         """Create the initial replicas of partitions. Existing replicas are left unchanged.
 
         If the file holds state from an unreplicated catalog, the log starts at that state's applied index.

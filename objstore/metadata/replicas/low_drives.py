@@ -37,7 +37,7 @@ class LowDrives:
         """The stores that were at their reserve in the latest probe."""
         return frozenset(self._spans)
 
-    def at_once(self) -> Iterator[frozenset[ReplicaId]]:
+    def simultaneous(self) -> Iterator[frozenset[ReplicaId]]:
         """Yield the sets of stores that are known to have been at their reserve at the same time."""
         for moment in {first for first, _ in self._spans.values()}:
             yield frozenset(

@@ -36,19 +36,19 @@ from objstore.consensus import (
 from objstore.consensus.messages import AppendRequest, InstallSnapshot
 from objstore.metadata.replicas.applying import DamagedError, EntryApplier, PoisonError
 from objstore.metadata.replicas.events import (
-    Align,
-    Aligned,
+    Bootstrap,
+    CannotLead,
     Damaged,
     Deliver,
     Event,
     Force,
-    Found,
-    HandOver,
-    HandOverReady,
+    InspectLogs,
     Lead,
-    NotLed,
-    Outlet,
+    LeaderChanged,
+    MachineOutput,
     Proposal,
+    Reconcile,
+    Reconciled,
     Reconfigured,
     Rejoined,
     Resume,
@@ -57,8 +57,8 @@ from objstore.metadata.replicas.events import (
     SnapshotRead,
     Stage,
     SteppedDown,
-    Survey,
-    Told,
+    TransferLeadership,
+    TransferReady,
     Unreadable,
 )
 from objstore.metadata.replicas.history import LogHistory
@@ -88,7 +88,9 @@ BEHIND_PARTITIONS: Final = 64
 class ReplicaMachine:
     """Drives all partition replicas in one catalog file. Use it from one thread at a time."""
 
-    def __init__(self, connection: apsw.Connection, replica: ReplicaId, outlet: Outlet) -> None:
+    def __init__(
+        self, connection: apsw.Connection, replica: ReplicaId, outlet: MachineOutput
+    ) -> None:
         self.replica = replica
         self._connection = connection
         self._full_errors = FullErrorTranslator(connection)
@@ -107,7 +109,7 @@ class ReplicaMachine:
         self._dirty: dict[PartitionId, None] = {}
         self._deadlines: dict[PartitionId, Instant] = {}
         self._proposals: dict[PartitionId, list[Proposal]] = {}
-        self._bootstraps: list[Found] = []
+        self._bootstraps: list[Bootstrap] = []
         self._staging: list[Stage] = []
         self._readies: list[tuple[PartitionReplica, Ready]] = []
         self._lagging: dict[PartitionId, PartitionReplica] = {}
@@ -122,16 +124,16 @@ class ReplicaMachine:
             Proposal: self._on_proposal,
             Deliver: self._on_deliver,
             Lead: self._on_lead,
-            Told: self._on_other_leader,
-            Align: self._on_reconcile,
-            HandOver: self._on_transfer,
+            LeaderChanged: self._on_other_leader,
+            Reconcile: self._on_reconcile,
+            TransferLeadership: self._on_transfer,
             Rejoined: self._on_rejoined,
             Force: self._on_force,
             Resume: self._on_resume,
-            Found: lambda event, _now: self._bootstraps.append(event),
+            Bootstrap: lambda event, _now: self._bootstraps.append(event),
             Stage: lambda event, _now: self._staging.append(event),
             SnapshotRead: self._on_snapshot_read,
-            Survey: lambda event, _now: event.look(self.replicas()),
+            InspectLogs: lambda event, _now: event.inspect(self.replicas()),
         }
 
     # --- inputs
@@ -161,7 +163,7 @@ class ReplicaMachine:
         return None if replica is None or replica.behind else replica.log.snapshot_point()
 
     @property
-    def has_chores(self) -> bool:
+    def has_cleanup(self) -> bool:
         """Whether there are obsolete snapshot rows or log entries to delete when the store is idle."""
         return bool(self._leftovers) or self.history.has_surplus
 
@@ -195,7 +197,7 @@ class ReplicaMachine:
         if partition in self._lagging:
             self._applying[partition] = self._lagging[partition]
 
-    def do_chore(self) -> None:
+    def clean_up(self) -> None:
         """Delete one batch of obsolete snapshot rows or log entries. Raises the same errors as `work`."""
         try:
             with self._full_errors:
@@ -283,7 +285,7 @@ class ReplicaMachine:
         is_one = not has_other_writes and is_one_statement([ready for _, ready in self._readies])
         self._transaction.begin(is_synced=is_synced, is_one_statement=is_one)
         for found in self._bootstraps:
-            self._log.found(found.memberships)
+            self._log.bootstrap(found.memberships)
         for replica, ready in self._readies:
             if ready.snapshot is not None:
                 self._install(replica, ready.snapshot)
@@ -354,7 +356,7 @@ class ReplicaMachine:
             self._on_role(replica, now)
         self._on_reads(replica, ready)
         if ready.transfer_to:
-            self._outlet.report(HandOverReady(partition, log.epoch, ready.transfer_to))
+            self._outlet.report(TransferReady(partition, log.epoch, ready.transfer_to))
         for target in ready.snapshots_wanted:
             self._outlet.copy(partition, target, log.snapshot_point())
         self.history.send(replica, ready.entries_wanted, now)
@@ -446,11 +448,11 @@ class ReplicaMachine:
     def _on_lead(self, event: Lead, now: Instant) -> None:
         replica = self._replica(event.partition)
         if replica is None:
-            self._outlet.report(NotLed(event.partition, event.epoch, Epoch(0)))
+            self._outlet.report(CannotLead(event.partition, event.epoch, Epoch(0)))
             return
         log = replica.log
         if log.become_leader(event.epoch, now) is not None:
-            self._outlet.report(NotLed(event.partition, event.epoch, log.epoch))
+            self._outlet.report(CannotLead(event.partition, event.epoch, log.epoch))
         self._mark_dirty(replica)
 
     def _on_force(self, event: Force, _now: Instant) -> None:
@@ -463,13 +465,13 @@ class ReplicaMachine:
         if self._damaged.pop(event.partition, None) is not None:
             self._outlet.report(Resumed(event.partition))
 
-    def _on_other_leader(self, event: Told, _now: Instant) -> None:
+    def _on_other_leader(self, event: LeaderChanged, _now: Instant) -> None:
         replica = self._replicas.get(event.partition)
         if replica is not None:
             replica.log.observe_leader(event.epoch, event.leader)
             self._mark_dirty(replica)
 
-    def _on_reconcile(self, event: Align, now: Instant) -> None:
+    def _on_reconcile(self, event: Reconcile, now: Instant) -> None:
         replica = self._replica(event.partition)
         if replica is None or replica.log.role is not Role.LEADER:
             return
@@ -484,9 +486,9 @@ class ReplicaMachine:
         if change is not None and keeps_quorum(log.membership, change, event.offline):
             log.propose_change(change, now)
             self._mark_dirty(replica)
-        self._outlet.report(Aligned(event.partition, log.membership))
+        self._outlet.report(Reconciled(event.partition, log.membership))
 
-    def _on_transfer(self, event: HandOver, now: Instant) -> None:
+    def _on_transfer(self, event: TransferLeadership, now: Instant) -> None:
         replica = self._replicas.get(event.partition)
         if replica is not None and replica.log.transfer_leadership(event.target, now) is None:
             self._mark_dirty(replica)

@@ -8,7 +8,7 @@ from objstore.consensus import ReplicaId
 
 __all__ = ["OfflineReplicas"]
 
-KEPT_S: Final = 3_600.0
+RETAIN_S: Final = 3_600.0
 """How long entries are retained for an offline replica. After that it needs a full snapshot."""
 CATCH_UP_S: Final = 600.0
 """How long entries are still retained after a replica has returned."""
@@ -22,14 +22,14 @@ class OfflineReplicas:
 
     def leave(self, replica: ReplicaId, now: float) -> None:
         """Start retaining entries for a replica that has gone offline."""
-        self._until[replica] = now + KEPT_S
+        self._until[replica] = now + RETAIN_S
 
-    def come_back(self, replica: ReplicaId, now: float) -> None:
+    def record_return(self, replica: ReplicaId, now: float) -> None:
         """Record that a replica has returned. Its entries are retained for up to `CATCH_UP_S`, so that it can catch up."""
         if replica in self._until:
             self._until[replica] = min(self._until[replica], now + CATCH_UP_S)
 
-    def missed(self, now: float) -> frozenset[ReplicaId]:
+    def retained_for(self, now: float) -> frozenset[ReplicaId]:
         """Return the replicas for which entries are currently retained."""
         if self._until:
             self._until = {replica: until for replica, until in self._until.items() if now < until}

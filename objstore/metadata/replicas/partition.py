@@ -64,7 +64,7 @@ RETAINED_BYTES: Final = 64 * 1024
 """The applied entries that each log keeps in memory for lagging followers. With 256 logs, that is 16 MiB per file."""
 SNAPSHOT_MS: Final = 15_000
 """A snapshot is sent again if the follower has not responded for this long, unless the transfer is still running."""
-HANDOVER_MS: Final = 500
+TRANSFER_MS: Final = 500
 """How long a leadership transfer may block writes before the leader abandons it."""
 
 
@@ -76,7 +76,7 @@ def log_config(replica: ReplicaId) -> LogConfig:
         has_history=True,
         expects_rollback=True,
         snapshot_ms=SNAPSHOT_MS,
-        transfer_ms=HANDOVER_MS,
+        transfer_ms=TRANSFER_MS,
     )
 
 

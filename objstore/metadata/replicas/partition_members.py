@@ -11,7 +11,7 @@ from typing import Final
 
 from objstore.consensus import Membership, ReplicaId
 from objstore.metadata.replicas.log import LogEnd
-from objstore.metadata.replicas.plan import is_aligned
+from objstore.metadata.replicas.plan import matches_target
 from objstore.model.names import PartitionId
 
 __all__ = ["PartitionMembers"]
@@ -56,7 +56,7 @@ class PartitionMembers:
         found = [
             partition
             for partition, wanted in sorted(self.wanted.items())
-            if not is_aligned(self.known.get(partition), wanted)
+            if not matches_target(self.known.get(partition), wanted)
         ]
         self._are_aligned = not found
         return found

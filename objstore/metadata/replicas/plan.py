@@ -9,8 +9,8 @@ from objstore.model.names import PartitionId
 
 __all__ = [
     "choose_leader",
-    "is_aligned",
     "keeps_quorum",
+    "matches_target",
     "next_change",
     "with_majority_in",
 ]
@@ -60,23 +60,23 @@ def choose_leader(
     *,
     usable: Collection[ReplicaId],
     wanted: Collection[ReplicaId],
-    not_this: ReplicaId,
+    avoid: ReplicaId,
 ) -> ReplicaId | None:
     """Choose a leader among the usable voters, or None. Prefer a target member, and then the one that leads the fewest
     partitions.
 
-    `not_this` is the previous leader, which failed to respond. It is chosen only if there is no alternative.
+    `avoid` is the previous leader, which failed to respond. It is chosen only if there is no alternative.
     """
     candidates = [voter for voter in voters if voter in usable]
     if not candidates:
         return None
     return min(
         candidates,
-        key=lambda voter: (voter == not_this, voter not in wanted, load.get(voter, 0), voter),
+        key=lambda voter: (voter == avoid, voter not in wanted, load.get(voter, 0), voter),
     )
 
 
-def is_aligned(membership: Membership | None, wanted: Sequence[ReplicaId]) -> bool:
+def matches_target(membership: Membership | None, wanted: Sequence[ReplicaId]) -> bool:
     """Return whether the voters are exactly the target members, and there are no learners."""
     return (
         membership is not None and set(membership.voters) == set(wanted) and not membership.learners

@@ -31,18 +31,18 @@ import apsw
 from objstore.consensus import Epoch, Membership, Message, PartitionLog, ReplicaId, Snapshot
 from objstore.metadata.batching import CommitBatching
 from objstore.metadata.commit_signals import signal_commits
-from objstore.metadata.replicas.copying import SnapshotCopies
 from objstore.metadata.replicas.events import (
+    Bootstrap,
     Event,
     Force,
-    Found,
+    InspectLogs,
     Proposal,
     Report,
     SnapshotRead,
-    Survey,
 )
 from objstore.metadata.replicas.log import LogEnd, log_ends
 from objstore.metadata.replicas.machine import ReplicaMachine
+from objstore.metadata.replicas.snapshot_sender import SnapshotSender
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.applier import Answer
 from objstore.metadata.sqlite.file import identity_of, open_catalog_writer
@@ -94,7 +94,7 @@ class ReplicaStore:
         self.stats = CatalogStats()
         self.full_since: float | None = None
         """The monotonic time at which writes began to fail because the drive is full. None while they succeed."""
-        self.without_room: frozenset[PartitionId] = frozenset()
+        self.at_reserve: frozenset[PartitionId] = frozenset()
         """Partitions with a majority of drives at their free-space reserve. They reject commands that add data."""
         self.stuck: frozenset[PartitionId] = frozenset()
         """Partitions with a majority of completely full drives. They reject all commands, including deletes."""
@@ -117,7 +117,7 @@ class ReplicaStore:
         self.log_ends = log_ends(self._connection)
         """The end of each partition's log when the file was opened."""
         self.reader = CatalogReader(path)
-        self.copies = SnapshotCopies(path, replica, transport, self.post)
+        self.copies = SnapshotSender(path, replica, transport, self.post)
         self._queue: SimpleQueue[Event | None] = SimpleQueue()
         self._batch_lock = threading.Lock()
         """Held while a batch is queued and while the queue is drained, so that a thread switch cannot split a batch."""
@@ -148,14 +148,14 @@ class ReplicaStore:
         """Set the clock with which this leader stamps log entries. A cluster needs it, because the gateways' clocks differ."""
         self._machine.clock = clock
 
-    def miss(self, replicas: frozenset[ReplicaId]) -> None:
+    def retain_for(self, replicas: frozenset[ReplicaId]) -> None:
         """Retain log entries for these offline replicas, and release those retained for any others, even if the store is idle."""
         history = self._machine.history
-        is_over = not history.missed <= replicas
-        history.missed = replicas
+        is_over = not history.retained_for <= replicas
+        history.retained_for = replicas
         if is_over:
             self.post(
-                Survey(lambda _logs: None)
+                InspectLogs(lambda _logs: None)
             )  # wake the writer thread, so that it runs the cleanup
 
     @property
@@ -222,7 +222,7 @@ class ReplicaStore:
             raise StorageFull("the catalog's drives are full")
         if not self.is_usable or self._loop is None:
             raise DriveUnavailable("the catalog is out of service", drive=self.replica)
-        if partition in self.without_room and isinstance(command, GROWING):
+        if partition in self.at_reserve and isinstance(command, GROWING):
             raise StorageFull("the catalog's drives have reached their free-space reserve")
         weight = weight_of(command)
         if (
@@ -248,11 +248,11 @@ class ReplicaStore:
             for proposal in proposals:
                 self._queue.put(proposal)
 
-    async def found(self, memberships: dict[PartitionId, Membership]) -> None:
+    async def bootstrap(self, memberships: dict[PartitionId, Membership]) -> None:
         """Create the initial replicas of partitions with these memberships, and wait until they are durable."""
         done = asyncio.Event()
         loop = asyncio.get_running_loop()
-        self.post(Found(memberships, lambda: _wake(loop, done)))
+        self.post(Bootstrap(memberships, lambda: _wake(loop, done)))
         await done.wait()
         created = {partition: LogEnd(0, 0, members) for partition, members in memberships.items()}
         self.log_ends = created | self.log_ends
@@ -272,13 +272,13 @@ class ReplicaStore:
 
         for partition, epoch in epochs.items():
             self.post(Force(partition, epoch))
-        await self.found({})  # Returns after a synced commit that covers all earlier events.
-        forced = await self.survey(ends)
+        await self.bootstrap({})  # Returns after a synced commit that covers all earlier events.
+        forced = await self.inspect_logs(ends)
         self.log_ends |= forced
         if len(forced) < len(epochs):
             raise DriveUnavailable("a replica could not be made the only voter", drive=self.replica)
 
-    async def survey(self, inspect: Callable[[Mapping[PartitionId, PartitionLog]], T]) -> T:
+    async def inspect_logs(self, inspect: Callable[[Mapping[PartitionId, PartitionLog]], T]) -> T:
         """Call `inspect` with the partition logs on the writer thread, and return its result.
 
         Never returns if the store stops.
@@ -291,7 +291,7 @@ class ReplicaStore:
             found.append(inspect(logs))
             _wake(loop, done)
 
-        self.post(Survey(run_inspection))
+        self.post(InspectLogs(run_inspection))
         await done.wait()
         return found[0]
 
@@ -300,7 +300,7 @@ class ReplicaStore:
 
         Never returns if the store stops.
         """
-        return await self.survey(lambda _logs: change(self._connection))
+        return await self.inspect_logs(lambda _logs: change(self._connection))
 
     def post(self, event: Event) -> None:
         """Queue an event. Safe to call from any thread."""
@@ -524,13 +524,13 @@ class ReplicaStore:
 
     @property
     def _is_cleanup_due(self) -> bool:
-        return self._machine.has_chores and monotonic() >= self._cleanup_at
+        return self._machine.has_cleanup and monotonic() >= self._cleanup_at
 
     def _run_maintenance(self) -> None:
         self.busy_since = monotonic()
         if self._is_cleanup_due:
             try:
-                self._machine.do_chore()
+                self._machine.clean_up()
             except apsw.FullError:
                 self._cleanup_at = monotonic() + (0.0 if self._wal.free_space() else FULL_RETRY_S)
         elif self._machine.is_behind:

@@ -9,8 +9,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from objstore.consensus import Message, ReplicaId
-from objstore.metadata.replicas.copy_target import CopyTarget, LocalTarget, StagingStore
 from objstore.metadata.replicas.events import Deliver
+from objstore.metadata.replicas.snapshot_receiver import (
+    LocalReceiver,
+    SnapshotReceiver,
+    StagingStore,
+)
 from objstore.model.names import PartitionId
 
 __all__ = ["LocalTransport"]
@@ -37,10 +41,10 @@ class LocalTransport:
     def store(self, replica: ReplicaId) -> StagingStore | None:
         return self._stores.get(replica)
 
-    def target(self, replica: ReplicaId) -> CopyTarget | None:
+    def target(self, replica: ReplicaId) -> SnapshotReceiver | None:
         """Return the receiver of snapshots for a replica, or None if the replica is unreachable."""
         store = self.store(replica)
-        return None if store is None else LocalTarget(store)
+        return None if store is None else LocalReceiver(store)
 
     def send(self, target: ReplicaId, messages: Sequence[tuple[PartitionId, Message]]) -> None:
         """Queue messages at the target store. They are dropped if it is missing or overloaded."""

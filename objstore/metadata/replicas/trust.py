@@ -54,7 +54,7 @@ class ReplicaTrust:
         self._unrecoverable_until: dict[PartitionId, float] = {}
 
     @property
-    def has_doubts(self) -> bool:
+    def has_unreadable(self) -> bool:
         """Whether any replica is unreadable."""
         return bool(self._unreadable)
 

@@ -66,7 +66,7 @@ class ReplicaGroup:
     async def found(self, store: ReplicaStore) -> None:
         """Make the founding replicas of a store."""
         members = Membership(tuple(sorted(self.names)))
-        await store.found({PartitionId(number): members for number in range(PARTITIONS_COUNT)})
+        await store.bootstrap({PartitionId(number): members for number in range(PARTITIONS_COUNT)})
 
     async def start(self) -> None:
         """Open all stores and name leaders."""

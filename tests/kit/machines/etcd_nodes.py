@@ -12,11 +12,16 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
 
-from objstore.cluster.etcd.initial_members import NodeAddress, Part, first_members, founding_list
-from objstore.cluster.etcd.local_member import LocalMember, MemberProof
-from objstore.cluster.etcd.members import EtcdSettings
+from objstore.cluster.etcd.initial_members import (
+    MemberReport,
+    NodeAddress,
+    first_members,
+    initial_cluster_option,
+)
+from objstore.cluster.etcd.local_member import LocalMember, MemberCredentials
 from objstore.cluster.etcd.program import EtcdProgram
-from objstore.cluster.peers.credentials import files_for, program_caller
+from objstore.cluster.etcd.server_pool import EtcdSettings
+from objstore.cluster.peers.credentials import etcd_client_context, etcd_pem_files
 from objstore.cluster.peers.secret import new_secret
 from objstore.model.errors import Unavailable
 from tests.kit.machines.ports import reserved_ports
@@ -42,11 +47,11 @@ class _Known:
     ) -> None:
         self._node, self._nodes, self._removed = node, nodes, removed
 
-    async def seats(self) -> int:
+    async def target_size(self) -> int:
         """See `Knowledge`. The first nodes that were not removed have the seats."""
-        seats = len(first_members(self._nodes))
+        target_size = len(first_members(self._nodes))
         remaining = [node for node in self._nodes if node not in self._removed]
-        return seats if self._node in remaining[:seats] else 0
+        return target_size if self._node in remaining[:target_size] else 0
 
     def has_cluster(self) -> bool:
         """See `Knowledge`."""
@@ -69,7 +74,7 @@ class EtcdNodes:
         self._program = EtcdProgram(program.path, program.version, *_BRISK)
         self._directory = directory
         self._secret = new_secret(os.urandom(32))
-        self._tls = program_caller([self._secret])
+        self._tls = etcd_client_context([self._secret])
         self._running: dict[NodeAddress, tuple[LocalMember, asyncio.Task[None]]] = {}
 
     async def __aenter__(self) -> Self:
@@ -98,7 +103,7 @@ class EtcdNodes:
             nodes or self.nodes,
             node,
             program=self._program,
-            proof=MemberProof(*files_for([self._secret], [_HOST]), self._tls),
+            proof=MemberCredentials(*etcd_pem_files([self._secret], [_HOST]), self._tls),
             knowledge=_Known(node, nodes or self.nodes, self.removed),
         )
         task = asyncio.get_running_loop().create_task(member.run(self._ask))
@@ -133,9 +138,9 @@ class EtcdNodes:
         self.wipe(node)
         mark = self._directory / str(node.port) / "founding"
         mark.parent.mkdir()
-        mark.write_text(founding_list(self.nodes))
+        mark.write_text(initial_cluster_option(self.nodes))
 
-    async def _ask(self, node: NodeAddress) -> Part:
+    async def _ask(self, node: NodeAddress) -> MemberReport:
         if node not in self._running:
             raise Unavailable("this node does not run")
         return self._running[node][0].part

@@ -71,7 +71,7 @@ SMALL = QUICK | FEW_FOLDERS
 NO_STALL_DETECTION = {
     "objstore.drives.monitor.STALLED_S": 600.0,
     "objstore.metadata.replicas.host.STALLED_S": 600.0,
-    "objstore.metadata.replicas.read_lane.STALLED_S": 600.0,
+    "objstore.metadata.replicas.read_thread.STALLED_S": 600.0,
 }
 """For tests in which no drive hangs: on a loaded machine, a healthy drive can take longer than the product allows."""
 

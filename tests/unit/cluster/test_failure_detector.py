@@ -103,7 +103,7 @@ def test_local_lag_starts_a_grace_period():
     """After a local pause all peers look silent, because their heartbeats are still in the socket buffers."""
     detector = regular()
     detector.loop_lag(30_000, 9_500)
-    assert detector.is_doubting(30_000)
+    assert detector.is_in_grace_period(30_000)
     assert detector.handle_timer(30_000) == []
     assert detector.health("p") is Health.ALIVE
     detector.heartbeat("p", 30_200)
@@ -122,7 +122,7 @@ def test_late_timer_starts_a_grace_period():
     """After a pause, the detector's timer may run before the lag is measured."""
     detector = regular()
     assert detector.handle_timer(30_000) == []
-    assert detector.is_doubting(30_500)
+    assert detector.is_in_grace_period(30_500)
     assert detector.next_deadline() == 31_000
 
 

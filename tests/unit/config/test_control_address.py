@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.cluster.etcd.members import EtcdTls
+from objstore.cluster.etcd.server_pool import EtcdTls
 from objstore.config.control_address import parse_control
 
 

@@ -9,15 +9,15 @@ import pytest
 from objstore.consensus import Membership
 from objstore.jobs.rebuild import marked_for_rebuild
 from objstore.membership import drive_rollback
+from objstore.metadata.replicas.discard_check import ReplicaProgress
 from objstore.metadata.replicas.log import LogEnd
-from objstore.metadata.replicas.survey import ReplicaProgress
 from objstore.rpc.router import Router
 from tests.kit.fakes.router_client import RouterClient
 
 
 @pytest.mark.parametrize(("entry", "marked"), [(6, ["s1", "s2"]), (7, []), (8, [])])
 def test_only_a_log_that_went_backwards_causes_a_rebuild(play, monkeypatch, entry, marked):
-    async def standings(_host, partitions):
+    async def read_progress(_host, partitions):
         return dict.fromkeys(partitions, ReplicaProgress(9, {"own": 7, "other": 9}))
 
     async def scenario(control):
@@ -29,5 +29,5 @@ def test_only_a_log_that_went_backwards_causes_a_rebuild(play, monkeypatch, entr
         await drive_rollback.rebuild_if_rolled_back(control, peers, logs, ["s1", "s2"])
         assert await marked_for_rebuild(control) == marked
 
-    monkeypatch.setattr(drive_rollback, "standings", standings)
+    monkeypatch.setattr(drive_rollback, "read_progress", read_progress)
     play(scenario, 1)

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import msgspec
 
-from objstore.cluster.etcd.initial_members import MemberState, Part
-from objstore.cluster.etcd.members import Members
+from objstore.cluster.etcd.initial_members import MemberReport, MemberState
+from objstore.cluster.etcd.server_pool import ServerPool
 from objstore.cluster.nodes import GATEWAY, REMOVED, STORAGE, NodeRecord
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.roster import Roster
@@ -32,7 +32,9 @@ class Subject:
         self.node = EtcdNode(settings, self.peers, folder, had_part=False)
         self.loaded = asyncio.Event()
         self.node.control = SimpleNamespace(loaded=self.loaded, cluster="", list=self._no_items)
-        self.node._member = SimpleNamespace(part=Part(MemberState.BLANK, "", is_serving=False))
+        self.node._member = SimpleNamespace(
+            part=MemberReport(MemberState.BLANK, "", is_serving=False)
+        )
         monkeypatch.setattr("objstore.membership.etcd_node.member_nodes", self._member_nodes)
 
     def record(self, storage, removed="", gateways=""):
@@ -52,7 +54,7 @@ class Subject:
 
     async def _part(self, name):
         serves, has_program = name in self.members, name not in self.without_program
-        return msgspec.msgpack.encode(Part(MemberState.MEMBER, "", 0, serves, has_program))
+        return msgspec.msgpack.encode(MemberReport(MemberState.MEMBER, "", 0, serves, has_program))
 
     async def _member_nodes(self, _client):
         return [node_address(f"{name}:9002") for name in self.members]
@@ -64,27 +66,27 @@ class Subject:
 def test_a_seat_needs_a_vacancy_a_current_record_and_a_drive(tmp_path, monkeypatch) -> None:
     async def scenario():
         subject = Subject(tmp_path, monkeypatch, founders=("b:9002", "c:9002", "a:9002"))
-        seats = subject.node.seats
-        assert await seats() == 3
+        target_size = subject.node.target_size
+        assert await target_size() == 3
         subject.peers.roster.provisional = ()
         subject.record("abc")
-        assert await seats() == 0
+        assert await target_size() == 0
         subject.loaded.set()
         subject.node.home = SimpleNamespace(site=SimpleNamespace(drive=None))
-        assert await seats() == 0
+        assert await target_size() == 0
         subject.node.home.site.drive = object()
-        assert await seats() == 3
+        assert await target_size() == 3
         assert await subject.node.missing() == ("b:9002", "c:9002")
         subject.without_program = "c"
-        assert await seats() == 0
+        assert await target_size() == 0
         subject.without_program = ""
         subject.record("ab", gateways="c")
-        assert await seats() == 0
+        assert await target_size() == 0
         subject.members = "ac"
         subject.record("acd", removed="b")
-        assert await seats() == 0
+        assert await target_size() == 0
         subject.record("abc", removed="d")
-        assert await seats() == 3
+        assert await target_size() == 3
 
     asyncio.run(scenario())
 
@@ -92,12 +94,12 @@ def test_a_seat_needs_a_vacancy_a_current_record_and_a_drive(tmp_path, monkeypat
 def test_the_client_follows_the_nodes_and_keeps_its_preference(tmp_path, monkeypatch) -> None:
     subject = Subject(tmp_path, monkeypatch)
     subject.record("abc", gateways="g")
-    servers = Members(subject.node.etcd(), exchange=None)
+    servers = ServerPool(subject.node.etcd(), exchange=None)
 
     def hosts():
-        return "".join(endpoint.host for endpoint in servers.in_turn())
+        return "".join(endpoint.host for endpoint in servers.by_preference())
 
     assert hosts() == "abc"
-    servers.pass_over(servers.in_turn()[0])
+    servers.demote(servers.by_preference()[0])
     subject.record("abd", removed="c")
     assert hosts() == "bad"

@@ -12,7 +12,7 @@ import pytest
 from objstore.clock import SystemClock
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import CLUSTER_KEY
-from objstore.cluster.etcd.initial_members import NodeAddress, founding_list
+from objstore.cluster.etcd.initial_members import NodeAddress, initial_cluster_option
 from objstore.cluster.etcd.member_files import MemberFiles
 from objstore.cluster.nodes import REMOVED, STORAGE, NodeRecord, record_node
 from objstore.cluster.peers.peers import DISCOVER
@@ -375,7 +375,7 @@ def test_the_roster_is_read_from_the_directory_before_any_contact(tmp_path) -> N
     founders = [NodeAddress(host, 1) for host in "abc"]
     files = MemberFiles(tmp_path / "cluster/etcd", founders[0])
     files.directory.mkdir(parents=True)
-    files.begin_founding(founding_list(founders))
+    files.begin_bootstrap(initial_cluster_option(founders))
     assert read() == ("", ["a:1", "b:1", "c:1"], ["a:1", "b:1", "c:1"])
     asyncio.run(write_mirror())
     assert read() == ("cluster", [], ["a:1", "127.0.0.2:1"])

@@ -25,7 +25,7 @@ def test_a_handshake_that_is_given_up_comes_to_its_end(tmp_path):
     def answer(listening):
         connected, _ = listening.accept()
         may_answer.wait()
-        with CREDENTIALS.answering.wrap_socket(connected, server_side=True) as secured:
+        with CREDENTIALS.server_context.wrap_socket(connected, server_side=True) as secured:
             seen.append("verified")
             try:
                 seen.append(secured.recv(1))
@@ -35,18 +35,18 @@ def test_a_handshake_that_is_given_up_comes_to_its_end(tmp_path):
     async def scenario(port):
         connected = await connect("127.0.0.1", port)
         opening = asyncio.create_task(  # noqa: TID251 - awaited below
-            open_streams(connected, CREDENTIALS.calling, NAME_FOR_TLS)
+            open_streams(connected, CREDENTIALS.client_context, NAME_FOR_TLS)
         )
         await asyncio.sleep(0)
         opening.cancel()
         with pytest.raises(asyncio.CancelledError):
             await opening
         may_answer.set()
-        await asyncio.to_thread(answering.join)
+        await asyncio.to_thread(server_context.join)
 
     with socket.create_server(("127.0.0.1", 0)) as listening:
-        answering = threading.Thread(target=answer, args=[listening])
-        answering.start()
+        server_context = threading.Thread(target=answer, args=[listening])
+        server_context.start()
         asyncio.run(scenario(listening.getsockname()[1]))
     assert seen == ["verified", b""]
 
@@ -69,13 +69,13 @@ def test_a_connection_that_is_reset_leaves_no_number_behind():
             except OSError:
                 continue
             with pytest.raises(OSError):
-                await open_streams(connected, CREDENTIALS.calling, NAME_FOR_TLS)
+                await open_streams(connected, CREDENTIALS.client_context, NAME_FOR_TLS)
             numbers.add(connected.fileno())
         assert numbers == {-1}
 
     with socket.create_server(("127.0.0.1", 0)) as listening:
-        answering = threading.Thread(target=answer, args=[listening])
-        answering.start()
+        server_context = threading.Thread(target=answer, args=[listening])
+        server_context.start()
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             runner.run(scenario(listening.getsockname()[1]))
-        answering.join()
+        server_context.join()

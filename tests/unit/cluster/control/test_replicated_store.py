@@ -9,7 +9,7 @@ import threading
 import apsw
 import pytest
 
-from objstore.cluster.control.copy import ControlCopy
+from objstore.cluster.control.replica import ControlReplica
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import Change
@@ -81,7 +81,7 @@ def test_uncommitted_write_on_one_replica_never_reappears(tmp_path):
         async with store_over(tmp_path) as store:
             await store.put("bucket", b"old")
             revision = await store.revision()
-        copy = ControlCopy("a", tmp_path / "a.sqlite")
+        copy = ControlReplica("a", tmp_path / "a.sqlite")
         await copy.append(Change("bucket", b"never answered", revision + 1))
         copy.close()
         async with store_over(tmp_path, ("b", "c")) as store:
@@ -118,7 +118,7 @@ def test_writes_are_rejected_without_a_majority_and_resume_with_it(tmp_path):
 
 def test_majority_lost_during_a_write_calls_on_fatal(tmp_path, monkeypatch):
     """The outcome is unknown until the next start."""
-    failures, append = [], ControlCopy.append
+    failures, append = [], ControlReplica.append
 
     async def fail(copy, change):
         if copy.name == "c":
@@ -127,7 +127,7 @@ def test_majority_lost_during_a_write_calls_on_fatal(tmp_path, monkeypatch):
 
     async def scenario():
         async with store_over(tmp_path, on_fatal=failures.append) as store:
-            monkeypatch.setattr(ControlCopy, "append", fail)
+            monkeypatch.setattr(ControlReplica, "append", fail)
             with pytest.raises(QuorumNotReached):
                 await store.put("bucket", b"2")
             assert len(failures) == 1
@@ -180,7 +180,7 @@ class Room:
 
     def __init__(self, monkeypatch):
         self.full = set()
-        transact = ControlCopy._transact
+        transact = ControlReplica._transact
 
         def checked_transact(copy, write):
             def checked_write():
@@ -189,7 +189,7 @@ class Room:
 
             transact(copy, checked_write)
 
-        monkeypatch.setattr(ControlCopy, "_transact", checked_transact)
+        monkeypatch.setattr(ControlReplica, "_transact", checked_transact)
 
     def meet(self, copy):
         if copy.name in self.full:

@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
-from objstore.cluster.etcd.members import EtcdSettings, parse_endpoint
+from objstore.cluster.etcd.server_pool import EtcdSettings, parse_endpoint
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.model.errors import ControlStoreUnfit, HistoryForgotten, StorageFull, Unavailable
 
@@ -87,7 +87,7 @@ async def opened(*scripts, **settings):
             stack.callback(server.close)
             stack.push_async_callback(script.ended)
             urls.append(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")
-        chosen = {"attempt_s": 1.0, "call_s": 60.0, "watch_patience_s": 0.0} | settings
+        chosen = {"attempt_s": 1.0, "call_s": 60.0, "watch_retry_s": 0.0} | settings
         yield await stack.enter_async_context(
             EtcdControlStore(
                 EtcdSettings(tuple(urls), key_prefix="p/", **chosen), jitter=random.Random(1)
@@ -386,7 +386,7 @@ def test_interrupted_watch_resumes_after_its_last_change(end):
     script = Script(watch=watch)
 
     async def scenario():
-        async with opened(script, watch_patience_s=5.0) as store:
+        async with opened(script, watch_retry_s=5.0) as store:
             changes = store.watch("", after_revision=5)
             assert [(await anext(changes)).revision for _ in range(2)] == [6, 8]
             await changes.aclose()
@@ -403,7 +403,7 @@ def test_idle_watch_leaves_a_server_without_quorum():
     healthy = Script(watch=[created, {"result": {"events": [event("a", 6)]}}])
 
     async def scenario():
-        async with opened(cut_off, healthy, watch_probe_s=0.05, watch_patience_s=5.0) as store:
+        async with opened(cut_off, healthy, watch_probe_s=0.05, watch_retry_s=5.0) as store:
             changes = store.watch("", after_revision=5)
             waiting = asyncio.ensure_future(anext(changes))  # noqa: TID251 - awaited below
             while not cut_off.count("kv/range"):  # noqa: ASYNC110 - the server has no event for it

@@ -40,7 +40,7 @@ ZEROED = "panic: invalid page type: 0: 0\n\ngoroutine 1:\na\nb\nc\nd\ne"
 def test_the_cause_is_found_among_stack_traces(log, code, cause, is_external):
     diagnosis = ExitDiagnosis()
     for line in log.encode().split(b"\n"):
-        diagnosis.hear(line)
+        diagnosis.feed(line)
     assert diagnosis.cause.endswith(cause)
     assert diagnosis.is_external(code) == is_external
 

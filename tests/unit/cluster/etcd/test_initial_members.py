@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from objstore.cluster.etcd.initial_members import (
+    MemberReport,
     MemberState,
     NodeAddress,
-    Part,
-    Step,
+    StartAction,
     first_members,
-    founding_list,
+    initial_cluster_option,
     missing_members,
     next_step,
-    seats_for,
+    target_size_for,
 )
 
 NODES = [NodeAddress(f"10.0.0.{number}", 9002) for number in range(1, 8)]
@@ -42,7 +42,7 @@ def test_initial_members_are_an_odd_number_of_the_first_nodes(nodes, members):
 )
 def test_node_joins_etcd_only_below_the_target_size(node, members, candidates, seats):
     members, candidates = ([NODES[n] for n in numbers] for numbers in (members, candidates))
-    assert seats_for(NODES[node], members, candidates) == seats
+    assert target_size_for(NODES[node], members, candidates) == seats
 
 
 def test_missing_members_names_the_node_that_should_join():
@@ -53,26 +53,32 @@ def test_missing_members_names_the_node_that_should_join():
 @pytest.mark.parametrize(
     ("count", "told", "step"),
     [
-        (3, [BLANK, BLANK, BLANK], Step.FOUND),
-        (3, [BLANK, FOUNDING, FOUNDING], Step.FOUND),
-        (3, [BLANK, MEMBER, None], Step.JOIN),
-        (3, [BLANK, BLANK, None], Step.WAIT),  # the silent one may be what is left of a cluster
-        (4, [BLANK, BLANK, BLANK, None], Step.FOUND),
-        (4, [BLANK, BLANK, BLANK, MEMBER], Step.JOIN),
+        (3, [BLANK, BLANK, BLANK], StartAction.BOOTSTRAP),
+        (3, [BLANK, FOUNDING, FOUNDING], StartAction.BOOTSTRAP),
+        (3, [BLANK, MEMBER, None], StartAction.JOIN),
+        (
+            3,
+            [BLANK, BLANK, None],
+            StartAction.WAIT,
+        ),  # the silent one may be what is left of a cluster
+        (4, [BLANK, BLANK, BLANK, None], StartAction.BOOTSTRAP),
+        (4, [BLANK, BLANK, BLANK, MEMBER], StartAction.JOIN),
         (
             2,
             [BLANK, None],
-            Step.WAIT,
+            StartAction.WAIT,
         ),  # a single member that lost its drive has only the other one to tell it
-        (2, [BLANK, BLANK], Step.FOUND),
-        (1, [BLANK], Step.FOUND),
+        (2, [BLANK, BLANK], StartAction.BOOTSTRAP),
+        (1, [BLANK], StartAction.BOOTSTRAP),
     ],
 )
 def test_blank_node_bootstraps_only_if_no_node_can_know_a_cluster(count, told, step):
     """A replaced drive must never lead to a second cluster."""
     nodes = NODES[:count]
-    founding = founding_list(nodes)
-    answers = {node: Part(each, founding) for node, each in zip(nodes, told, strict=True) if each}
+    founding = initial_cluster_option(nodes)
+    answers = {
+        node: MemberReport(each, founding) for node, each in zip(nodes, told, strict=True) if each
+    }
     assert next_step(nodes, answers) is step
 
 
@@ -88,9 +94,9 @@ def test_member_is_reported_missing_if_another_failure_would_lose_quorum(count, 
 def test_nodes_with_different_lists_do_not_bootstrap():
     """A typo must be reported, instead of leaving members that wait for each other forever."""
     nodes, others = NODES[:3], [*NODES[:2], NODES[4]]
-    told = {node: Part(BLANK, founding_list(nodes)) for node in nodes}
-    told[nodes[0]] = Part(FOUNDING, founding_list(others))
-    assert next_step(nodes, told) is Step.COMPARE
+    told = {node: MemberReport(BLANK, initial_cluster_option(nodes)) for node in nodes}
+    told[nodes[0]] = MemberReport(FOUNDING, initial_cluster_option(others))
+    assert next_step(nodes, told) is StartAction.COMPARE
 
 
 def test_etcd_urls_are_derived_from_the_peer_address():

@@ -11,10 +11,10 @@ OWN = NodeAddress("10.0.0.1", 9002)
 def test_interrupted_bootstrap_resumes_with_the_same_options(tmp_path):
     """Other members or another token would create a second etcd cluster."""
     files = MemberFiles(tmp_path, OWN)
-    begun = files.begin_founding("a=1,b=2")
-    assert MemberFiles(tmp_path, OWN).founding_options() == begun
+    begun = files.begin_bootstrap("a=1,b=2")
+    assert MemberFiles(tmp_path, OWN).bootstrap_options() == begun
     assert not files.has_served
-    files.note_served()
+    files.record_served()
     assert files.has_served
 
 
@@ -25,16 +25,16 @@ def test_member_with_a_changed_address_cannot_serve(tmp_path):
     assert not files.can_serve()
     log.parent.mkdir(parents=True)
     log.touch()
-    files.note_served()
+    files.record_served()
     assert files.can_serve()
     moved = MemberFiles(tmp_path, NodeAddress("10.0.0.9", 9002))
     assert not moved.can_serve()
     assert moved.address() == OWN.member_url
     (tmp_path / "address.new").mkdir()  # as a drive that takes no files
-    moved.note_served()
+    moved.record_served()
     assert not moved.can_serve()
     (tmp_path / "address.new").rmdir()
-    moved.note_served()
+    moved.record_served()
     assert moved.can_serve()
 
 
@@ -46,13 +46,13 @@ def test_recovery_keeps_the_old_data_and_uses_a_new_cluster_token(tmp_path):
         log.parent.mkdir(parents=True)
         log.touch()
         assert files.has_data()
-        files.note_served()
-        files.found_alone(number)
+        files.record_served()
+        files.bootstrap_alone(number)
         assert files.recoveries() == number
         assert not files.has_data()
         assert (files.directory / "lost" / "member" / "wal" / f"{number}.wal").exists()
-        assert f"--initial-cluster-token=objstore-{number}" in files.founding_options()
-        assert "--initial-cluster=10.0.0.1:9002=https://10.0.0.1:9004" in files.founding_options()
+        assert f"--initial-cluster-token=objstore-{number}" in files.bootstrap_options()
+        assert "--initial-cluster=10.0.0.1:9002=https://10.0.0.1:9004" in files.bootstrap_options()
 
 
 def test_join_starts_without_old_data_and_a_failed_join_preserves_it(tmp_path):

@@ -39,9 +39,9 @@ def test_missing_or_unsupported_etcd_is_reported_with_the_remedy(tmp_path, words
 def test_supported_etcd_is_found_with_the_options_of_its_version(tmp_path):
     program = asyncio.run(find_program(program_that_says(tmp_path, "etcd Version: 3.5.28")))
     assert (program.version, program.path) == ("3.5.28", tmp_path / "etcd")
-    assert program.trusting_option == "--experimental-peer-skip-client-san-verification"
+    assert program.skip_san_option == "--experimental-peer-skip-client-san-verification"
     newer = EtcdProgram(Path("etcd"), "3.6.9")
-    assert newer.trusting_option == "--peer-skip-client-san-verification"
+    assert newer.skip_san_option == "--peer-skip-client-san-verification"
 
 
 def test_proxy_and_etcd_variables_are_not_inherited():

@@ -8,7 +8,7 @@ from threading import Thread
 import msgspec
 import pytest
 
-from objstore.cluster.peers.bulk_stream import PAYLOAD_BYTES_MAX, BulkStream, Order, Reply
+from objstore.cluster.peers.bulk_stream import PAYLOAD_BYTES_MAX, BulkReply, BulkRequest, BulkStream
 from objstore.model.errors import CorruptRecord
 from tests.kit.fakes.peer_nodes import node
 
@@ -43,21 +43,21 @@ def framed(content):
     [
         b"\xff\xff\xff\xff",
         framed(b"\xc1"),
-        framed(msgspec.msgpack.encode(Order("m", b"", PAYLOAD_BYTES_MAX + 1))),
-        framed(msgspec.msgpack.encode(Order("m", b"", -1))),
+        framed(msgspec.msgpack.encode(BulkRequest("m", b"", PAYLOAD_BYTES_MAX + 1))),
+        framed(msgspec.msgpack.encode(BulkRequest("m", b"", -1))),
     ],
 )
 def test_invalid_lengths_are_rejected_before_memory_is_allocated(pair, said) -> None:
     near, far = pair
     near._socket.sendall(said)
     with pytest.raises(CorruptRecord):
-        far.receive(Order, lambda size: pytest.fail(f"{size} bytes"))
+        far.receive(BulkRequest, lambda size: pytest.fail(f"{size} bytes"))
 
 
 def test_truncated_payload_raises_an_error(pair) -> None:
     near, far = pair
-    near.send(Reply(b"", 10), [b"half"])
-    near.break_off()
-    assert far.is_over
+    near.send(BulkReply(b"", 10), [b"half"])
+    near.abort()
+    assert far.is_closed_by_peer
     with pytest.raises(ConnectionError):
-        far.receive(Reply, lambda size: memoryview(bytearray(size)))
+        far.receive(BulkReply, lambda size: memoryview(bytearray(size)))

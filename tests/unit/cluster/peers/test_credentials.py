@@ -10,8 +10,8 @@ from cryptography.x509 import load_der_x509_certificate
 
 from objstore.cluster.peers.credentials import (
     credentials_of,
-    files_for,
-    program_caller,
+    etcd_client_context,
+    etcd_pem_files,
     secret_id,
 )
 from objstore.cluster.peers.secret import new_secret
@@ -20,11 +20,11 @@ SECRET = new_secret(bytes(range(32)))
 OTHER = new_secret(bytes(32))
 
 
-def shake_hands(calling, answering):
+def shake_hands(client_context, server_context):
     """Let two contexts open a connection in memory, and say one word each way."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client = calling.wrap_bio(to_client, to_server, server_hostname="any")
-    server = answering.wrap_bio(to_server, to_client, server_side=True)
+    client = client_context.wrap_bio(to_client, to_server, server_hostname="any")
+    server = server_context.wrap_bio(to_server, to_client, server_side=True)
     left = [client, server]
     while left:
         for side in tuple(left):
@@ -40,7 +40,9 @@ def shake_hands(calling, answering):
 
 
 def test_processes_with_the_same_secret_trust_each_other() -> None:
-    connection = shake_hands(credentials_of(SECRET).calling, credentials_of(SECRET).answering)
+    connection = shake_hands(
+        credentials_of(SECRET).client_context, credentials_of(SECRET).server_context
+    )
     assert connection.version() == "TLSv1.3"
 
 
@@ -49,22 +51,22 @@ def test_processes_with_the_same_secret_trust_each_other() -> None:
 def test_etcd_certificates_stay_compatible_during_a_secret_rotation(tmp_path, here, there) -> None:
     """Nodes restart one by one, first with both secrets and then with the new one. etcd needs a quorum throughout."""
     for one, other in ((here, there), (there, here)):
-        authorities, chain = files_for(other, ["10.0.0.1"])
+        authorities, chain = etcd_pem_files(other, ["10.0.0.1"])
         (tmp_path / "chain").write_bytes(chain)
-        answering = ssl.create_default_context(
+        server_context = ssl.create_default_context(
             ssl.Purpose.CLIENT_AUTH, cadata=authorities.decode("ascii")
         )
-        answering.verify_mode = ssl.CERT_REQUIRED
-        answering.load_cert_chain(tmp_path / "chain")
-        assert shake_hands(program_caller(one), answering).version() == "TLSv1.3"
+        server_context.verify_mode = ssl.CERT_REQUIRED
+        server_context.load_cert_chain(tmp_path / "chain")
+        assert shake_hands(etcd_client_context(one), server_context).version() == "TLSv1.3"
 
 
 @pytest.mark.parametrize("is_caller_wrong", [True, False])
 def test_different_secret_is_rejected_by_client_and_server(is_caller_wrong) -> None:
     own, other = credentials_of(SECRET), credentials_of(OTHER)
-    lenient = (other.calling, other.answering)[not is_caller_wrong]
+    lenient = (other.client_context, other.server_context)[not is_caller_wrong]
     lenient.verify_mode = ssl.CERT_NONE
-    pair = (lenient, own.answering) if is_caller_wrong else (own.calling, lenient)
+    pair = (lenient, own.server_context) if is_caller_wrong else (own.client_context, lenient)
     with pytest.raises(ssl.SSLError):
         shake_hands(*pair)
 
@@ -73,12 +75,12 @@ def test_client_without_a_certificate_is_rejected() -> None:
     bare = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     bare.check_hostname, bare.verify_mode = False, ssl.CERT_NONE
     with pytest.raises(ssl.SSLError, match="PEER_DID_NOT_RETURN_A_CERTIFICATE"):
-        shake_hands(bare, credentials_of(SECRET).answering)
+        shake_hands(bare, credentials_of(SECRET).server_context)
 
 
 def test_ca_of_a_secret_is_stable_across_releases() -> None:
     """Otherwise nodes could not connect during a rolling upgrade."""
-    (authority,) = credentials_of(SECRET).calling.get_ca_certs(binary_form=True)
+    (authority,) = credentials_of(SECRET).client_context.get_ca_certs(binary_form=True)
     key = load_der_x509_certificate(authority).public_key()
     public = key.public_bytes(Encoding.Raw, PublicFormat.Raw).hex()
     assert public == "5bbb3e5db4ed8b93cd1a58a75dabeb7fa2e6892cc8927cdd5c3ba6b819ed52c6"

@@ -8,14 +8,14 @@ import pytest
 from objstore.cluster.peers.handshake import (
     LENGTH_BYTES,
     ClockReading,
+    ConnectionKind,
     Handshake,
-    Kind,
     decode_handshake,
     encode_handshake,
     length_of,
     objection,
-    opening,
-    read_opening,
+    preamble,
+    read_preamble,
 )
 from objstore.model.errors import CorruptRecord
 from objstore.model.instant import Instant
@@ -85,10 +85,13 @@ def test_handshake_with_unknown_fields_is_decoded() -> None:
 )
 def test_data_from_a_client_that_is_not_a_node_is_rejected(data) -> None:
     with pytest.raises(CorruptRecord):
-        read_opening(data)
+        read_preamble(data)
     for nonsense in (b"\xff\xff\xff\xff", bytes(4)):
         with pytest.raises(CorruptRecord):
             length_of(nonsense)
     with pytest.raises(CorruptRecord):
         decode_handshake(b"\xc1")
-    assert read_opening(opening(Kind.BULK, b"12345678")) == (Kind.BULK, b"12345678")
+    assert read_preamble(preamble(ConnectionKind.BULK, b"12345678")) == (
+        ConnectionKind.BULK,
+        b"12345678",
+    )

@@ -10,8 +10,8 @@ from contextlib import closing, suppress
 import pytest
 
 from objstore.cluster.peers.dial import RPC_BYTES_MAX, dial
-from objstore.cluster.peers.handshake import Kind, opening
-from objstore.cluster.peers.local_node import NodeRefused
+from objstore.cluster.peers.handshake import ConnectionKind, preamble
+from objstore.cluster.peers.local_node import HandshakeRejected
 from objstore.model.errors import CorruptRecord, InvariantError, Unavailable
 from tests.kit.fakes.peer_nodes import node, open_door, silent_address
 
@@ -74,7 +74,7 @@ def test_rejected_node_receives_the_reason(caller, why) -> None:
 
     async def scenario():
         async with open_door(node("b")) as (address, _):
-            with pytest.raises(NodeRefused, match=why):
+            with pytest.raises(HandshakeRejected, match=why):
                 async with dial(address, node(**caller)):
                     pass
 
@@ -115,7 +115,7 @@ async def knock(address, said):
 def test_unauthenticated_client_receives_no_data() -> None:
 
     async def scenario():
-        named = opening(Kind.TALK, node("b").credentials[0].secret_id)
+        named = preamble(ConnectionKind.RPC, node("b").credentials[0].secret_id)
         async with open_door(node("b"), {"echo": echo}) as (address, _):
             assert await knock(address, named) == b""
             assert await knock(address, b"GET / HTTP/1.1\r\n\r\n") == b""

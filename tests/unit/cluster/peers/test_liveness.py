@@ -47,7 +47,7 @@ def test_refused_connections_downgrade_a_peer_immediately() -> None:
             watch.refused(PEER)
             down = await verdicts.get()
             assert (down.after, down.reason) == (Health.DOWN, Reason.REFUSED)
-            watch.heard(PEER, 1.0)
+            watch.record_heartbeat(PEER, 1.0)
             assert (await verdicts.get()).after is watch.health(PEER) is Health.ALIVE
             watch.remove(PEER)
             assert watch.health(PEER) is Health.OUT
@@ -66,7 +66,7 @@ def test_paused_process_does_not_downgrade_its_peers() -> None:
             await wake(watch)
             assert verdicts.empty()
             assert watch.health(PEER) is Health.ALIVE
-            watch.heard(PEER)
+            watch.record_heartbeat(PEER)
             while verdicts.empty():
                 clock.now_ms += 100
                 await wake(watch)

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from objstore.cluster.nodes import GATEWAY, REMOVED, STORAGE, NodeRecord
-from objstore.cluster.peers.roster import Report, Roster, Survey
+from objstore.cluster.peers.roster import DiscoveryReport, DiscoveryRound, Roster
 
 
 def test_members_are_the_recorded_nodes_and_starting_founders() -> None:
@@ -28,21 +28,24 @@ def test_members_are_the_recorded_nodes_and_starting_founders() -> None:
 @pytest.mark.parametrize(
     ("reports", "cause"),
     [
-        ({"a": Report()}, "--join must list b or a name that resolves to it"),
-        ({"a": Report(founders=("a", "c"))}, "b is not one of them"),
-        ({name: Report(has_directories=name != "c") for name in "abc"}, "found 2"),
+        ({"a": DiscoveryReport()}, "--join must list b or a name that resolves to it"),
+        ({"a": DiscoveryReport(founders=("a", "c"))}, "b is not one of them"),
+        ({name: DiscoveryReport(has_directories=name != "c") for name in "abc"}, "found 2"),
     ],
 )
 def test_node_that_cannot_bootstrap_reports_the_reason(reports, cause) -> None:
     roster = Roster(address="b", node_id="B", has_directories=True)
     for _ in range(3):
-        assert cause in roster.learn(Survey(reports, {}))
+        assert cause in roster.learn(DiscoveryRound(reports, {}))
     assert not roster.founders
 
 
 def test_node_joins_a_running_cluster_although_other_seeds_are_down() -> None:
     roster = Roster(address="d", node_id="D")
-    assert roster.learn(Survey({"a": Report(members=("a", "b"))}, {"c": "no answer"})) == ""
+    assert (
+        roster.learn(DiscoveryRound({"a": DiscoveryReport(members=("a", "b"))}, {"c": "no answer"}))
+        == ""
+    )
     assert (roster.is_joining, roster.founders, roster.addresses({})) == (True, (), [*"abd"])
 
 
@@ -64,7 +67,7 @@ def test_addresses_that_appear_one_by_one_yield_one_founder_list(seed) -> None:
                 else:
                     reports[other] = rosters[other].report(())
                 yield
-            rosters[name].learn(Survey(reports, failures))
+            rosters[name].learn(DiscoveryRound(reports, failures))
             yield
 
     running = [surveys(name) for name in names]

@@ -22,7 +22,7 @@ def test_call_in_flight_is_cancelled_by_new_leader_assignment(tmp_path):
             calls = [asyncio.get_running_loop().create_task(asyncio.sleep(600)) for _ in range(2)]
             for partition, call in enumerate(calls):
                 partitions.cancel_on_leader_change([partition], call)
-            await LeaderAssignments(control).name({0: "r1"}, above={})
+            await LeaderAssignments(control).assign({0: "r1"}, above={})
             with pytest.raises(asyncio.CancelledError):
                 await calls[0]
             assert not calls[1].done()
@@ -39,9 +39,9 @@ def test_assignment_with_older_epoch_is_ignored(tmp_path):
     async def scenario():
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
             table, names = LeaderAssignments(control), FollowedAssignments()
-            await table.name({0: "r1", 1: "r2"}, above={})
+            await table.assign({0: "r1", 1: "r2"}, above={})
             older = await control.get("metadata/leaders")
-            await table.name({0: "r2"}, above={})
+            await table.assign({0: "r2"}, above={})
             newer = await control.get("metadata/leaders")
             assert names.take(newer.value).keys() == {0, 1}
             assert names.take(older.value) == {}

@@ -9,9 +9,9 @@ from objstore.consensus.messages import AppendRequest
 from objstore.metadata.nodes import copies
 from objstore.metadata.nodes.copies import CopyService, RemoteTarget
 from objstore.metadata.nodes.transport import NodeTransport
-from objstore.metadata.replicas import copy_target
-from objstore.metadata.replicas.copy_target import LocalTarget
+from objstore.metadata.replicas import snapshot_receiver
 from objstore.metadata.replicas.partition import encode_commands, read_entry
+from objstore.metadata.replicas.snapshot_receiver import LocalReceiver
 from objstore.metadata.sqlite.partition_rows import Slice
 from tests.kit.catalogues.commands import CommandKit
 from tests.kit.fakes.router_client import RouterClient, router_with
@@ -54,11 +54,11 @@ def test_entries_arrive_intact_and_large_batches_use_the_bulk_connection():
 def test_snapshot_slice_is_stored_by_its_target(monkeypatch):
     """The sender continues only when the slice is in the remote node's file."""
     monkeypatch.setattr(copies.STAGE, "timeout_s", 300.0)
-    monkeypatch.setattr(copy_target, "STAGE_S", 300.0)
+    monkeypatch.setattr(snapshot_receiver, "STAGE_S", 300.0)
 
     async def scenario():
         store = Store()
-        node = RouterClient(router_with(CopyService({"b": LocalTarget(store)}.get).register))
+        node = RouterClient(router_with(CopyService({"b": LocalReceiver(store)}.get).register))
         target = RemoteTarget(node, "b", asyncio.get_running_loop())
         piece = Slice("gc", b"", [(1, 2, 0, b"record")])
         for sent, is_kept in ((None, True), (piece, False)):

@@ -7,7 +7,12 @@ from contextlib import closing
 import pytest
 
 from objstore.consensus import Membership
-from objstore.metadata.replicas.comparison import Agreement, ReplicaReading, judge, read_replicas
+from objstore.metadata.replicas.comparison import (
+    Agreement,
+    ReplicaReading,
+    compare_replicas,
+    read_replicas,
+)
 from objstore.metadata.replicas.log import LogEnd
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.model.names import DriveId, PartitionId
@@ -31,7 +36,7 @@ GOOD = ReplicaReading(7, b"hash", b"rows")
 def test_replica_is_classified_against_the_other_two(other, agreement, text):
     """Equal state hashes do not imply equal rows, because damage bypasses the log."""
     readings = {A: {P: GOOD}, B: {P: GOOD}, C: {} if other is None else {P: other}}
-    assert list(judge({P: frozenset((A, B, C))}, readings)) == [(P, agreement, text)]
+    assert list(compare_replicas({P: frozenset((A, B, C))}, readings)) == [(P, agreement, text)]
 
 
 def test_lagging_replicas_at_the_same_index_must_match():
@@ -40,7 +45,7 @@ def test_lagging_replicas_at_the_same_index_must_match():
         B: {P: ReplicaReading(6, b"1", b"")},
         C: {P: ReplicaReading(6, b"2", b"")},
     }
-    ((_, agreement, _),) = judge({P: frozenset((A, B, C))}, readings)
+    ((_, agreement, _),) = compare_replicas({P: frozenset((A, B, C))}, readings)
     assert agreement is Agreement.DIFFERENT
 
 
@@ -48,16 +53,18 @@ def test_comparison_skips_former_replicas_and_unused_partitions():
     left = ReplicaReading(2, b"old", b"old")
     readings = {A: {P: GOOD}, B: {P: GOOD}, C: {P: left}}
     homes = {P: frozenset((A, B)), PartitionId(4): frozenset((A, B))}
-    assert list(judge(homes, readings)) == [(P, Agreement.SAME, "")]
+    assert list(compare_replicas(homes, readings)) == [(P, Agreement.SAME, "")]
 
 
 def test_replica_that_is_not_yet_a_voter_is_reported_as_joining():
     """With only two voters, losing one drive would leave no quorum."""
     old, new = LogEnd(1, 7, Membership((A, B), (C,))), LogEnd(1, 8, Membership((A, B, C)))
     readings = {drive: {P: GOOD._replace(end=old)} for drive in (A, B, C)}
-    assert list(judge({P: frozenset((A, B, C))}, readings)) == [(P, Agreement.JOINING, "c")]
+    assert list(compare_replicas({P: frozenset((A, B, C))}, readings)) == [
+        (P, Agreement.JOINING, "c")
+    ]
     readings[B] = {P: GOOD._replace(end=new)}
-    assert list(judge({P: frozenset((A, B, C))}, readings)) == [(P, Agreement.SAME, "")]
+    assert list(compare_replicas({P: frozenset((A, B, C))}, readings)) == [(P, Agreement.SAME, "")]
 
 
 def test_damaged_row_is_detected_by_its_checksum(tmp_path):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from objstore.consensus import Membership
 from objstore.metadata.replicas.decisions import (
     STEPS_MAX,
-    Picture,
+    ReplicaView,
     missing_leaders,
     next_steps,
 )
@@ -15,7 +15,7 @@ VOTERS = ("a", "b", "c")
 
 def picture(leaders, *, usable="abc", serving=None, members=VOTERS, wanted=VOTERS):
     """A group in which the named leaders serve, unless something else is said."""
-    return Picture(
+    return ReplicaView(
         leader_of=leaders.__getitem__,
         members=dict.fromkeys(leaders, Membership(members)),
         wanted=dict.fromkeys(leaders, wanted),

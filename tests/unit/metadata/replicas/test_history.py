@@ -47,10 +47,10 @@ def test_entries_are_retained_for_offline_members_up_to_a_limit(
     kept, monkeypatch, missed, bytes_max, expected
 ):
     """Without the limit, a drive that never returns would fill all others."""
-    monkeypatch.setattr(history, "KEPT_BYTES_MAX", bytes_max)
+    monkeypatch.setattr(history, "RETAINED_BYTES_MAX", bytes_max)
     tables, replica = kept
     kept_log = LogHistory(A, tables)
-    kept_log.missed = frozenset(missed)
+    kept_log.retained_for = frozenset(missed)
     kept_log.compact(replica)
     assert first_held(tables) == expected
 
@@ -60,10 +60,10 @@ def test_retained_entries_are_deleted_in_batches(kept, monkeypatch):
     monkeypatch.setattr(log, "SLICE_ENTRIES", 3)
     tables, replica = kept
     kept_log = LogHistory(A, tables)
-    kept_log.missed = frozenset([B])
+    kept_log.retained_for = frozenset([B])
     kept_log.compact(replica)
     assert not kept_log.has_surplus
-    kept_log.missed = frozenset()
+    kept_log.retained_for = frozenset()
     held = []
     while kept_log.has_surplus:
         kept_log.shorten()

@@ -37,11 +37,11 @@ def test_assignment_raises_the_epoch_and_leaves_other_partitions_unchanged(story
         names = LeaderAssignments(control)
         await names.load()
         assert names[P] == LeaderAssignment(Epoch(0), NO_REPLICA)
-        assert await names.name({P: A, Q: B}, above={}) == {
+        assert await names.assign({P: A, Q: B}, above={}) == {
             P: LeaderAssignment(Epoch(1), A),
             Q: LeaderAssignment(Epoch(1), B),
         }
-        await names.name({P: B}, above={P: Epoch(7)})
+        await names.assign({P: B}, above={P: Epoch(7)})
         assert (names[P], names[Q]) == (
             LeaderAssignment(Epoch(8), B),
             LeaderAssignment(Epoch(1), B),
@@ -60,11 +60,11 @@ def test_concurrent_assignments_of_one_epoch_reject_the_second(story):
         first, second = LeaderAssignments(control), LeaderAssignments(control)
         await first.load()
         await second.load()
-        await first.name({P: A}, above={})
+        await first.assign({P: A}, above={})
         with pytest.raises(OperationAborted):
-            await second.name({P: B}, above={})
+            await second.assign({P: B}, above={})
         assert second[P] == LeaderAssignment(Epoch(1), A)
-        await second.name({P: B}, above={})
+        await second.assign({P: B}, above={})
         assert second[P] == LeaderAssignment(Epoch(2), B)
 
     story(scenario)
@@ -75,14 +75,14 @@ def test_failed_write_leaves_the_assignments_unchanged(story):
 
     async def scenario(control):
         names = LeaderAssignments(control)
-        await names.name({P: A}, above={})
+        await names.assign({P: A}, above={})
 
         async def put(*_, **__):
             raise StorageFull("full")
 
         control.put = put
         with pytest.raises(StorageFull):
-            await names.name({P: B}, above={})
+            await names.assign({P: B}, above={})
         assert names[P] == LeaderAssignment(Epoch(1), A)
 
     story(scenario)

@@ -9,10 +9,10 @@ from objstore.metadata.replicas.leader_balance import (
     EVERY_S,
     FORGIVEN_S,
     GAP_MIN,
-    MOVES_AT_ONCE,
+    MOVES_MAX,
     STEADY_S,
     LeaderBalance,
-    level,
+    balancing_moves,
 )
 
 NAMES = ("a", "b", "c")
@@ -25,7 +25,7 @@ def settle(balance, leaders, *, well=NAMES, now=0.0, turns=100):
     while quiet < turns:
         balance.observe(well, now)
         moves = balance.moves(leaders, VOTERS, now) if balance.is_due(now) else {}
-        assert len(moves) <= MOVES_AT_ONCE
+        assert len(moves) <= MOVES_MAX
         leaders.update(moves)
         count += len(moves)
         quiet = 0 if moves else quiet + 1
@@ -96,7 +96,7 @@ def test_balancing_terminates_and_never_raises_the_highest_load():
         leaders = {number: rng.choice(voters[number]) for number in voters}
         for _turn in range(65):
             before = max(Counter(leaders.values()).values())
-            moves = level(leaders, voters, fit, gap_max=1, moves_max=8)
+            moves = balancing_moves(leaders, voters, fit, gap_max=1, moves_max=8)
             if not moves:
                 break
             assert all(t in voters[n] and t in fit and leaders[n] in fit for n, t in moves.items())

@@ -6,7 +6,7 @@ from objstore.metadata.replicas.low_drives import LowDrives
 
 
 def found(low):
-    return {frozenset(replicas) for replicas in low.at_once()}
+    return {frozenset(replicas) for replicas in low.simultaneous()}
 
 
 def test_drives_that_were_full_one_after_another_do_not_count_together():

@@ -6,7 +6,7 @@ import pytest
 
 from objstore.consensus import Entry, EntryKind, Epoch, Membership, ReplicaId, Snapshot
 from objstore.consensus.messages import AppendReply, AppendRequest, InstallSnapshot
-from objstore.metadata.replicas.events import Damaged, Deliver, Found, Stage
+from objstore.metadata.replicas.events import Bootstrap, Damaged, Deliver, Stage
 from objstore.metadata.replicas.machine import ReplicaMachine
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.sqlite.partition_rows import Slice, staged
@@ -50,7 +50,7 @@ def effects():
 def machine(connection, effects):
     """A follower that has applied three entries of its leader."""
     machine = ReplicaMachine(connection, B, effects)
-    machine.take(Found({PARTITION: ALL}, lambda: None), NOW)
+    machine.take(Bootstrap({PARTITION: ALL}, lambda: None), NOW)
     machine.work(NOW)
     entries = tuple(Entry(1, index, b"", EntryKind.NO_OP) for index in (1, 2, 3))
     deliver(machine, AppendRequest(A, B, Epoch(1), 0, 0, 3, 0, entries))
@@ -182,11 +182,11 @@ def test_newer_snapshot_transfer_replaces_the_older_one(machine, effects, connec
 def test_cleanup_of_leftover_rows_spares_a_new_transfer(machine, effects, connection):
     Copy(machine, A, 0).send(shard(1), objects(b"left"))
     again = ReplicaMachine(connection, B, effects)
-    assert again.has_chores
+    assert again.has_cleanup
     copy = Copy(again, A, 0)
     copy.send(shard(1), objects(b"a"), end_of_copy(5))
-    while again.has_chores:
-        again.do_chore()
+    while again.has_cleanup:
+        again.clean_up()
     deliver(again, InstallSnapshot(A, B, Epoch(1), Snapshot(5, 1, ALL)))
     assert (cursor_of(connection), keys_of(connection)) == (5, "a")
 
@@ -201,8 +201,8 @@ def test_snapshot_is_installed_before_the_previous_cleanup_has_finished(
         deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(index, 1, ALL)))
     assert {report.membership for report in effects.reports} == {ALL}
     assert (cursor_of(connection), keys_of(connection)) == (13, "13")
-    while machine.has_chores:
-        machine.do_chore()
+    while machine.has_cleanup:
+        machine.clean_up()
     assert connection.execute("SELECT count(*) FROM objects").get == 1
 
 

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from objstore.metadata.replicas.offline import CATCH_UP_S, KEPT_S, OfflineReplicas
+from objstore.metadata.replicas.offline import CATCH_UP_S, RETAIN_S, OfflineReplicas
 
 
 def test_entries_are_retained_for_an_hour_and_briefly_after_a_return():
     """Too long would fill the drives. Too short would make every reboot need a full snapshot."""
     absence = OfflineReplicas()
-    absence.come_back("never away", 0.0)
-    assert absence.missed(0.0) == frozenset()
+    absence.record_return("never away", 0.0)
+    assert absence.retained_for(0.0) == frozenset()
     absence.leave("a", 0.0)
     absence.leave("b", 0.0)
-    absence.come_back("b", 60.0)
-    assert absence.missed(60.0 + CATCH_UP_S - 1) == {"a", "b"}
-    assert absence.missed(60.0 + CATCH_UP_S) == {"a"}
-    absence.come_back("a", KEPT_S - 1)
-    assert absence.missed(KEPT_S) == frozenset()
+    absence.record_return("b", 60.0)
+    assert absence.retained_for(60.0 + CATCH_UP_S - 1) == {"a", "b"}
+    assert absence.retained_for(60.0 + CATCH_UP_S) == {"a"}
+    absence.record_return("a", RETAIN_S - 1)
+    assert absence.retained_for(RETAIN_S) == frozenset()

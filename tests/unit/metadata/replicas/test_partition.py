@@ -7,7 +7,7 @@ import pytest
 
 from objstore.consensus import Entry, EntryKind, Epoch, Membership, ReplicaId
 from objstore.consensus.messages import AppendReply, AppendRequest, StateHash
-from objstore.metadata.replicas.events import Damaged, Deliver, Found, Lead
+from objstore.metadata.replicas.events import Bootstrap, Damaged, Deliver, Lead
 from objstore.metadata.replicas.machine import ReplicaMachine
 from objstore.metadata.replicas.partition import encode_commands, read_entry
 from objstore.metadata.sqlite.file import open_catalog_writer
@@ -51,7 +51,7 @@ class Follower:
         self.connection = open_catalog_writer(path)
         self.effects = Effects()
         self.machine = ReplicaMachine(self.connection, B, self.effects)
-        self.take(Found({PARTITION: ALL}, lambda: None))
+        self.take(Bootstrap({PARTITION: ALL}, lambda: None))
 
     def take(self, event):
         self.machine.take(event, NOW)

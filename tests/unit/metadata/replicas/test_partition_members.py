@@ -25,7 +25,7 @@ def test_membership_includes_logged_but_unapplied_changes(tmp_path):
     with closing(open_catalog_writer(tmp_path / "catalog.sqlite")) as connection:
         log = ReplicaLog(connection)
         log.create()
-        log.found({7: OLD, 8: OLD})
+        log.bootstrap({7: OLD, 8: OLD})
         assert log_ends(connection) == {7: LogEnd(0, 0, OLD), 8: LogEnd(0, 0, OLD)}
         entries = [
             Entry(2, 1, encode_membership(NEW), EntryKind.MEMBERSHIP),

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from objstore.consensus import Membership
-from objstore.metadata.replicas.decisions import Picture, missing_leaders
+from objstore.metadata.replicas.decisions import ReplicaView, missing_leaders
 from objstore.metadata.replicas.plan import choose_leader, next_change
 
 NAMES = ("a", "b", "c", "d", "e")
@@ -41,18 +41,16 @@ def test_voter_is_not_removed_while_a_learner_catches_up():
 
 
 def test_unresponsive_leader_is_the_last_choice():
-    chosen = choose_leader(
-        ("a", "b"), {"b": 100}, usable=("a", "b"), wanted=("a", "b"), not_this="a"
-    )
+    chosen = choose_leader(("a", "b"), {"b": 100}, usable=("a", "b"), wanted=("a", "b"), avoid="a")
     assert chosen == "b"
-    assert choose_leader(("a",), {}, usable=("a",), wanted=(), not_this="a") == "a"
-    assert choose_leader(("a",), {}, usable=("b",), wanted=(), not_this="") is None
+    assert choose_leader(("a",), {}, usable=("a",), wanted=(), avoid="a") == "a"
+    assert choose_leader(("a",), {}, usable=("b",), wanted=(), avoid="") is None
 
 
 def test_leaders_are_spread_evenly():
     voters = dict.fromkeys(range(256), ("a", "b", "c"))
     members = dict.fromkeys(voters, Membership(("a", "b", "c")))
-    view = Picture(lambda _: "", members, voters, serving=(), eligible=lambda _, voters: voters)
+    view = ReplicaView(lambda _: "", members, voters, serving=(), eligible=lambda _, voters: voters)
     leaders = list(missing_leaders(view, is_late=lambda _: True).values())
     assert sorted(leaders.count(name) for name in "abc") == [85, 85, 86]
 

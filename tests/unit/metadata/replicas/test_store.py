@@ -481,7 +481,7 @@ def test_returning_store_catches_up_from_the_log_without_a_snapshot(tmp_path):
         assert [store.copies.copied_rows for store in keeper.stores] == [0, 0, 0]
         await client.check()
         assert log_length(leader.path) > 240
-        keeper._absence.missed(monotonic() + 10_000)
+        keeper._retention.retained_for(monotonic() + 10_000)
         while (
             log_length(leader.path) >= 120
         ):  # a leader may look at its log with the next entry only

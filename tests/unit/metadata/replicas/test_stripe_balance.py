@@ -8,7 +8,7 @@ import pytest
 
 from objstore.cluster.ring_stripes import STRIPES, assign_striped
 from objstore.metadata.partitioning import CLUSTER_SPREAD, PARTITIONS_COUNT, partitions_of
-from objstore.metadata.replicas.leader_balance import GAP_MIN, level
+from objstore.metadata.replicas.leader_balance import GAP_MIN, balancing_moves
 from objstore.metadata.replicas.plan import choose_leader
 from objstore.metadata.replicas.stripe_balance import stripe_swaps
 from objstore.placement import Member, sort_members, validate, validate_change
@@ -48,13 +48,13 @@ class Cluster:
         load = Counter(self.leaders.values())
         for p, voters in self.voters.items():
             if self.leaders.get(p) not in fit.intersection(voters):
-                self.leaders[p] = choose_leader(
-                    voters, load, usable=fit, wanted=voters, not_this=""
-                )
+                self.leaders[p] = choose_leader(voters, load, usable=fit, wanted=voters, avoid="")
                 load[self.leaders[p]] += 1
         gap_max = GAP_MIN - 1
         for _ in range(100):
-            levelling = level(self.leaders, self.voters, fit, gap_max=gap_max, moves_max=8)
+            levelling = balancing_moves(
+                self.leaders, self.voters, fit, gap_max=gap_max, moves_max=8
+            )
             gap_max = 1 if levelling else GAP_MIN - 1
             moves = levelling or stripe_swaps(self.leaders, self.voters, fit, self.node_of)
             if not moves:

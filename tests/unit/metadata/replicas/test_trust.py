@@ -41,7 +41,7 @@ def test_damage_on_all_replicas_causes_no_further_failovers():
     """Otherwise a row that was written damaged would cause endless rebuilds."""
     trust = ReplicaTrust()
     assert [doubt(trust, replica) for replica in (A, B, C)] == [True, True, False]
-    assert not trust.has_doubts
+    assert not trust.has_unreadable
     assert trust.eligible(P, ALL, ALL) == ALL
     assert not doubt(trust, A, now=UNRECOVERABLE_S - 1)
     assert list(trust.unreadable_of(A, UNRECOVERABLE_S - 1)) == []

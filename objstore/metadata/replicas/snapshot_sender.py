@@ -18,8 +18,8 @@ import apsw
 
 from objstore.consensus import ReplicaId, Snapshot
 from objstore.machine import ThreadPool
-from objstore.metadata.replicas.copy_target import CopyTarget
 from objstore.metadata.replicas.events import Event, SnapshotRead
+from objstore.metadata.replicas.snapshot_receiver import SnapshotReceiver
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.partition_rows import (
@@ -32,9 +32,9 @@ from objstore.metadata.sqlite.partition_rows import (
 from objstore.model.errors import Corrupt, DriveUnavailable, InvariantError, ObjstoreError
 from objstore.model.names import PartitionId
 
-__all__ = ["SnapshotCopies"]
+__all__ = ["SnapshotSender"]
 
-COPIES_MAX: Final = 2
+TRANSFERS_MAX: Final = 2
 DAMAGE_RETRY_S: Final = 1.0
 """The pause after a repeated failure to read a partition. The leader retries a failed transfer immediately."""
 
@@ -50,7 +50,7 @@ class _SourceError(Exception):
         self.cause = cause
 
 
-class SnapshotCopies:
+class SnapshotSender:
     """The outgoing snapshot transfers of one store. `start` and `ended` are called on its writer thread."""
 
     def __init__(
@@ -64,7 +64,7 @@ class SnapshotCopies:
         self._path = path
         self._replica = replica
         self._transport = transport
-        self._threads = ThreadPool(COPIES_MAX, thread_name_prefix="snapshot")
+        self._threads = ThreadPool(TRANSFERS_MAX, thread_name_prefix="snapshot")
         self._waiting: deque[tuple[PartitionId, ReplicaId]] = deque()
         self._running: set[tuple[PartitionId, ReplicaId]] = set()
         self._damaged: dict[PartitionId, ThreadEvent] = {}
@@ -85,7 +85,7 @@ class SnapshotCopies:
         """Start a transfer of the partition's current state, or queue it. Does nothing if that transfer is already running."""
         if (partition, target) in self._running:
             return
-        if len(self._running) >= COPIES_MAX:
+        if len(self._running) >= TRANSFERS_MAX:
             if (partition, target) not in self._waiting:
                 self._waiting.append((partition, target))
             return
@@ -104,7 +104,7 @@ class SnapshotCopies:
     ) -> None:
         """Record that a transfer has ended, and start the next queued one."""
         self._running.discard((partition, target))
-        while self._waiting and len(self._running) < COPIES_MAX:
+        while self._waiting and len(self._running) < TRANSFERS_MAX:
             partition, target = self._waiting.popleft()
             point = point_of(partition)
             if point is not None:
@@ -150,7 +150,9 @@ class SnapshotCopies:
             )
 
 
-def _stage(store: CopyTarget, partition: PartitionId, copy: CopyId, piece: Slice | None) -> None:
+def _stage(
+    store: SnapshotReceiver, partition: PartitionId, copy: CopyId, piece: Slice | None
+) -> None:
     """Send one slice and wait until it is written. Having only one in flight bounds memory use."""
     if not store.stage(partition, copy, piece):
         raise DriveUnavailable("a newer snapshot transfer replaced this one")

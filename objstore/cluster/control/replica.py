@@ -15,13 +15,13 @@ from typing import Final
 import apsw
 import msgspec
 
-from objstore.cluster.control.reader import TAKEN_OVER_KEY
+from objstore.cluster.control.reader import SNAPSHOT_KEY
 from objstore.cluster.control.store import Change, Item
 from objstore.cluster.control.writer import PRUNE_EVERY, ControlWriter, is_large, prune_point
 from objstore.machine import ThreadPool
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 
-__all__ = ["MEMBERS_KEY", "TERM_KEY", "ControlCopy", "ControlState"]
+__all__ = ["MEMBERS_KEY", "TERM_KEY", "ControlReplica", "ControlState"]
 
 TERM_KEY: Final = "control/term"
 """The term, which every start increments. The replica with the higher term is newer, regardless of revisions."""
@@ -68,7 +68,7 @@ class ControlState(msgspec.Struct):
             self.changes = [c for c in self.changes if c.revision > last]
 
 
-class ControlCopy:
+class ControlReplica:
     """A replica file. Each write returns when it is durable, or raises `DriveUnavailable` and sets `failure`."""
 
     def __init__(self, name: str, path: Path) -> None:
@@ -101,14 +101,14 @@ class ControlCopy:
         self.failure = None
         await self._run(lambda: self._writer.replace(items, changes))
 
-    async def take_over(self, items: Mapping[str, Item], revision: int) -> None:
+    async def install_snapshot(self, items: Mapping[str, Item], revision: int) -> None:
         """Like `replace`, for a snapshot without history. A file that already has these items is left unchanged."""
 
         def install() -> None:
             with suppress(CorruptRecord):
                 if 0 < self._writer.revision() <= revision and self._writer.items() == items:
                     return
-            self._writer.replace(items, [Change(TAKEN_OVER_KEY, None, revision)])
+            self._writer.replace(items, [Change(SNAPSHOT_KEY, None, revision)])
 
         self.failure = None
         await self._run(install)

@@ -25,7 +25,7 @@ from objstore.cluster.etcd.versions import check_server_version, known_fault
 from objstore.model.errors import ControlStoreUnfit, CorruptRecord, check
 from objstore.outbound.http import Endpoint, HttpAnswer, HttpConnection
 
-__all__ = ["EtcdSettings", "EtcdTls", "Members", "parse_endpoint"]
+__all__ = ["EtcdSettings", "EtcdTls", "ServerPool", "parse_endpoint"]
 
 T = TypeVar("T")
 
@@ -61,7 +61,7 @@ class EtcdSettings:
     """The total timeout of a call, including failover."""
     watch_probe_s: float = 10.0
     """After this long without events, a watch checks that its server still has a quorum."""
-    watch_patience_s: float = 30.0
+    watch_retry_s: float = 30.0
     """A watch fails if it cannot reconnect for this long."""
     connections_max: int = 16
     """The limit on concurrent calls, excluding watches. Further calls wait within their timeout."""
@@ -73,7 +73,7 @@ Exchange = Callable[[HttpConnection, str, bytes], Awaitable[HttpAnswer]]
 """Sends an authenticated request. Since etcd 3.6, even the member list requires authentication."""
 
 
-class Members:
+class ServerPool:
     """The connection pool for the configured etcd servers. Use from one event loop."""
 
     def __init__(self, settings: EtcdSettings, exchange: Exchange) -> None:
@@ -94,13 +94,13 @@ class Members:
         for endpoint in self._endpoints.values():
             self.forget(endpoint)
 
-    def begin_anew(self) -> None:
+    def reset(self) -> None:
         """Forget the etcd cluster ID, so that the next server that responds defines it."""
         self._cluster_id = 0
         for endpoint in self._endpoints.values():
             self.forget(endpoint)
 
-    def in_turn(self) -> list[Endpoint]:
+    def by_preference(self) -> list[Endpoint]:
         """Return the current servers in order of preference. New ones come last."""
         urls = dict.fromkeys(self._urls)
         for url in self._endpoints.keys() - urls.keys():
@@ -110,7 +110,7 @@ class Members:
                 self._endpoints[url] = parse_endpoint(url)
         return list(self._endpoints.values())
 
-    def pass_over(self, endpoint: Endpoint) -> None:
+    def demote(self, endpoint: Endpoint) -> None:
         """Move a server to the end of the preference order, if it is currently first."""
         url = next(iter(self._endpoints))
         if self._endpoints[url] is endpoint:

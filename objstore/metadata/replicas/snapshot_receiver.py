@@ -13,13 +13,13 @@ from objstore.metadata.sqlite.partition_rows import CopyId, Slice, digest_of, st
 from objstore.model.errors import DriveUnavailable
 from objstore.model.names import PartitionId
 
-__all__ = ["STAGE_S", "CopyTarget", "LocalTarget", "StagingStore"]
+__all__ = ["STAGE_S", "LocalReceiver", "SnapshotReceiver", "StagingStore"]
 
 STAGE_S: Final = 30.0
 """The timeout for a receiver to write one slice."""
 
 
-class CopyTarget(Protocol):
+class SnapshotReceiver(Protocol):
     """The receiver of a snapshot transfer. Its methods block, run on a thread, and may raise `Unavailable`."""
 
     def stage(self, partition: PartitionId, copy: CopyId, piece: Slice | None) -> bool:
@@ -49,7 +49,7 @@ class StagingStore(Protocol):
         ...
 
 
-class LocalTarget:
+class LocalReceiver:
     """A snapshot receiver in this process."""
 
     def __init__(self, store: StagingStore) -> None:

@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from objstore.metadata.replicas.read_lane import ReadLane
+from objstore.metadata.replicas.read_thread import ReadThread
 from objstore.model.errors import DriveUnavailable, NoSuchKey
 
 
@@ -18,7 +18,7 @@ class Hanging:
         self.released = threading.Event()
 
     async def read(self, lane):
-        lane.looks_at(self)
+        lane.record_file(self)
         assert self.released.wait(30)
         return "late"
 
@@ -30,7 +30,7 @@ def told():
 
 @pytest.fixture
 def lane(told):
-    lane = ReadLane(
+    lane = ReadThread(
         lambda file: told.append(("hangs", file)), lambda file: told.append(("goes on", file))
     )
     yield lane
@@ -71,8 +71,8 @@ def test_cancelled_lookup_does_not_affect_others(lane):
 
 def test_hung_lookup_does_not_block_others(lane, told, monkeypatch):
     """Its caller gets an error and a new thread takes over. The file is reported when it hangs and when it recovers."""
-    monkeypatch.setattr("objstore.metadata.replicas.read_lane.STALLED_S", 0.0)
-    monkeypatch.setattr("objstore.metadata.replicas.read_lane.WATCH_EVERY_S", 0.01)
+    monkeypatch.setattr("objstore.metadata.replicas.read_thread.STALLED_S", 0.0)
+    monkeypatch.setattr("objstore.metadata.replicas.read_thread.WATCH_EVERY_S", 0.01)
     file = Hanging()
 
     async def found():

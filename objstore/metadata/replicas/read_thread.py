@@ -27,7 +27,7 @@ import apsw
 from objstore.metadata.replicas.scheduling_lag import SchedulingLag
 from objstore.model.errors import Corrupt, DriveUnavailable
 
-__all__ = ["FileFault", "ReadLane"]
+__all__ = ["FileFault", "ReadThread"]
 
 S = TypeVar("S")
 T = TypeVar("T")
@@ -62,7 +62,7 @@ class _ThreadState(Generic[S]):
         self.file: S | None = None
 
 
-class ReadLane(Generic[S]):
+class ReadThread(Generic[S]):
     """Runs catalog lookups on a dedicated thread. Use from one event loop. `S` is the type that identifies a file."""
 
     def __init__(self, on_hang: Callable[[S], None], on_end: Callable[[S], None]) -> None:
@@ -97,7 +97,7 @@ class ReadLane(Generic[S]):
         self._collected.append((future, call))
         return future
 
-    def looks_at(self, file: S) -> None:
+    def record_file(self, file: S) -> None:
         """Record which file the running lookup reads next, so that a hang or an error is attributed to it."""
         state = getattr(_thread_local, "state", None)
         if state is not None:

@@ -8,7 +8,11 @@ import pytest
 
 from objstore.metadata.replicas import host as replica_host
 from objstore.metadata.replicas import local_coordinator
-from objstore.metadata.replicas.survey import ReplicaProgress, can_do_without, holds_everything
+from objstore.metadata.replicas.discard_check import (
+    ReplicaProgress,
+    can_do_without,
+    holds_everything,
+)
 from objstore.metadata.state_machine.commands import OpenShard
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.replica_group import open_group

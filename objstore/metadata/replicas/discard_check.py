@@ -16,11 +16,11 @@ from objstore.consensus import PartitionLog, ReplicaId, Role
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.model.names import PartitionId
 
-__all__ = ["ON_THE_WAY_S", "ReplicaProgress", "can_do_without", "holds_everything", "standings"]
+__all__ = ["SAMPLE_GAP_S", "ReplicaProgress", "can_do_without", "holds_everything", "read_progress"]
 
 RESPONSE_S: Final = 1.0
 """A store that takes longer than this to respond is not relied on."""
-ON_THE_WAY_S: Final = 0.05
+SAMPLE_GAP_S: Final = 0.05
 """The delay between two progress samples. A healthy follower has by then stored all that was committed at the first."""
 RETRY_S: Final = 0.1
 
@@ -52,7 +52,7 @@ async def can_do_without(
     form a quorum.
     """
     until = monotonic() + retry_timeout_s
-    while host.can_spare(replica, at_need=True):
+    while host.can_spare(replica, include_suspect=True):
         # Check `can_spare` last, because another store may have been discarded during the wait.
         if await _others_hold_everything(host, replica) and host.can_spare(replica):
             return True
@@ -64,18 +64,18 @@ async def can_do_without(
 
 async def _others_hold_everything(host: ReplicaHost, replica: ReplicaId) -> bool:
     partitions = host.voted_by(replica)
-    before = await standings(host, partitions)
+    before = await read_progress(host, partitions)
     if before is None:
         return False
-    await asyncio.sleep(ON_THE_WAY_S)
-    now = await standings(host, partitions)
+    await asyncio.sleep(SAMPLE_GAP_S)
+    now = await read_progress(host, partitions)
     return now is not None and all(
         holds_everything(before[partition], now[partition], without=replica)
         for partition in partitions
     )
 
 
-async def standings(
+async def read_progress(
     host: ReplicaHost, partitions: Iterable[PartitionId]
 ) -> dict[PartitionId, ReplicaProgress] | None:
     """Return the replication progress of partitions from their leaders, or None if a leader is missing or does not respond."""
@@ -85,7 +85,7 @@ async def standings(
         if served:
             try:
                 async with asyncio.timeout(RESPONSE_S):
-                    found |= await store.survey(partial(_progress_in, served))
+                    found |= await store.inspect_logs(partial(_progress_in, served))
             except TimeoutError:
                 return None
     return found if found.keys() >= set(partitions) else None
