@@ -21,7 +21,7 @@ class _WritesRequest(msgspec.Struct, frozen=True, array_like=True):
     account: CanonicalId
     turn: Turn
     is_short: bool
-    """Whether the quota is nearly used up, so that nodes must not reserve any for later writes."""
+    """Whether the quota is nearly used up, so the node must release what it reserved for later writes."""
 
 
 WRITES: Final = Method[_WritesRequest, tuple[int, int]]("quota.writes", 1.0)
