@@ -48,11 +48,11 @@ __all__ = [
 ]
 
 WITH_LISTS: Final = frozenset({"BucketOwnerPreferred", "ObjectWriter"})
-"""Ownerships under which lists of access are in force."""
+"""The object ownership settings under which ACLs are enabled."""
 OWNERSHIPS: Final = WITH_LISTS | {"BucketOwnerEnforced"}
 
 WITHOUT_OWNER: Final = "-"
-"""Before a list that does not name the owner's full control. He has it all the same: lists only allow (s3 rule 4.18.8)."""
+"""Prefix of a stored ACL that omits the owner's FULL_CONTROL. The owner keeps full access regardless (s3 rule 4.18.8)."""
 
 _GROUPS: Final = "http://acs.amazonaws.com/groups/global/"
 _EVERYBODY: Final = f"{_GROUPS}AllUsers"
@@ -64,25 +64,25 @@ GRANTED: Final[Mapping[str, tuple[tuple[str, str], ...]]] = {
     "public-read-write": ((_EVERYBODY, "READ"), (_EVERYBODY, "WRITE")),
     "authenticated-read": ((_WITH_KEY, "READ"),),
 }
-"""Groups and their permissions, by the name that is kept."""
+"""The group grants of each stored canned ACL name."""
 CANNED: Final[Mapping[str, str]] = {
     **{name: name for name in GRANTED if name},
     **dict.fromkeys(("private", "aws-exec-read"), ""),
     **dict.fromkeys(("bucket-owner-full-control", "bucket-owner-read"), ""),
 }
-"""What is kept of a list of the bucket's owner, who may do everything anyway."""
+"""The stored form of each canned ACL. Grants to the bucket owner are dropped, because the owner has full access."""
 FOR_OWNER_OF_BUCKET: Final = {
     "bucket-owner-full-control": "FULL_CONTROL",
     "bucket-owner-read": "READ",
 }
-"""What he gets of an object that belongs to its writer."""
+"""The permission that these canned ACLs grant to the bucket owner on an object that another account owns."""
 _TAKEN_ANYWHERE: Final = frozenset({"private", "bucket-owner-full-control"})
 
 GRANT_HEADERS: Final = {
     f"x-amz-grant-{permission.lower().replace('_', '-')}": permission
     for permission in ("FULL_CONTROL", "READ", "READ_ACP", "WRITE", "WRITE_ACP")
 }
-"""Which permission each of them grants."""
+"""The permission that each grant header gives."""
 _HEADERS: Final = frozenset({"x-amz-acl", *GRANT_HEADERS})
 _NOBODY: Final = {"id": "Invalid id", "uri": "Invalid group uri"}
 _GRANTEES_MAX: Final = 100
@@ -90,7 +90,7 @@ _GRANTEE: Final = re.compile(r'\s*(id|uri|emailAddress)\s*=\s*+"?+([^",]*+)"?\s*
 _CANONICAL_ID: Final = re.compile(r"[0-9a-f]{64}", re.ASCII)
 
 _PARTS: Final = ("READ", "WRITE", "READ_ACP", "WRITE_ACP")
-"""What full control is made of."""
+"""The permissions that make up FULL_CONTROL."""
 _ON_BUCKET: Final = {
     "READ": ("s3:ListBucket", "s3:ListBucketVersions", "s3:ListBucketMultipartUploads"),
     "WRITE": ("s3:PutObject", "s3:DeleteObject"),
@@ -101,33 +101,33 @@ _WITH_NEW_OBJECT: Final = {
     "Action": ("s3:PutObjectAcl", "s3:PutObjectTagging"),
     "Condition": {"Null": {"s3:ObjectCreationOperation": "false"}},
 }
-"""Whoever may write says what the object carries, and changes none that is there."""
+"""WRITE also allows setting the ACL and tags of a new object, but not those of an existing one."""
 _ON_OBJECT: Final = {
     "READ": ("s3:GetObject", "s3:GetObjectVersion"),
     "WRITE": (),
     "READ_ACP": ("s3:GetObjectAcl", "s3:GetObjectVersionAcl"),
     "WRITE_ACP": ("s3:PutObjectAcl", "s3:PutObjectVersionAcl"),
 }
-"""The permissions of policies (s3 rule 6.4.1); WRITE means nothing for an object."""
+"""The policy actions of each ACL permission (s3 rule 6.4.1). WRITE has no meaning on an object."""
 
 
 def takes_acls(bucket: BucketRecord) -> bool:
-    """Tell whether lists of access are in force in a bucket, and objects may belong to the accounts that wrote them."""
+    """Return whether ACLs are enabled on a bucket. Objects can then belong to the accounts that wrote them."""
     return bucket.ownership in WITH_LISTS
 
 
 def owner_of(bucket: BucketRecord, version: ObjectVersion) -> CanonicalId:
-    """Return whose an object is: where lists are in force, it may belong to the account that wrote it."""
+    """Return an object's owner: the bucket owner, unless ACLs are enabled."""
     return version.owner if takes_acls(bucket) else bucket.owner
 
 
 def judge_headers(headers: Mapping[str, str], bucket: BucketRecord) -> None:
-    """Refuse a list in headers that the bucket does not take (s3 rules 4.18.1, 6.2.3)."""
+    """Reject ACL headers that the bucket does not accept (s3 rules 4.18.1, 6.2.3)."""
     if _HEADERS.isdisjoint(headers):
         return
     name = headers.get("x-amz-acl")
     if name is not None and (name in _TAKEN_ANYWHERE or name not in CANNED):
-        return  # what is unknown is refused where headers are read
+        return  # the decoder rejects unknown names
     if takes_acls(bucket):
         judge_list(acl_of(headers), bucket)
     elif name is not None or for_others(acl_of(headers), bucket.owner):
@@ -152,7 +152,7 @@ def without_canned_acl(
 
 
 def judge_list(acl: str, bucket: BucketRecord) -> None:
-    """Refuse a list that the bucket does not take, or a public one where those are blocked."""
+    """Reject any ACL if ACLs are disabled, and a public one if public ACLs are blocked."""
     if not takes_acls(bucket):
         raise AccessControlListNotSupported("The bucket does not allow ACLs")
     block = bucket.public_access_block
@@ -161,9 +161,9 @@ def judge_list(acl: str, bucket: BucketRecord) -> None:
 
 
 def acl_of(headers: Mapping[str, str]) -> str:
-    """Return what is kept of the list that a request brings. Raises `InvalidArgument` for grantees that cannot be.
+    """Return the stored form of the ACL in a request's headers. Raises `InvalidArgument` for an invalid grantee.
 
-    One that headers grant piece by piece holds just that (s3 rule 4.18.8).
+    An ACL from `x-amz-grant-*` headers contains only those grants (s3 rule 4.18.8).
     """
     if _HEADERS.isdisjoint(headers):
         return ""
@@ -191,7 +191,7 @@ def _grantee(header: str, text: str) -> str:
 
 
 def kept_acl(grants: Iterable[tuple[str, str]]) -> str:
-    """Return the text under which a list is kept that grants exactly this. Raises `InvalidArgument` for nobody's ids."""
+    """Return the stored form of an ACL with exactly these grants. Raises `InvalidArgument` for an invalid grantee."""
     wanted = sorted(set(grants))
     if len(wanted) > _GRANTEES_MAX:
         raise invalid_argument("Too many grants", name="Grant", value=str(len(wanted)))
@@ -209,7 +209,7 @@ def kept_acl(grants: Iterable[tuple[str, str]]) -> str:
 
 @lru_cache(maxsize=1024)
 def grants_of(acl: str) -> tuple[tuple[str, str], ...]:
-    """Return grantees and their permissions: canonical ids, and addresses of groups."""
+    """Return the (grantee, permission) pairs of a stored ACL. A grantee is a canonical ID or a group URI."""
     acl = acl.removeprefix(WITHOUT_OWNER)
     if acl in GRANTED:
         return GRANTED[acl]
@@ -218,7 +218,7 @@ def grants_of(acl: str) -> tuple[tuple[str, str], ...]:
 
 
 def for_others(acl: str, owner: str) -> str:
-    """Return a list without what it grants to the owner, where it names his full control."""
+    """Remove the owner's grants from an ACL, if they include FULL_CONTROL."""
     grants = grants_of(acl)
     if (owner, "FULL_CONTROL") not in grants:
         return acl
@@ -230,7 +230,7 @@ def _lets_in_groups(acl: str) -> bool:
 
 
 def lists_of(bucket: BucketRecord, object_acl: str) -> tuple[Policy, ...]:
-    """Return what the lists of a bucket and of one of its objects allow, as policies."""
+    """Return the policies equivalent to the ACLs of a bucket and of one of its objects."""
     if not takes_acls(bucket):
         return ()
     block = bucket.public_access_block
@@ -264,7 +264,7 @@ def _as_policy(
 def _statements(
     grantee: str, permission: str, bucket: str, *, of_object: bool
 ) -> Iterator[dict[str, object]]:
-    """Yield what a permission of a list is in the language of policies."""
+    """Yield the policy statements equivalent to one ACL grant."""
     actions = (_ON_OBJECT if of_object else _ON_BUCKET)[permission]
     if not actions:
         return

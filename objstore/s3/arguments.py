@@ -23,15 +23,14 @@ _INTEGER: Final = re.compile(r"-?[0-9]{1,20}", re.ASCII)
 
 
 def invalid_argument(text: str, *, name: str, value: str) -> InvalidArgument:
-    """Build S3's error for a bad argument, with the argument in it."""
     return InvalidArgument(text, argument_name=name, argument_value=value)
 
 
 def parse_version_id(text: str, *, name: str = "versionId") -> VersionId:
-    """Judge the form of a version id; whether it exists is another question (s3 rule 4.15.6).
+    """Validate the syntax of a version ID (s3 rule 4.15.6).
 
-    Raises `InvalidArgument` for one that this store cannot have given out, also on buckets that never had versions: a
-    mistyped id must not look like a version that is gone, least of all to a delete.
+    Raises `InvalidArgument` for an ID that this store cannot have issued, even on unversioned buckets. A mistyped ID must not
+    look like a deleted version, especially to a DELETE.
     """
     if not text:
         raise invalid_argument("Version id cannot be the empty string", name=name, value=text)
@@ -67,7 +66,7 @@ def parse_count(text: str | None, *, name: str, default: int, at_least: int = 0)
 
 
 def parse_page_size(text: str | None, *, name: str, at_least: int = 0) -> int:
-    """Read max-keys and its relatives; more than a page holds is served, and echoed, as a page (s3 rule 5.1.6)."""
+    """Parse `max-keys` or a similar parameter, capped at the maximum page size (s3 rule 5.1.6)."""
     return min(
         LIST_KEYS_MAX, parse_count(text, name=name, default=LIST_KEYS_MAX, at_least=at_least)
     )

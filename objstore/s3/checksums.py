@@ -62,20 +62,20 @@ _MULTIPLE_TEXT: Final = (
 
 
 class BodyExpectations(msgspec.Struct, frozen=True, gc=False):
-    """What must be true of a body once it is complete."""
+    """The digests and the length that a request announces for its body."""
 
     content_md5: bytes | None
     """16 raw bytes of Content-MD5."""
     checksum: Checksum | None
-    """The value that came in a header; always FULL_OBJECT."""
+    """The checksum from a header; always FULL_OBJECT."""
     trailer_algorithm: ChecksumAlgorithm | None
-    """The checksum that the trailer of an aws-chunked body shall carry."""
+    """The algorithm of the checksum announced for the trailer of an aws-chunked body."""
     size_bytes: int | None
-    """Announced length of the decoded body; None where only the end of the stream will tell."""
+    """The announced length of the decoded body, or None if it is unknown."""
 
     @property
     def algorithm(self) -> ChecksumAlgorithm | None:
-        """The algorithm that the client chose, however its value comes."""
+        """The algorithm that the client chose, for a header or a trailer."""
         return self.trailer_algorithm if self.checksum is None else self.checksum.algorithm
 
 
@@ -85,18 +85,18 @@ def expected_checksums(
     size_bytes_max: int = SINGLE_PUT_BYTES_MAX,
     is_length_required: bool = True,
 ) -> BodyExpectations:
-    """Read everything that the headers state about the body.
+    """Parse the headers that describe the body.
 
-    Without a length and without a transfer coding there is no body (RFC 9112 section 6.3). That is refused where the body is
-    the object (s3 rule 1.6.2); elsewhere `is_length_required=False` takes it as empty: `curl -X PUT` makes a bucket so.
+    A request with neither a length nor a transfer coding has no body (RFC 9112 section 6.3). That is rejected for object data
+    (s3 rule 1.6.2). With `is_length_required=False` it counts as empty, so that `curl -X PUT` can create a bucket. The
+    checksum headers of CompleteMultipartUpload describe the object, not the XML body, so they are skipped (s3 rule 3.5.7).
 
-    For CompleteMultipartUpload the value headers speak of the object and not of the document, and are left out here
-    (s3 rule 3.5.7). Raises `InvalidDigest`, `BadRequestError`, `MalformedTrailer`, `MissingContentLength`,
-    `EntityTooLarge`, `InvalidArgument`, or `NotImplementedByStore` for a transfer coding.
+    Raises `InvalidDigest`, `BadRequestError`, `MalformedTrailer`, `MissingContentLength`, `EntityTooLarge`,
+    `InvalidArgument`, or `NotImplementedByStore` for a transfer coding.
     """
     headers = request.headers
     if headers.get("transfer-encoding", "chunked").lower() != "chunked":
-        # Of the transfer codings only this one says where a body ends (RFC 9112 section 6.1).
+        # Only the chunked transfer coding marks the end of a body (RFC 9112 section 6.1).
         raise NotImplementedByStore(header="Transfer-Encoding")
     speaks_of_object = request.method == "POST" and "uploadId" in request.query
     checksum = None
@@ -126,9 +126,6 @@ def require_digest(headers: Headers) -> None:
     raise BadRequestError(
         "Missing required header for this request: Content-MD5 OR x-amz-checksum-*"
     )
-
-
-# --- values -----------------------------------------------------------------------------------------------------
 
 
 def _checksum_value(algorithm: ChecksumAlgorithm, text: str) -> bytes:
@@ -171,13 +168,13 @@ def _trailer_algorithm(headers: Headers) -> ChecksumAlgorithm:
             raise BadRequestError(_MULTIPLE_TEXT)
         raise BadRequestError("The value specified in the x-amz-trailer header is not supported")
     if not headers.get("x-amz-content-sha256", "").endswith(_TRAILER_SUFFIX):
-        # Accepted, the promised checksum would never come and the body would pass unverified.
+        # Otherwise the announced checksum would never arrive, and the body would be stored unverified.
         raise MalformedTrailer
     return algorithm
 
 
 def _check_sdk_algorithm(value: str, sent: ChecksumAlgorithm | None) -> None:
-    """Hold `x-amz-sdk-checksum-algorithm` against what was sent (s3 rule 3.3.3)."""
+    """Check that `x-amz-sdk-checksum-algorithm` matches the checksum that was sent (s3 rule 3.3.3)."""
     if sent is None:
         raise BadRequestError(
             "x-amz-sdk-checksum-algorithm specified, but no corresponding x-amz-checksum-* or "
@@ -208,9 +205,6 @@ def _announced_size(headers: Headers, size_bytes_max: int, *, is_required: bool)
     if size > size_bytes_max:
         raise EntityTooLarge(proposed_size=size, max_size_allowed=size_bytes_max)
     return size
-
-
-# --- objects and uploads ----------------------------------------------------------------------------------------
 
 
 def algorithm_header(headers: Headers) -> ChecksumAlgorithm | None:
@@ -272,9 +266,6 @@ def object_checksum(headers: Headers) -> Checksum | None:
         return Checksum(algorithm, ChecksumType.FULL_OBJECT, _checksum_value(algorithm, value))
     digest = _checksum_value(algorithm, match[1])
     return Checksum(algorithm, ChecksumType.COMPOSITE, digest, int(match[2]))
-
-
-# --- answers ----------------------------------------------------------------------------------------------------
 
 
 def checksum_text(checksum: Checksum) -> str:

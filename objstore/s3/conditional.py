@@ -29,9 +29,9 @@ _COPY_SOURCE_PREFIX: Final = "x-amz-copy-source-"
 def evaluate_read(
     conditions: ReadConditions, *, etag: str, last_modified: Instant, now: Instant
 ) -> None:
-    """Judge a GET or HEAD of an object that exists.
+    """Evaluate the conditions of a GET or HEAD on an existing object.
 
-    Raises `PreconditionFailed` (412) or `NotModified` (304), each with the `condition` that decided.
+    Raises `PreconditionFailed` (412) or `NotModified` (304), with the deciding `condition`.
     """
     modified_s = last_modified // MS_PER_SECOND
     _require_match(conditions, etag=etag, modified_s=modified_s, prefix="")
@@ -43,7 +43,7 @@ def evaluate_read(
 def evaluate_copy_source(
     conditions: ReadConditions, *, etag: str, last_modified: Instant, now: Instant
 ) -> None:
-    """Judge the source of a copy: the same order, but every failure is `PreconditionFailed` (s3 rule 4.1.6)."""
+    """Like `evaluate_read` for a copy source, where every failure is `PreconditionFailed` (s3 rule 4.1.6)."""
     modified_s = last_modified // MS_PER_SECOND
     _require_match(conditions, etag=etag, modified_s=modified_s, prefix=_COPY_SOURCE_PREFIX)
     condition = _unmodified_by(conditions, etag=etag, modified_s=modified_s, now=now)
@@ -64,7 +64,7 @@ def _require_match(conditions: ReadConditions, *, etag: str, modified_s: int, pr
 def _unmodified_by(
     conditions: ReadConditions, *, etag: str, modified_s: int, now: Instant
 ) -> str | None:
-    """Return the condition by which the reader has this state already, None if it does not."""
+    """Return the name of the condition that makes the response a 304, or None."""
     if conditions.if_none_match is not None:
         return "If-None-Match" if _matches(conditions.if_none_match, etag) else None
     known_s = conditions.if_modified_since_s
@@ -74,9 +74,9 @@ def _unmodified_by(
 
 
 def range_applies(if_range: str | None, *, etag: str, last_modified: Instant) -> bool:
-    """Tell whether a Range counts under this If-Range (s3 rule 4.2.3).
+    """Return whether If-Range lets the Range header apply (s3 rule 4.2.3).
 
-    A weak tag never does, and a date only when it is exactly the one of the object (RFC 9110 section 13.1.5).
+    A weak ETag never matches, and a date must equal the object's exactly (RFC 9110 section 13.1.5).
     """
     if if_range is None:
         return True

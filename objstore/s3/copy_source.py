@@ -25,10 +25,7 @@ _RANGE: Final = re.compile(r"bytes=([0-9]{1,19})-([0-9]{1,19})", re.ASCII)
 
 
 def copy_source(headers: Headers) -> CopySource:
-    """Read the source of a copy with its conditions.
-
-    Raises `InvalidArgument` for a source that cannot be read, `KeyTooLong`.
-    """
+    """Parse the source of a copy and its conditions. Raises `InvalidArgument` or `KeyTooLong`."""
     bucket, key, version_id = parse_source(headers.get(_HEADER, ""))
     prefix = f"{_HEADER}-if-"
     conditions = ReadConditions(
@@ -42,9 +39,9 @@ def copy_source(headers: Headers) -> CopySource:
 
 
 def parse_source(value: str) -> tuple[BucketName, ObjectKey, VersionId | None]:
-    """Split `[/]bucket/key[?versionId=id]`, percent-encoded once, in part, as a whole or not at all.
+    """Parse `[/]bucket/key[?versionId=id]`, which may be percent-encoded fully, partly or not at all.
 
-    The version is cut off before anything is decoded: an encoded question mark belongs to the key.
+    The version ID is split off before decoding, because an encoded question mark belongs to the key.
     """
     path, mark, version = value.partition(_VERSION_MARK)
     text = _decoded(path, value).removeprefix("/")
@@ -61,9 +58,9 @@ def parse_source(value: str) -> tuple[BucketName, ObjectKey, VersionId | None]:
 
 
 def parse_source_range(text: str | None) -> tuple[int, int] | None:
-    """Read `x-amz-copy-source-range`, inclusive on both ends; None when absent.
+    """Parse `x-amz-copy-source-range` into inclusive bounds, or None if it is absent.
 
-    Strict where Range is lenient: every other form is `InvalidArgument` (s3 rule 4.10.1).
+    Unlike a malformed Range header, a malformed value raises `InvalidArgument` (s3 rule 4.10.1).
     """
     if text is None:
         return None
@@ -79,10 +76,7 @@ def parse_source_range(text: str | None) -> tuple[int, int] | None:
 
 
 def check_source_range(source_range: tuple[int, int], size: int) -> None:
-    """Hold a range against the source's size; nothing is clipped.
-
-    Raises `BadRequestError` when it starts past the end, `InvalidArgument` when it ends there.
-    """
+    """Raise `BadRequestError` if the range starts past the end of the source, or `InvalidArgument` if it ends past it."""
     first, last = source_range
     if first >= size:
         raise BadRequestError("The specified copy range is invalid for the source object size")
@@ -95,7 +89,7 @@ def check_source_range(source_range: tuple[int, int], size: int) -> None:
 
 
 def _decoded(text: str, value: str) -> str:
-    # A raw plus is a space, as S3 reads it here (not in a path); a key with a plus comes as %2B.
+    # As in S3, a raw plus is a space here, unlike in a path. A plus in a key is sent as %2B.
     try:
         return unquote_plus(text, errors="strict")
     except UnicodeDecodeError as error:

@@ -35,9 +35,9 @@ _VARY: Final = (
     b"Vary",
     b"Origin, Access-Control-Request-Headers, Access-Control-Request-Method",
 )
-"""For caches: what the answer depends on. Also where nobody named an origin, or a page would get a copy without the headers."""
+"""Sent even without an Origin header, or a cache could serve a response without CORS headers to a cross-origin request."""
 _NAMES_MAX: Final = 100
-"""Headers that a question may name: a browser lists what a script has set. Each is held against every rule."""
+"""The limit on header names in a preflight request, because each is matched against every rule."""
 _METHODS: Final = ("GET", "HEAD", "PUT", "POST", "DELETE")
 _EXPOSED: Final = (
     *("ETag", "Date", "Accept-Ranges", "Content-Range", "Content-Encoding", "Content-Disposition"),
@@ -47,19 +47,19 @@ _EXPOSED: Final = (
 
 
 class Question(msgspec.Struct, frozen=True, gc=False):
-    """What a page wants to do."""
+    """A cross-origin request, as CORS rules see it."""
 
     origin: str
     method: str
     names: tuple[str, ...] = ()
-    """Headers that it wants to send, in lower case."""
+    """The request's header names, in lower case."""
 
 
 class Grant(msgspec.Struct, frozen=True, gc=False):
-    """What it may."""
+    """The result of a matching CORS rule."""
 
     origin: str
-    """`*` where the rule is for everybody; else the one that asked, which may then send its cookies, too."""
+    """`*` if the rule allows all origins. Otherwise the request's origin, which may then also send credentials."""
     names: tuple[str, ...]
     rule: CorsRule
 
@@ -76,13 +76,12 @@ def default_configuration(origins: Sequence[str]) -> bytes:
 
 
 def asked_names(headers: Headers) -> tuple[str, ...]:
-    """Return the names in `Access-Control-Request-Headers`."""
     listed = headers.get("access-control-request-headers", "").lower().split(",")
     return tuple(name for name in map(str.strip, listed) if name)
 
 
 def grant_of(configuration: CorsConfiguration, question: Question) -> Grant | None:
-    """Return what the first rule grants that allows origin, method and every header; None without one (s3 rule 6.5.3)."""
+    """Return the grant of the first rule that allows the origin, the method and all headers, or None (s3 rule 6.5.3)."""
     if len(question.names) > _NAMES_MAX:
         return None
     for rule in configuration.rules:
@@ -102,7 +101,7 @@ def _allows(rule: CorsRule, names: tuple[str, ...]) -> bool:
 
 
 def _fits(pattern: str, text: str) -> bool:
-    """Tell whether a text is the pattern, whose one `*` stands for any text."""
+    """Match a text against a pattern with at most one `*` wildcard."""
     head, star, tail = pattern.partition(_WILDCARD)
     if not star:
         return pattern == text
@@ -110,7 +109,7 @@ def _fits(pattern: str, text: str) -> bool:
 
 
 def grant_headers(grant: Grant) -> HeaderPairs:
-    """Return the headers of an answer that a page may read (s3 rule 6.5.4)."""
+    """Return the CORS response headers for a grant (s3 rule 6.5.4)."""
     rule = grant.rule
     headers = [
         (b"Access-Control-Allow-Origin", grant.origin.encode()),
@@ -129,10 +128,7 @@ def grant_headers(grant: Grant) -> HeaderPairs:
 
 
 def shared_headers(configuration: bytes, method: str, headers: Headers) -> HeaderPairs:
-    """Return what an answer of a bucket has to carry for pages of other origins (s3 rule 6.5.5); nothing without rules.
-
-    `configuration` is the record that the bucket keeps.
-    """
+    """Return the CORS headers for an ordinary response (s3 rule 6.5.5). `configuration` is the bucket's encoded rules."""
     if not configuration:
         return []
     origin = headers.get("origin")
@@ -145,5 +141,5 @@ def shared_headers(configuration: bytes, method: str, headers: Headers) -> Heade
 
 @lru_cache(maxsize=256)
 def configuration_of(record: bytes) -> CorsConfiguration:
-    """Return the rules that a bucket keeps as a record of their own."""
+    """Decode a bucket's stored CORS configuration."""
     return CORS_CODEC.decode(record)

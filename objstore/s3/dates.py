@@ -37,9 +37,6 @@ _MONTHS: Final = (
 _MONTH_NUMBERS: Final = {name.lower(): number for number, name in enumerate(_MONTHS, 1)}
 
 
-# --- writing -----------------------------------------------------------------
-
-
 def http_date(instant: Instant) -> str:
     """Return `Sat, 31 Jan 2026 12:34:56 GMT` (RFC 1123), cut to the second."""
     return _http_date_of_second(instant // MS_PER_SECOND)
@@ -72,13 +69,11 @@ def _iso_day(days: int) -> str:
     return (_EPOCH_DAY + timedelta(days=days)).isoformat()
 
 
-# --- reading -----------------------------------------------------------------
-
 _TIME: Final = r"(?P<hour>\d\d):(?P<minute>\d\d):(?P<second>\d\d)"
 _GMT: Final = r"(?:GMT|UTC|[+-]0000)"
 _ZONE: Final = r"(?:Z|(?P<zone>[+-]\d\d:?\d\d))"
 _DATE_LENGTH_MAX: Final = 64
-"""No form is longer; the cache must not keep what a client made up."""
+"""No valid date is longer. The limit keeps arbitrary client text out of the cache."""
 _FORMS: Final = tuple(
     re.compile(form, re.ASCII | re.IGNORECASE)
     for form in (
@@ -95,10 +90,9 @@ _FORMS: Final = tuple(
 
 
 def parse_http_date(text: str) -> int | None:
-    """Return the seconds since the epoch that a date names, None if it cannot be read.
+    """Return a date as Unix seconds, or None if it is invalid. Fractions of a second are truncated.
 
-    RFC 1123, RFC 850 and asctime forms (RFC 9110 section 5.6.7) and ISO 8601; a fraction is cut
-    off.
+    Accepts RFC 1123, RFC 850 and asctime (RFC 9110 section 5.6.7), and ISO 8601.
     """
     return _parsed(text) if len(text) <= _DATE_LENGTH_MAX else None
 
@@ -133,7 +127,7 @@ def _seconds_of(match: re.Match[str]) -> int | None:
 
 
 def _full_year(text: str) -> int:
-    """Years of RFC 850 have two digits; 70 to 99 are of the last century."""
+    """RFC 850 years have two digits; 70 to 99 mean 1970 to 1999."""
     year = int(text)
     if len(text) == 4:
         return year

@@ -117,7 +117,7 @@ def source_customer_key(headers: Headers) -> CustomerKey | None:
 
 
 def has_customer_key(headers: Headers) -> bool:
-    """Tell whether a request carries an SSE-C key, valid or not."""
+    """Return whether a request carries an SSE-C key, valid or not."""
     return _CUSTOMER[1] in headers or _SOURCE[1] in headers
 
 

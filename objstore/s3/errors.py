@@ -26,17 +26,17 @@ from objstore.s3.xml import escape_text, tag
 __all__ = ["ERROR_CODES", "S3ErrorCode", "error_code", "error_document", "error_reply"]
 
 RETRY_AFTER_S: Final = 1
-"""What a client shall wait at least; queues of this store drain in less."""
+"""The value of `Retry-After`. This store's queues drain in less time."""
 
 
 class S3ErrorCode(Struct, frozen=True):
-    """How S3 shows an error. `message` stands where the error brings no text of its own."""
+    """The S3 representation of an error. `message` is the default for errors without their own."""
 
     code: str
     status: int
     message: str
     is_internal: bool = False
-    """Never show the text and the details of the error itself."""
+    """Hide the error's own message and details from clients."""
     retry_after_s: int | None = None
 
 
@@ -214,13 +214,13 @@ _BAD_REQUESTS: Final[dict[type[ObjstoreError], tuple[str, str]]] = {
     model.TooManyTags: ("BadRequest", "Tags cannot be more than the allowed number"),
     model.UnexpectedContent: ("UnexpectedContent", "This request does not support content"),
 }
-"""Everything that is a plain 400."""
+"""The code and default message of errors with status 400."""
 
 ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     kind: S3ErrorCode(code, 400, message) for kind, (code, message) in _BAD_REQUESTS.items()
 } | {
     ObjstoreError: _internal(),
-    # --- not a 400, though the caller has to change something
+    # --- invalid requests with a status other than 400
     model.InvalidPartNumber: S3ErrorCode(
         "InvalidPartNumber", 416, "The requested partnumber is not satisfiable"
     ),
@@ -231,7 +231,7 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     model.MissingContentLength: S3ErrorCode(
         "MissingContentLength", 411, "You must provide the Content-Length HTTP header."
     ),
-    # --- who may
+    # --- authentication and authorization
     model.Denied: S3ErrorCode("AccessDenied", 403, "Access Denied"),
     model.AccessDenied: S3ErrorCode("AccessDenied", 403, "Access Denied"),
     model.CrossLocationLoggingProhibited: S3ErrorCode(
@@ -264,7 +264,7 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
         403,
         "The difference between the request time and the current time is too large.",
     ),
-    # --- what is not there
+    # --- not found
     model.NotFound: S3ErrorCode("NoSuchKey", 404, "The specified key does not exist."),
     model.NoSuchBucket: S3ErrorCode("NoSuchBucket", 404, "The specified bucket does not exist"),
     model.NoSuchBucketPolicy: S3ErrorCode(
@@ -322,7 +322,7 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
         "have been aborted or completed.",
     ),
     model.NoSuchVersion: S3ErrorCode("NoSuchVersion", 404, "The specified version does not exist."),
-    # --- what the state forbids
+    # --- conflicts with the current state
     model.Conflict: S3ErrorCode(
         "OperationAborted",
         409,
@@ -385,7 +385,7 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     model.UpgradeIncomplete: S3ErrorCode(
         "UpgradeIncomplete", 409, "This request needs a feature that some nodes do not support."
     ),
-    # --- later
+    # --- temporary failures
     model.Unavailable: _AWAY,
     model.ClientDisconnected: S3ErrorCode("RequestTimeout", 400, "The client disconnected."),
     model.ControlStoreUnfit: _AWAY,
@@ -399,14 +399,14 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     model.KmsUnavailable: _AWAY,
     model.RingUnknown: _AWAY,
     model.SlowDown: _BUSY,
-    # Clients retry every 503; waiting does not make room (s3 rule 1.7.8).
+    # Not a 503, which clients would retry although waiting frees no space (s3 rule 1.7.8).
     model.StorageFull: S3ErrorCode(
         "InsufficientStorage",
         507,
         "There is not enough free space to store the data.",
         is_internal=True,
     ),
-    # --- damage, gaps, bugs
+    # --- corruption, bugs and unimplemented features
     model.Corrupt: _internal(),
     model.CorruptRecord: _DAMAGED,
     model.CorruptShard: _internal(),
@@ -421,7 +421,7 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
         "A header you provided implies functionality that is not implemented",
     ),
 }
-"""By class of error: all leaves, and their families for what a leaf may be missing."""
+"""A row for every leaf error class, and for each family as a fallback."""
 
 
 def error_code(error: ObjstoreError | type[ObjstoreError]) -> S3ErrorCode:
@@ -443,7 +443,7 @@ def _inherited_code(kind: type[ObjstoreError]) -> S3ErrorCode:
 def error_reply(
     error: ObjstoreError, *, resource: str, request_id: str, host_id: str, is_head: bool = False
 ) -> Reply:
-    """Return the answer that an error becomes, without the headers that every answer carries.
+    """Return the response for an error, without the headers common to all responses.
 
     HEAD and 304 have no body (s3 rules 1.7.2 and 1.7.3).
     """
@@ -463,9 +463,9 @@ def error_reply(
 
 
 def error_document(error: ObjstoreError, *, resource: str, request_id: str, host_id: str) -> bytes:
-    """Return the document: no namespace, or clients would not see the code (s3 rule 1.7.5).
+    """Return the XML error document, which can also follow a 200 status that was already sent.
 
-    Also for errors that come after a 200 was sent.
+    It has no namespace, because clients would then not find the code (s3 rule 1.7.5).
     """
     row = error_code(error)
     message = row.message if row.is_internal else error.message or row.message
@@ -476,8 +476,6 @@ def error_document(error: ObjstoreError, *, resource: str, request_id: str, host
         f"<HostId>{escape_text(host_id)}</HostId></Error>"
     ).encode()
 
-
-# --- details -----------------------------------------------------------------
 
 _HEADER_PREFIX: Final = "header_"
 _ILLEGAL: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
@@ -509,10 +507,10 @@ def _details(error: ObjstoreError) -> str:
 
 
 def _shown(text: str) -> str:
-    """Return the text escaped, and without the characters that XML 1.0 forbids.
+    """Escape text, and replace the characters that XML 1.0 forbids.
 
-    In a listing such characters become references that lenient parsers read back. A document that a
-    strict parser refuses would cost the client the code of its error, and here they only explain.
+    Listings write them as character references for lenient parsers. Here they are only informative, and a strict parser that
+    rejected the document would lose the error code.
     """
     return escape_text(text if text.isprintable() else _ILLEGAL.sub("\ufffd", text))
 
@@ -523,7 +521,6 @@ def _element_name(detail: str) -> str:
 
 
 def _headers(error: ObjstoreError, row: S3ErrorCode) -> HeaderPairs:
-    """Return the headers that explain an error."""
     headers: HeaderPairs = []
     if row.retry_after_s is not None:
         headers.append((b"Retry-After", b"%d" % row.retry_after_s))
@@ -547,5 +544,5 @@ def _headers(error: ObjstoreError, row: S3ErrorCode) -> HeaderPairs:
 
 
 def _header_value(value: str | int) -> bytes:
-    """Return the value as bytes that cannot end the header."""
+    """Encode a value without the control characters that could end the header."""
     return "".join(character for character in str(value) if character >= " ").encode()

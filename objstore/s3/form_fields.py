@@ -30,11 +30,11 @@ _HEADERS: Final = frozenset(
 _ABOUT_THE_FORM: Final = re.compile(
     r"content-.*|cache-control|expires|transfer-encoding|x-amz-(?!expected-bucket-owner).*"
 )
-"""Headers of the request that speak of the form as a whole, or that only a field may say."""
+"""HTTP headers that are dropped, because they describe the form as a whole or may only be given as fields."""
 
 
 def with_file_name(fields: Mapping[str, str], file_name: str | None) -> Mapping[str, str]:
-    """Put the name of the file into the fields that ask for it; without a name they stay as they are."""
+    """Substitute `${filename}` in the field values, if the file has a name."""
     if file_name is None:
         return fields
     return {
@@ -44,7 +44,6 @@ def with_file_name(fields: Mapping[str, str], file_name: str | None) -> Mapping[
 
 
 def lowered(fields: Mapping[str, str]) -> Mapping[str, str]:
-    """Return the fields by lower-case names."""
     return {name.lower(): value for name, value in fields.items()}
 
 

@@ -45,7 +45,7 @@ class _Condition(msgspec.Struct, frozen=True, gc=False):
 
 
 class FormPolicy(msgspec.Struct, frozen=True, gc=False):
-    """A policy that could be read."""
+    """A parsed POST policy."""
 
     expires: Instant
     conditions: tuple[_Condition, ...]
@@ -53,10 +53,10 @@ class FormPolicy(msgspec.Struct, frozen=True, gc=False):
     def judge(
         self, fields: Mapping[str, str], *, bucket: str, now: Instant
     ) -> tuple[int, int] | None:
-        """Return the sizes that the file may have, None for any.
+        """Evaluate the policy, and return the allowed range of the file size, or None for any size.
 
-        `fields` are those of the form, by the names that were sent, the file's name put in. Raises `AccessDenied` for a policy
-        that has expired, a condition that fails, and a field without a condition.
+        `fields` has the names as sent, with `${filename}` already substituted. Raises `AccessDenied` for an expired policy, a
+        failed condition, or a field without a condition.
         """
         if now > self.expires:
             raise _denied("Policy expired.")
@@ -82,7 +82,7 @@ def _is_free(name: str) -> bool:
 
 
 def _holds(condition: _Condition, values: Mapping[str, str]) -> bool:
-    """Tell whether a field is as it should be; one that is not there counts as empty."""
+    """Return whether a field meets a condition. A missing field counts as empty."""
     if not condition.field.startswith("$"):
         return False
     name, wanted = condition.field[1:].lower(), condition.value
@@ -104,9 +104,6 @@ def _sizes(condition: _Condition) -> tuple[int, int]:
 
 def _denied(reason: str) -> AccessDenied:
     return AccessDenied(f"Invalid according to Policy: {reason}")
-
-
-# --- reading ----------------------------------------------------------------------------------------------------
 
 
 def parse_policy(encoded: str) -> FormPolicy:

@@ -23,27 +23,27 @@ class HostNames(Struct, frozen=True, eq=False):
     """Names of the server, in lower case and without a port."""
 
     domains: tuple[str, ...] = ()
-    """Told by the operator: whatever stands before one of them is a bucket."""
+    """The configured domains. Any prefix of one is a bucket name."""
     own: tuple[str, ...] = ()
-    """Known without being told: what stands before one of them is a bucket if one may have that name."""
+    """The names that the server detected itself. A prefix of one is a bucket only if it is a valid bucket name."""
 
 
 class HostReading(NamedTuple):
-    """What a host says."""
+    """The interpretation of a Host header."""
 
     bucket: str | None
     """The bucket that it names; None for path style."""
     is_open: bool
-    """It may as well name a bucket of a server that does not know its own name; read as path style."""
+    """The host is ambiguous: it may be a bucket below a domain that the server does not know. It is treated as path style."""
 
 
 _PATH_STYLE: Final = HostReading(None, is_open=False)
 _OPEN: Final = HostReading(None, is_open=True)
 
 
-@lru_cache(maxsize=256)  # clients say the same few hosts again and again
+@lru_cache(maxsize=256)  # clients send the same few hosts
 def read_host(host: str, names: HostNames) -> HostReading:
-    """Read a Host header; the longest of the server's names counts."""
+    """Interpret a Host header. The longest matching server name decides."""
     name = _without_port(host.lower())
     if name in names.domains or name in names.own or "." not in name:
         return _PATH_STYLE
@@ -64,7 +64,7 @@ def read_host(host: str, names: HostNames) -> HostReading:
 
 
 def is_told(host: str, names: HostNames) -> bool:
-    """Tell whether a host stands below a name that the operator gave."""
+    """Return whether a host is a subdomain of a configured domain."""
     name = _without_port(host.lower())
     return any(name.endswith(f".{domain}") for domain in names.domains)
 

@@ -94,13 +94,13 @@ class NewObject(ObjectAttributes, frozen=True, gc=False):
 
 
 class BucketInput(msgspec.Struct, frozen=True, gc=False):
-    """Operations that name nothing but a bucket."""
+    """Input of operations that take only a bucket."""
 
     bucket: BucketName
 
 
 class ObjectInput(msgspec.Struct, frozen=True, gc=False):
-    """Operations that name an object and perhaps a version."""
+    """Input of operations that take only an object and an optional version ID."""
 
     bucket: BucketName
     key: ObjectKey
@@ -124,7 +124,7 @@ class CreateBucketInput(msgspec.Struct, frozen=True, gc=False):
     tags: Tags = ()
     object_lock_enabled: bool = False
     ownership: str = ""
-    """Of objects; empty = not said."""
+    """The object ownership setting; empty if the request has none."""
     acl: str = ""
 
 
@@ -143,7 +143,7 @@ class PutBucketTaggingInput(msgspec.Struct, frozen=True, gc=False):
 
 
 class UntagResourceInput(msgspec.Struct, frozen=True, gc=False):
-    """Which tags of a bucket shall go."""
+    """The keys of the bucket tags to remove."""
 
     bucket: BucketName
     keys: frozenset[str]
@@ -155,11 +155,11 @@ class PutBucketPolicyInput(msgspec.Struct, frozen=True, gc=False):
     bucket: BucketName
     text: bytes
     confirms_removal: bool = False
-    """The author knows that he may not be able to change it again (s3 rule 6.3.12)."""
+    """The caller confirms that the policy may lock it out (s3 rule 6.3.12)."""
 
 
 class PutObjectInput(msgspec.Struct, frozen=True, gc=False):
-    """s3 rules 4.4 to 4.8. The body comes beside it as a stream that checks its own digests."""
+    """s3 rules 4.4 to 4.8. The body is a separate stream that verifies its own digests."""
 
     bucket: BucketName
     key: ObjectKey
@@ -169,16 +169,16 @@ class PutObjectInput(msgspec.Struct, frozen=True, gc=False):
 
 
 class PostObjectInput(msgspec.Struct, frozen=True, gc=False):
-    """A browser's upload: what it stores, and how it wants to be answered (s3 rule 2.6.9)."""
+    """A browser form upload: the object to store, and the requested response (s3 rule 2.6.9)."""
 
     put: PutObjectInput
     status: int = 204
     redirect: str | None = None
-    """Where the browser shall go on."""
+    """The URL to which the browser is redirected on success."""
 
     @property
     def tags(self) -> Tags:
-        """What the form says about the object, as a document does elsewhere."""
+        """The object's tags, under the same attribute name as in inputs that have a Tagging document."""
         return self.put.new.tags
 
 
@@ -232,7 +232,7 @@ class DeleteObjectInput(msgspec.Struct, frozen=True, gc=False):
 
 
 class DeleteEntry(msgspec.Struct, frozen=True, gc=False):
-    """One line of DeleteObjects. An unparsable version id stays text and fails for this key alone."""
+    """One entry of DeleteObjects. The version ID is unvalidated, so that a malformed one fails only this entry."""
 
     key: ObjectKey
     version_id: str | None = None
@@ -280,10 +280,10 @@ class CopyObjectInput(msgspec.Struct, frozen=True, gc=False):
 
 
 class CreateMultipartUploadInput(msgspec.Struct, frozen=True, gc=False):
-    """s3 rules 4.11.1 and 3.5.1; algorithm and type are resolved and fit each other, or both are None.
+    """s3 rules 4.11.1 and 3.5.1. The checksum algorithm and type are compatible, or both None.
 
-    `conditions` can only refuse early here (s3 rule 4.5.5): clients that send them with Create repeat them with
-    Complete, and that one decides.
+    `conditions` only allow an early rejection (s3 rule 4.5.5). Clients repeat them with CompleteMultipartUpload, which
+    decides.
     """
 
     bucket: BucketName
@@ -319,7 +319,7 @@ class UploadPartCopyInput(msgspec.Struct, frozen=True, gc=False):
 
 
 class CompletedPart(msgspec.Struct, frozen=True, gc=False):
-    """One line of CompleteMultipartUpload; the ETag without quotes."""
+    """One part listed in CompleteMultipartUpload. The ETag has no quotes."""
 
     number: int
     etag: str
@@ -350,7 +350,7 @@ class AbortMultipartUploadInput(msgspec.Struct, frozen=True, gc=False):
 
 
 class ListQuery(msgspec.Struct, frozen=True, gc=False):
-    """What all listings share (s3 rule 5.1). Bytes, because keys are bytes."""
+    """The parameters common to all listings (s3 rule 5.1). They are bytes, like keys."""
 
     prefix: bytes = b""
     delimiter: bytes = b""
@@ -363,7 +363,7 @@ class ListQuery(msgspec.Struct, frozen=True, gc=False):
 class ListObjectsInput(msgspec.Struct, frozen=True, gc=False):
     """ListObjects and ListObjectsV2 (s3 rules 5.2, 5.3).
 
-    `after` is the position to go on from, exclusive: marker, start-after, or what the token carries.
+    `after` is the exclusive start position, from the marker, `start-after` or the continuation token.
     """
 
     bucket: BucketName
@@ -425,23 +425,24 @@ class UpdateObjectEncryptionInput(msgspec.Struct, frozen=True, gc=False):
 
 
 class UnsetSettingInput(msgspec.Struct, frozen=True, gc=False):
-    """A read or removal of a setting that the store does not keep, by the name of the operation."""
+    """A Get or Delete of a bucket configuration that this store does not implement."""
 
     bucket: BucketName
     operation: str
 
 
 class PutBucketQuotaInput(msgspec.Struct, frozen=True, gc=False):
-    """How much a bucket may hold from now on."""
+    """The new quota of a bucket."""
 
     bucket: BucketName
     quota: Quota
 
 
 class AclInput(msgspec.Struct, frozen=True, gc=False):
-    """An access control list for a bucket, or for an object of it.
+    """A new ACL for a bucket or an object.
 
-    `grants` are pairs of a canonical id, or the address of a group, and a permission; None = `acl`, as it is kept.
+    `grants` are pairs of a canonical ID or group URI and a permission. If it is None, `acl` has the ACL in its stored form,
+    and `for_owner` is as in `NewObject`.
     """
 
     bucket: BucketName
@@ -450,11 +451,10 @@ class AclInput(msgspec.Struct, frozen=True, gc=False):
     grants: tuple[tuple[str, str], ...] | None = None
     acl: str = ""
     for_owner: str = ""
-    """See `NewObject`."""
 
 
 class PreflightInput(msgspec.Struct, frozen=True, gc=False):
-    """What a browser asks before a request from another origin."""
+    """A CORS preflight request."""
 
     bucket: BucketName
     question: Question

@@ -34,20 +34,16 @@ DEFAULT_CONTENT_TYPE: Final = "binary/octet-stream"
 _PREFIX_LENGTH: Final = len(USER_METADATA_PREFIX)
 _TOKEN: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", re.ASCII)
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
-"""Control characters that no header value may hold; a tab may stand in one."""
+"""Control characters that are invalid in a header value. A tab is allowed."""
 _REDIRECT_HEADER: Final = "x-amz-website-redirect-location"
 _REDIRECT_STARTS: Final = ("/", "http://", "https://")
 _STREAM_CODING: Final = "aws-chunked"
 
 
-# --- system headers ---------------------------------------------------------------------------------------------
-
-
 def system_metadata(headers: Mapping[str, str]) -> SystemMetadata:
-    """Take the headers of s3 rule 4.4.1 from a request; an empty value counts as absent.
+    """Parse the headers of s3 rule 4.4.1. An empty value counts as absent.
 
-    Raises `InvalidArgument` for control characters (a presigned URL or a form could bring them) and
-    `InvalidRedirectLocation`.
+    Raises `InvalidRedirectLocation`, or `InvalidArgument` for control characters, which a presigned URL or a form can contain.
     """
     return SystemMetadata(
         _verbatim(headers, "content-type"),
@@ -100,9 +96,6 @@ def _content_encoding(headers: Mapping[str, str]) -> str | None:
     )
 
 
-# --- user metadata ----------------------------------------------------------------------------------------------
-
-
 def user_metadata(headers: Mapping[str, str], *, decodes_words: bool = True) -> UserMetadata:
     """Take all `x-amz-meta-*` headers; form fields pass `decodes_words=False` (s3 rule 4.6.4).
 
@@ -149,7 +142,7 @@ _Q_TABLE: Final = {
 
 
 def decode_words(value: str) -> str:
-    """Replace the encoded words in a value by their text; what is malformed stays as it is (s3 rule 4.6.4)."""
+    """Decode the RFC 2047 encoded words in a value. Malformed ones are left unchanged (s3 rule 4.6.4)."""
     if "=?" not in value:
         return value
     return _ENCODED_WORD.sub(_decode_word, _BETWEEN_WORDS.sub(r"\1", value))

@@ -40,21 +40,22 @@ _OBJECT_HEADER: Final = re.compile(
     r"range|x-amz-(?:meta-|checksum-|sdk-checksum-|trailer|decoded-content-length|storage-class|tagging|server-side-encryption"
     r"|website-redirect-location|object-lock-|write-offset|mfa|bypass-governance|if-match).*"
 )
-"""Headers that no plain operation on a bucket has a use for, and no client sends with one."""
+"""Headers that only object operations use. No client sends them with a plain bucket operation."""
 _FILE: Final = re.compile(
     r".+\.(?:avro|bin|bz2|css|csv|dat|docx?|gif|gz|html?|ini|jpe?g|js|jsonl?|log|mp[34]|orc|parquet|pdf|png|pptx?|svg|tar|tgz|tmp"
     r"|toml|txt|wav|webp|xlsx?|xml|ya?ml|zip|zst)"
 )
-"""Names that files have and buckets do not; nothing that is also the end of a domain's name but `zip`."""
+"""Names with a file extension, which are unlikely to be buckets. Top-level domains are excluded, except `zip`."""
 _CLEAR_CLIENT: Final = re.compile(r"otocore|aws-cli/|MinIO |rclone/|aws-sdk-js/3|aws-sdk-go-v2/")
-"""Clients whose plain PUT or DELETE is about a bucket: at an endpoint of one's own they put it into the path, or they say with
-every object which operation they mean."""
+"""Clients whose plain PUT or DELETE on a bucket is unambiguous. They either use path style with a custom endpoint, or name
+the operation in every object request.
+"""
 _CHANGES: Final = frozenset({"PUT", "DELETE"})
 _PORT: Final = re.compile(r":[0-9]+$")
 
 
 def _parameters(scope: Scope, method: str) -> frozenset[str]:
-    """Return the query parameters of the plain operations of a level."""
+    """Return the query parameters of a scope's operations that have no subresource."""
     return frozenset(
         name
         for row in OPERATIONS
@@ -68,11 +69,11 @@ _PARAMETERS_BELOW: Final = {
     for scope, below in _BELOW.items()
     for method in ("GET", "HEAD", "PUT", "DELETE")
 }
-"""By level and method: what only an operation of the next level has a use for."""
+"""By scope and method, the query parameters that only operations of the next narrower scope use."""
 
 
 def require_named(name: str, operation: Operation) -> None:
-    """Raise `BadRequestError` where the client names another operation of this method than the one found."""
+    """Raise `BadRequestError` if `x-id` names a different operation with the same HTTP method."""
     named = OPERATIONS_BY_NAME.get(name)
     if named is None or named.method != operation.method:
         return
@@ -83,7 +84,7 @@ def require_named(name: str, operation: Operation) -> None:
 
 
 def require_level(request: S3Request, operation: Operation) -> None:
-    """Raise `BadRequestError` where a request for the server or a bucket carries what only the next level takes."""
+    """Raise `BadRequestError` if a service or bucket request has a parameter or header of the next narrower scope."""
     if operation.flags:
         return
     below = _PARAMETERS_BELOW.get((operation.scope, operation.method), frozenset())
@@ -95,10 +96,10 @@ def require_level(request: S3Request, operation: Operation) -> None:
 
 
 def buckets_in_doubt(request: S3Request, operation: Operation) -> list[str]:
-    """Return names that an open host begins with, where a bucket would be made or removed.
+    """For a bucket creation or deletion at an ambiguous host, return the bucket names that the host could begin with.
 
-    If one of them is a bucket, the request may as well be meant for an object in it. Raises `BadRequestError` where the name in
-    the path is one of a file.
+    If such a bucket exists, the request may be meant for an object in it. Raises `BadRequestError` if the name in the path
+    looks like a file name.
     """
     is_plain = operation.scope is Scope.BUCKET and not operation.flags
     if not is_plain or operation.method not in _CHANGES:
@@ -113,7 +114,7 @@ def buckets_in_doubt(request: S3Request, operation: Operation) -> list[str]:
 
 
 def in_doubt(request: S3Request, operation: Operation, place: str) -> ObjstoreError:
-    """Return the refusal where one of `buckets_in_doubt` exists; `place` is where else the request may lead."""
+    """Return the error for an ambiguous request. `place` describes the bucket that may have been meant."""
     text = f"The request is ambiguous: it may be {operation.name}, or refer to the object {request.bucket} in {place}."
     return BadRequestError(f"{text} {_as_server(request)}")
 
@@ -121,10 +122,10 @@ def in_doubt(request: S3Request, operation: Operation, place: str) -> ObjstoreEr
 def explained(
     error: ObjstoreError, request: S3Request, operation: Operation | None
 ) -> ObjstoreError:
-    """Return a refusal with what to do where the bucket may stand in a host that the server cannot read.
+    """Add a `--domain` hint to an error that an unrecognized virtual-hosted-style request could have caused.
 
-    That is a bucket that is not there, and what the plain operations on buckets refuse, or no operation takes. Other errors come
-    back as they are.
+    These are `NoSuchBucket`, and rejections of plain bucket changes or unroutable requests. Other errors are returned
+    unchanged.
     """
     if not request.is_host_open or not _may_be_misread(error, request, operation):
         return error
@@ -134,9 +135,9 @@ def explained(
 
 
 def for_browser(error: ObjstoreError, request: S3Request, console_url: str) -> ObjstoreError:
-    """Return a refusal with where the web console is, for somebody who has opened this port in a browser.
+    """Add the console's URL to the error that a user sees on opening the S3 port in a browser.
 
-    `{host}` in the address is what he calls this server.
+    `{host}` in `console_url` is replaced by the request's host name.
     """
     is_visit = request.method == "GET" and request.bucket is None
     if not (console_url and is_visit and isinstance(error, AccessDenied)):
@@ -158,7 +159,7 @@ def _may_be_misread(error: ObjstoreError, request: S3Request, operation: Operati
 
 
 def missing_bucket(request: S3Request, names: HostNames) -> NoSuchBucket:
-    """Return the error for a bucket that is not there, with the way out for a proxy called `files.localhost`."""
+    """Return `NoSuchBucket`, with a hint if the host may be a proxy's name, such as `files.localhost`."""
     found = request.bucket or ""
     if not request.is_virtual_host or is_told(request.host, names):
         return NoSuchBucket(bucket_name=found)

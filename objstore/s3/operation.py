@@ -21,12 +21,9 @@ from objstore.s3.request import S3Request
 __all__ = ["Access", "BodyKind", "Decoder", "Encoder", "Further", "Operation", "Scope", "row"]
 
 Decoder: TypeAlias = Callable[[S3Request, Any], Any]
-"""From a request and its document to the typed input. The document is an `Element`, bytes for TEXT, None without one.
-
-The row ties both together.
-"""
+"""Converts a request and its body to the typed input. The body is an `Element`, bytes for TEXT, or None."""
 Encoder: TypeAlias = Callable[[Any, S3Request], Reply]
-"""From the typed output to the answer."""
+"""Converts the typed output to the response."""
 
 
 class Scope(Enum):
@@ -38,14 +35,14 @@ class Scope(Enum):
 
 
 class Access(Enum):
-    """What kind of right an operation needs; the basis of `access.authorise`."""
+    """The class of access that an operation needs, which `access.authorise` evaluates."""
 
     PUBLIC = "public"
-    """Nobody has to sign: CORS preflight."""
+    """No signature is needed: CORS preflight."""
     ACCOUNT = "account"
     """Any signed request: the operation concerns the caller's own account."""
     LIST = "list"
-    """Names of what is in a bucket."""
+    """Listing the contents of a bucket."""
     READ = "read"
     WRITE = "write"
     OWNER = "owner"
@@ -61,19 +58,19 @@ class BodyKind(Enum):
     TEXT = "text"
     """Read whole like XML, but it is JSON or plain text."""
     STREAM = "stream"
-    """Handed to the handler as it comes."""
+    """Streamed to the handler."""
 
 
 class Further(NamedTuple):
-    """A permission that an operation needs beside its own."""
+    """An additional permission that an operation needs."""
 
     action: str
     headers: tuple[str, ...] = ()
-    """Only a request with one of these headers needs it; none = every request."""
+    """It is needed only if the request has one of these headers. If empty, it is always needed."""
     version_action: str = ""
-    """In its place where the request names a version."""
+    """Replaces `action` if the request has a version ID."""
     is_in_document: bool = False
-    """Only a document that brings tags needs it."""
+    """It is needed only if the request's document has tags."""
 
 
 class Operation(Struct, frozen=True, kw_only=True):
@@ -83,26 +80,25 @@ class Operation(Struct, frozen=True, kw_only=True):
     method: str
     scope: Scope
     action: str
-    """The permission, as policies name it."""
+    """The required policy action."""
     access: Access
     version_action: str = ""
-    """The permission in its place where the request names a version (s3 rule 6.3.10)."""
+    """Replaces `action` if the request has a version ID (s3 rule 6.3.10)."""
     further: tuple[Further, ...] = ()
-    """What it takes beside that."""
     of_source: Further | None = None
     """The permission on the source of a copy."""
     flags: tuple[str, ...] = ()
-    """Sub-resource names that must be in the query, with whatever value."""
+    """Subresources that must be in the query, with any value."""
     values: tuple[tuple[str, str], ...] = ()
     """Query parameters that must be there with exactly this value."""
     query: tuple[str, ...] = ()
     """Query parameters that must be there."""
     headers: tuple[str, ...] = ()
-    """Headers (lower case) that must be there and tell this operation from its neighbours."""
+    """Required headers, in lower case, that distinguish this operation from similar ones."""
     content_type: str = ""
-    """What the content type must begin with; empty = does not matter."""
+    """The required prefix of the Content-Type; empty for any."""
     parameters: tuple[str, ...] = ()
-    """Query parameters that the operation understands beside the required ones."""
+    """The optional query parameters."""
     body: BodyKind = BodyKind.NONE
     body_bytes_max: int = 0
     """Limit of a body that is read whole."""
@@ -110,15 +106,15 @@ class Operation(Struct, frozen=True, kw_only=True):
     """The body must come with Content-MD5 or a checksum (s3 rule 3.1.2)."""
     success_status: int = 200
     late_errors: bool = False
-    """The answer may start before the outcome is known; an error then follows inside a 200."""
+    """The response may start before the outcome is known. An error is then sent in the body of a 200."""
     is_signed_in_form: bool = False
-    """The signature stands in the body, so that the head of a request is anonymous (s3 rule 2.6.3)."""
+    """The signature is in the body, so the request's headers alone are anonymous (s3 rule 2.6.3)."""
     names_region: bool = False
-    """Each answer but a 404 says in which region the bucket is, refusals included (s3 rule 1.3.10)."""
+    """Every response except a 404 reports the bucket's region, even an error (s3 rule 1.3.10)."""
     superseded_by: str | None = None
-    """Name of the operation that has the same request form and answers for this deprecated one."""
+    """For a deprecated operation, the operation with the same request form that serves it."""
     handler: str | None = None
-    """Method name on the service objects; None answers NotImplemented."""
+    """The name of the service method. None responds with NotImplemented."""
     decode: Decoder | None = None
     encode: Encoder | None = None
 
@@ -136,13 +132,13 @@ class Operation(Struct, frozen=True, kw_only=True):
 
     @property
     def discriminators_count(self) -> int:
-        """How many things a request must show to be this operation."""
+        """The number of query parameters and headers that a request must match."""
         named = len(self.flags) + len(self.values) + len(self.query) + len(self.headers)
         return named + bool(self.content_type)
 
     @property
     def key(self) -> tuple[object, ...]:
-        """What recognises the operation; no two rows that answer may share it."""
+        """The routing key. It is unique among the rows that are not superseded."""
         return (
             self.method,
             self.scope,

@@ -29,7 +29,7 @@ _WITH_NEW_BUCKET: Final = (
     Further("s3:PutBucketOwnershipControls", ("x-amz-object-ownership",)),
     Further("s3:TagResource", is_in_document=True),
 )
-"""What may come with the bucket (s3 rule 6.3.10)."""
+"""The additional permissions for options of CreateBucket (s3 rule 6.3.10)."""
 
 BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
     row(

@@ -34,7 +34,7 @@ WITH_NEW_OBJECT: Final = (
     ),
     Further("s3:PutObjectLegalHold", ("x-amz-object-lock-legal-hold",)),
 )
-"""What may come with the object (s3 rule 6.3.10)."""
+"""The additional permissions for options of a new object (s3 rule 6.3.10)."""
 _IF_MATCH: Final = Further("s3:GetObject", ("if-match",))
 """The result of such a write reveals whether the object exists and has that ETag."""
 _MERGE: Final = Further("s3:ReplicateObject", MERGE_HEADERS)

@@ -76,7 +76,7 @@ VersionRow: TypeAlias = tuple[
 
 
 class EmptyOutput(msgspec.Struct, frozen=True, gc=False):
-    """Nothing to say but the success status (and perhaps a version)."""
+    """A response with only the success status and an optional version ID."""
 
     version_id: VersionId | None = None
 
@@ -131,14 +131,11 @@ class PostObjectOutput(msgspec.Struct, frozen=True, gc=False):
     put: PutObjectOutput
     request: PostObjectInput
     location: str
-    """Address of the object."""
+    """The URL of the object."""
 
 
 class ObjectHead(msgspec.Struct, frozen=True, gc=False):
-    """Everything of a GetObject or HeadObject answer but the bytes.
-
-    `start` and `length` say which bytes follow; `is_partial` makes it a 206.
-    """
+    """A GetObject or HeadObject response without the data. `start` and `length` give the range; `is_partial` makes it a 206."""
 
     version: ObjectVersion
     version_id: VersionId | None
@@ -149,7 +146,7 @@ class ObjectHead(msgspec.Struct, frozen=True, gc=False):
     parts_count: int | None
     overrides: tuple[tuple[str, str], ...]
     is_not_modified: bool = False
-    """Answer 304 with the validators and no body (s3 rule 4.1.5)."""
+    """Respond with 304, the validators and no body (s3 rule 4.1.5)."""
 
 
 class GetObjectAttributesOutput(msgspec.Struct, frozen=True, gc=False):
@@ -261,7 +258,7 @@ class ListObjectsOutput(msgspec.Struct, frozen=True, gc=False):
     common_prefixes: Sequence[bytes]
     next_after: bytes | None
     now: Instant
-    """Nothing is shown as modified after it."""
+    """Last-modified times are capped at this time."""
     metadata: Sequence[ListedMetadata] = ()
     """One for each row, if the request asked for it."""
 
@@ -274,7 +271,7 @@ class ListObjectVersionsOutput(msgspec.Struct, frozen=True, gc=False):
     common_prefixes: Sequence[bytes]
     next_marker: tuple[bytes, VersionId | None] | None
     now: Instant
-    """Nothing is shown as modified after it."""
+    """Last-modified times are capped at this time."""
     metadata: Sequence[ListedMetadata] = ()
     """One for each row, if the request asked for it."""
 
@@ -308,13 +305,13 @@ class TaggingOutput(msgspec.Struct, frozen=True, gc=False):
 
 
 class UnsetSettingOutput(msgspec.Struct, frozen=True, gc=False):
-    """Nothing is set; which document says so follows from the operation."""
+    """An unconfigured setting. The operation determines the response document."""
 
     operation: str
 
 
 class QuotaOutput(msgspec.Struct, frozen=True, gc=False):
-    """How much a bucket may hold, and what it holds."""
+    """The quota and the usage of a bucket."""
 
     quota: Quota
     used_bytes: int
@@ -322,7 +319,7 @@ class QuotaOutput(msgspec.Struct, frozen=True, gc=False):
 
 
 class AclOutput(msgspec.Struct, frozen=True, gc=False):
-    """The owner, who may do everything, and what others may."""
+    """The owner, and the ACL in its stored form."""
 
     owner: CanonicalId
     version_id: VersionId | None = None
@@ -336,6 +333,6 @@ class PolicyOutput(msgspec.Struct, frozen=True, gc=False):
 
 
 class PolicyStatusOutput(msgspec.Struct, frozen=True, gc=False):
-    """Whether the policy lets in everybody."""
+    """Whether the bucket policy is public."""
 
     is_public: bool

@@ -16,11 +16,11 @@ __all__ = ["apply", "content_range", "parse"]
 
 _SINGLE_RANGE: Final = re.compile(r"bytes=[ \t]*([0-9]*)-([0-9]*)[ \t]*", re.ASCII | re.IGNORECASE)
 _DIGITS_READ: Final = 30
-"""More digits than any size has; the rest of a longer number changes nothing and is expensive to convert."""
+"""More digits than any size has. Further digits cannot change the result, and are expensive to convert."""
 
 
 def parse(text: str | None) -> RangeSpec | None:
-    """Read a Range header. None where it is absent, malformed or a list: then it counts for nothing."""
+    """Parse a Range header. Return None if it is absent, malformed or has several ranges."""
     if text is None:
         return None
     match = _SINGLE_RANGE.fullmatch(text.strip())
@@ -35,9 +35,9 @@ def parse(text: str | None) -> RangeSpec | None:
 
 
 def apply(spec: RangeSpec, size: int) -> tuple[int, int]:
-    """Return start and length of the bytes that a range means in an object of `size` bytes.
+    """Return the start and length of a range in an object of `size` bytes.
 
-    Raises `InvalidRange` when there is none, which is always so for an empty object (s3 rule 4.2.1).
+    Raises `InvalidRange` if it contains no byte, which is always the case for an empty object (s3 rule 4.2.1).
     """
     if spec.first is None:
         start = max(0, size - (spec.last or 0))
@@ -51,12 +51,10 @@ def apply(spec: RangeSpec, size: int) -> tuple[int, int]:
 
 
 def content_range(start: int, length: int, size: int) -> str:
-    """Return the value of Content-Range for a slice of an object."""
     return f"bytes {start}-{start + length - 1}/{size}"
 
 
 def _number(digits: str) -> int | None:
-    """Convert digits; None for no digits."""
     if not digits:
         return None
     return int(digits.lstrip("0")[:_DIGITS_READ] or "0")

@@ -11,10 +11,7 @@ HeaderPairs = list[tuple[bytes, bytes]]
 
 
 class Reply(msgspec.Struct, frozen=True, gc=False):
-    """Status, headers and a complete body.
-
-    `content_length` is given where the body does not tell it: HEAD answers and streamed objects.
-    """
+    """Status, headers and a complete body. `content_length` is set for HEAD responses and streamed objects."""
 
     status: int
     headers: HeaderPairs

@@ -60,10 +60,10 @@ class S3Request(msgspec.Struct, frozen=True, gc=False):
     headers: Headers
     is_virtual_host: bool = False
     is_host_open: bool = False
-    """The host may name a bucket below a name that nobody told the server (`hosts.HostReading`)."""
+    """The host may be a bucket below a domain that the server does not know (`hosts.HostReading`)."""
     host: str = ""
     form: Mapping[str, str] | None = None
-    """Fields of a browser's upload, by lower-case names; what they say about key and headers is in `key` and `headers`."""
+    """The fields of a form upload, by lower-case name. `key` and `headers` already include their values."""
     display_name: DisplayNames = lambda _: ""
     """Set for the encoder of the response."""
 

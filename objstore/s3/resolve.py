@@ -49,10 +49,7 @@ FOREIGN_SUBRESOURCES: Final = frozenset(
         "usage",
     }
 )
-"""Names that other stores give a meaning to.
-
-A write that carries one, even with a value, is no plain write.
-"""
+"""Subresources of other object stores. A write with one is rejected, even if it has a value."""
 
 _COPY_SOURCE: Final = "x-amz-copy-source"
 _RENAME_SOURCE: Final = "x-amz-rename-source"
@@ -69,11 +66,11 @@ _OBJECT: Final = "OBJECT"
 _SELECTORS: Final = frozenset(
     {"list-type", "select-type", "uploadId", "partNumber", "annotationName"}
 )
-"""Parameters that choose between operations. `id` does too, but only beside a sub-resource."""
+"""Parameters that select an operation. `id` does too, but only together with a subresource."""
 
 _VERSION: Final = "versionId"
 _OPERATION: Final = "x-id"
-"""Some SDKs say here which operation they mean."""
+"""The parameter in which some SDKs name the operation."""
 _NEVER_TWICE: Final = SUBRESOURCES | _SELECTORS | {_VERSION}
 _HARMLESS_PREFIXES: Final = ("x-amz-", "x-id", "response-")
 _HARMLESS_NAMES: Final = frozenset(
@@ -87,7 +84,7 @@ _RESOURCE_TYPES: Final[Mapping[str, str]] = {
     "uploads": "UPLOAD",
     "uploadId": "UPLOAD",
 }
-"""What `ResourceType` says where it is not the level; s3 rule 1.4.5."""
+"""The error's `ResourceType` where it differs from the scope (s3 rule 1.4.5)."""
 
 _Level: TypeAlias = str
 _Slot: TypeAlias = tuple[str, _Level, str]
@@ -95,7 +92,7 @@ _Slot: TypeAlias = tuple[str, _Level, str]
 
 
 def _by_slot() -> dict[_Slot, tuple[Operation, ...]]:
-    """Group the rows that answer by what a request shows first, most discriminators in front."""
+    """Group the active rows by method, scope and subresource, the most specific row first."""
     slots: dict[_Slot, list[Operation]] = {}
     for operation in OPERATIONS:
         if operation.superseded_by is None:
@@ -138,11 +135,10 @@ _PREFLIGHT: Final = OPERATIONS_BY_NAME["PreflightRequest"]
 
 
 def resolve(request: S3Request) -> Operation:
-    """Return the operation that a request asks for, built or not.
+    """Return the operation that a request selects, whether or not it is implemented.
 
-    Raises `MethodNotAllowed`, `InvalidArgument`, `BadRequestError` or `PreconditionFailed` for
-    wrong combinations (s3 rule 1.4.4) and `NotImplementedByStore` for writes to unknown
-    sub-resources.
+    Raises `MethodNotAllowed`, `InvalidArgument`, `BadRequestError` or `PreconditionFailed` for an invalid combination (s3
+    rule 1.4.4), and `NotImplementedByStore` for a write to an unknown subresource.
     """
     parameters = request.query.first
     if (
@@ -218,7 +214,7 @@ def _level_of(request: S3Request) -> _Level:
 
 
 def _fits(operation: Operation, query: Query, headers: Headers) -> bool:
-    """Tell whether a request shows everything that the row asks for beside method, level and flag."""
+    """Return whether a request has the parameters and headers that a row requires."""
     first = query.first
     for name in operation.query:
         if name not in first:
@@ -234,9 +230,9 @@ def _fits(operation: Operation, query: Query, headers: Headers) -> bool:
 
 
 def _with_hoisted_sources(headers: Headers, query: Query) -> Headers:
-    """Let a source in the query of a presigned URL count as the header that it stands for (s3 rule 2.3.8).
+    """Treat a copy or rename source in a presigned URL's query as the corresponding header (s3 rule 2.3.8).
 
-    Without it a presigned copy would be resolved as a plain PUT and store its empty body over the target.
+    Otherwise a presigned copy would be routed as a plain PUT, and overwrite the target with its empty body.
     """
     for name, value in query.first.items():
         lower = name.lower()
@@ -246,10 +242,7 @@ def _with_hoisted_sources(headers: Headers, query: Query) -> Headers:
 
 
 def _subresource(method: str, query: Query) -> str:
-    """Return the one sub-resource of a query, empty without one.
-
-    Raises for two, and for unknown ones.
-    """
+    """Return the query's subresource, or an empty string. Raises for two subresources, or an unknown one in a write."""
     if len(query.pairs) != len(query.first):
         _refuse_repetition(query)
     is_read = method in _READS
@@ -267,14 +260,14 @@ def _subresource(method: str, query: Query) -> str:
 
 
 def _is_bare(name: str, value: str) -> bool:
-    """Tell whether a parameter without value could be meant as a sub-resource that we do not know."""
+    """Return whether a parameter has no value and could be an unknown subresource."""
     if value or name in _HARMLESS_NAMES:
         return False
     return not name.lower().startswith(_HARMLESS_PREFIXES)
 
 
 def _refuse_repetition(query: Query) -> None:
-    """Refuse a second value for anything that decides what the request is."""
+    """Reject a repeated parameter that affects routing."""
     seen: set[str] = set()
     for name, value in query.pairs:
         if name in seen and name in _NEVER_TWICE:
@@ -287,13 +280,13 @@ def _refuse_repetition(query: Query) -> None:
 
 
 def _refuse_leftovers(operation: Operation, query: Query, level: _Level, flag: str) -> None:
-    """Refuse selecting parameters that the row found knows nothing of."""
+    """Reject routing parameters that the selected operation does not accept."""
     taken = _TAKEN[operation.name]
     for name in query.first:
         if name in taken:
             continue
         if name == _VERSION and operation.method not in _READS:
-            # A plain write in its place would add a version where the caller named an old one.
+            # Ignoring it would add a new version although the caller addressed an old one.
             raise InvalidArgument(
                 "This operation does not accept a version-id.",
                 argument_name=name,
@@ -309,12 +302,12 @@ def _refuse_leftovers(operation: Operation, query: Query, level: _Level, flag: s
 
 
 def _takers_of(name: str, level: _Level) -> list[Operation]:
-    """Return the rows of a level that a selecting parameter can lead to."""
+    """Return the rows of a scope that accept a routing parameter."""
     return [row for row in OPERATIONS if row.scope.value == level and name in _TAKEN[row.name]]
 
 
 def _misplaced(method: str, name: str, value: str, takers: Iterable[Operation]) -> ObjstoreError:
-    """Build the error for a selecting parameter at a request that it does not belong to."""
+    """Return the error for a routing parameter that does not fit the request."""
     argument = {"argument_name": name, "argument_value": value}
     rows = [row for row in takers if row.method == method]
     if not rows:
@@ -333,7 +326,7 @@ def _misplaced(method: str, name: str, value: str, takers: Iterable[Operation]) 
 
 
 def _refuse_sources(operation: Operation, headers: Headers) -> None:
-    """Refuse the header that names a source where nothing is copied or renamed."""
+    """Reject a copy or rename source header on any other operation."""
     for name, verb in ((_COPY_SOURCE, "copy"), (_RENAME_SOURCE, "rename")):
         if name in headers and name not in operation.headers:
             raise InvalidArgument(
@@ -358,7 +351,7 @@ def _not_allowed(method: str, resource_type: str, allowed: Iterable[str]) -> Met
 
 
 def _no_row(request: S3Request, level: _Level, flag: str) -> ObjstoreError:
-    """Build the error for a request that no row takes."""
+    """Return the error for a request that matches no row."""
     method = request.method
     if not flag and (method, level) == ("POST", _BUCKET):
         return PreconditionFailed(condition=_POST_CONDITION)
@@ -382,7 +375,7 @@ def _key_not_expected(method: str, flag: str) -> str:
 
 
 def _incomplete(operation: Operation) -> ObjstoreError:
-    """Build the error for a request that lacks what its sub-resource needs."""
+    """Return the error for a request that lacks a parameter or header that its subresource requires."""
     for name in (*operation.query, *dict(operation.values)):
         return InvalidArgument(
             f"Missing or invalid required parameter: {name}", argument_name=name, argument_value=""

@@ -25,9 +25,9 @@ _WITH_LIST: Final = frozenset(
 _ON_POLICY: Final = frozenset({"DeleteBucketPolicy", "GetBucketPolicy", "PutBucketPolicy"})
 
 Rule = Callable[[AuthorizationContext], None]
-"""Raises the error that the client gets; quick, because it is asked for every request.
+"""Raises the error for the client. It runs for every request, so it must be fast and must not wait.
 
-What a rule would have to wait for is `FactAway`: the pipeline fetches it and asks again.
+A rule that needs a lookup raises `FactAway`. The pipeline then fetches the value and evaluates the rules again.
 """
 
 
@@ -38,7 +38,7 @@ def _is_for_its_owner(asked: AuthorizationContext) -> None:
 
 
 def _has_an_initiator(asked: AuthorizationContext) -> None:
-    """An upload belongs to whoever began it, who has to be somebody (s3 rule 6.12.2)."""
+    """Anonymous callers cannot start a multipart upload, because it needs an initiator (s3 rule 6.12.2)."""
     if asked.operation.name == "CreateMultipartUpload" and asked.caller.identity.is_anonymous:
         raise AccessDenied
 
@@ -52,7 +52,7 @@ def _keeps_policy_in_account(asked: AuthorizationContext) -> None:
 
 
 def _takes_its_list(asked: AuthorizationContext) -> None:
-    """A list of access is kept where it is in force, and refused elsewhere (s3 rule 4.18.1)."""
+    """Reject ACL headers unless the bucket accepts them (s3 rule 4.18.1)."""
     if asked.bucket is not None and asked.operation.name in _WITH_LIST:
         judge_headers(asked.request.headers, asked.bucket)
 
@@ -64,10 +64,10 @@ RULES: Final[list[Rule]] = [
     _keeps_policy_in_account,
     _takes_its_list,
 ]
-"""In the order in which they speak."""
+"""In order of evaluation."""
 
 
 def judge(asked: AuthorizationContext) -> None:
-    """Let a request through, or raise what the first rule has against it."""
+    """Raise the error of the first rule that denies the request."""
     for rule in RULES:
         rule(asked)

@@ -16,7 +16,7 @@ __all__ = ["ARCHIVES", "REDUCED", "RESTORED", "STANDARD", "shown_class", "storag
 
 STANDARD: Final = "STANDARD"
 REDUCED: Final = "REDUCED_REDUNDANCY"
-"""Survives one loss, and takes fewer bytes."""
+"""Survives only one loss, and takes less space."""
 ARCHIVES: Final = frozenset({"GLACIER", "DEEP_ARCHIVE"})
 """Classes that S3 does not read without a restore."""
 _READ_AT_ONCE: Final = "GLACIER_IR"
@@ -29,14 +29,11 @@ _TAKEN: Final = ARCHIVES | {
     _READ_AT_ONCE,
 }
 RESTORED: Final = b'ongoing-request="false", expiry-date="Thu, 31 Dec 2099 00:00:00 GMT"'
-"""What `x-amz-restore` says of an object of `ARCHIVES`; some clients want a date."""
+"""The `x-amz-restore` header of an object in `ARCHIVES`. Some clients require an expiry date."""
 
 
 def storage_class_of(headers: Headers) -> str:
-    """Read `x-amz-storage-class`; empty where it is not there.
-
-    Raises `InvalidStorageClass` for one that is unknown or cannot be honoured.
-    """
+    """Parse `x-amz-storage-class`; empty if it is absent. Raises `InvalidStorageClass` for an unsupported class."""
     value = headers.get("x-amz-storage-class")
     if value is None:
         return ""
@@ -46,5 +43,5 @@ def storage_class_of(headers: Headers) -> str:
 
 
 def shown_class(kept: str) -> str:
-    """Return the class that answers show for the one that is kept."""
+    """Return the storage class that responses show for a stored one."""
     return _READ_AT_ONCE if kept in ARCHIVES else kept

@@ -47,7 +47,7 @@ def parse_tagging_header(text: str) -> Tags:
 
 
 def _split_pair(piece: str, text: str) -> tuple[str, str]:
-    # A list with commas is no query.
+    # A comma-separated list is not a valid query string.
     if "," in piece or _BAD_ESCAPE.search(piece) is not None:
         raise _bad_header(text)
     key, _, value = piece.partition("=")
@@ -77,7 +77,7 @@ def tag_set_of(parent: Element) -> Tags:
 
 
 def _pairs_of_document(document: Element) -> list[tuple[str, str]]:
-    """SDKs that leave out what is empty send no TagSet where all tags shall go."""
+    """SDKs that omit empty lists send no TagSet to remove all tags."""
     document.only(("TagSet",))
     tag_set = document.child("TagSet")
     return [] if tag_set is None else _pairs_of(tag_set)
@@ -131,7 +131,7 @@ def _check_each(pairs: Iterable[tuple[str, str]], *, reserved_text: str) -> None
 
 
 def _fits(text: str, *, units_max: int) -> bool:
-    """Tell whether length (in UTF-16 code units) and characters are allowed (s3 rule 4.8.1)."""
+    """Return whether the length in UTF-16 code units and the characters are allowed (s3 rule 4.8.1)."""
     if _SIMPLE.fullmatch(text) is not None:
         return len(text) <= units_max
     if len(text.encode("utf-16-le", "surrogatepass")) // 2 > units_max:

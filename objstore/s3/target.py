@@ -78,9 +78,6 @@ def parse_target(raw: RawRequest, names: HostNames = _NO_NAMES) -> S3Request:
     return addressed(request) if ACCOUNT in headers else request
 
 
-# --- path --------------------------------------------------------------------
-
-
 def percent_decode(encoded: bytes) -> bytes:
     """Decode once, `+` staying a plus.
 
@@ -116,10 +113,10 @@ def _invalid(target: bytes) -> InvalidUri:
 
 
 def _origin_form(raw: RawRequest, host: str) -> tuple[RawRequest, str]:
-    """Bring `http://host/path`, `*` and an empty path into the usual form (s3 rule 1.2.1).
+    """Convert `http://host/path`, `*` or an empty path to origin form (s3 rule 1.2.1).
 
-    The authority of an absolute target counts (RFC 9112 section 3.2.2), but a `Host` header that
-    names somebody else is refused: what is signed is that header.
+    The authority of an absolute target is the host (RFC 9112 section 3.2.2). A different `Host` header is rejected, because
+    the signature covers only the header.
     """
     match = _ABSOLUTE.fullmatch(raw.raw_path)
     if match is None:
@@ -143,9 +140,6 @@ def _with_path(raw: RawRequest, path: bytes) -> RawRequest:
         scheme=raw.scheme,
         tls_version=raw.tls_version,
     )
-
-
-# --- query -------------------------------------------------------------------
 
 
 def parse_query(raw_query: bytes) -> Query:
@@ -178,15 +172,11 @@ def _query_text(encoded: bytes) -> str:
         raise _invalid(encoded) from error
 
 
-# --- headers -----------------------------------------------------------------
-
-
 def parse_headers(pairs: Sequence[tuple[bytes, bytes]]) -> Headers:
-    """Decode headers once; repeated ones are joined with `,`.
+    """Decode the headers, and join repeated ones with `,`.
 
-    Raises `HeaderSectionTooLarge` (s3 rule 1.6.6), and `BadRequestError` for a second Host or
-    Content-Length: two parties that each believe another one of them would disagree about what the
-    request is.
+    Raises `HeaderSectionTooLarge` (s3 rule 1.6.6), or `BadRequestError` for a second Host or Content-Length, because a proxy
+    and the server could each use a different one.
     """
     headers = {}
     size = _HEADER_LINE_EXTRA_BYTES * len(pairs) - 1  # without the last line feed

@@ -29,12 +29,12 @@ def object_listing(bucket: str, *, prefix: bytes, delimiter: bytes) -> tuple[byt
 
 
 def bucket_listing(prefix: str | None) -> tuple[bytes, ...]:
-    """Return the context of a ListBuckets token; no bucket is named by a blank."""
+    """Return the context of a ListBuckets token. The space cannot collide with a bucket name."""
     return (b" ", (prefix or "").encode("utf-8", "surrogateescape"))
 
 
 def encode_token(position: bytes, *, context: Sequence[bytes]) -> str:
-    """Return the token that leads back to a position in the listing that `context` describes."""
+    """Return the token for a position in the listing that `context` identifies."""
     return _text_of(_VERSION + _check(position, context) + position)
 
 
@@ -55,7 +55,7 @@ def _position_of(token: str, context: Sequence[bytes]) -> bytes | None:
         raw = urlsafe_b64decode(token + "=" * (-len(token) % 4))
     except ValueError:  # binascii.Error for bad base64, plain ValueError for text outside ASCII
         return None
-    if _text_of(raw) != token:  # base64 readers pass over what they do not know
+    if _text_of(raw) != token:  # base64 decoders skip invalid characters
         return None
     version, stated, position = raw[:1], raw[1:_HEAD_BYTES], raw[_HEAD_BYTES:]
     if version != _VERSION or stated != _check(position, context):
@@ -68,7 +68,7 @@ def _text_of(raw: bytes) -> str:
 
 
 def _check(position: bytes, context: Sequence[bytes]) -> bytes:
-    """Digest the position with its context; lengths keep the pieces apart."""
+    """Hash the position and its context. Length prefixes keep the pieces unambiguous."""
     digest = blake2b(digest_size=_CHECK_BYTES)
     for piece in (position, *context):
         digest.update(len(piece).to_bytes(4, "big"))

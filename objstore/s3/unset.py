@@ -22,7 +22,7 @@ __all__ = ["DELETES_OF_NOTHING", "EMPTY_DOCUMENTS", "MISSING", "UNSET_SETTINGS",
 
 
 class UnsetSetting(Struct, frozen=True):
-    """One setting. Its read answers `missing`, or else the document `root`."""
+    """An unimplemented configuration. Get raises `missing` if that is set, and otherwise returns the document `root`."""
 
     get: str
     """Name of the operation that reads it."""
@@ -30,13 +30,13 @@ class UnsetSetting(Struct, frozen=True):
     """Name of the operation that removes it; None where S3 has none."""
     missing: type[NotFound] | None = None
     delete_missing: type[NotFound] | None = None
-    """What a removal answers; None = 204 (s3 rule 6.1.1)."""
+    """The error of Delete; None responds with 204 (s3 rule 6.1.1)."""
     root: str = ""
     inner: str = ""
 
 
 def _by_id(get: str, delete: str) -> UnsetSetting:
-    """Return a setting of which a bucket has many: there is none of any id (s3 rule 6.10)."""
+    """Describe a configuration that is addressed by ID. No ID exists (s3 rule 6.10)."""
     return UnsetSetting(
         get, delete, missing=NoSuchConfiguration, delete_missing=NoSuchConfiguration
     )
@@ -68,7 +68,6 @@ EMPTY_DOCUMENTS: Final[Mapping[str, tuple[str, str]]] = {
 DELETES_OF_NOTHING: Final[frozenset[str]] = frozenset(
     row.delete for row in UNSET_SETTINGS if row.delete is not None
 )
-"""The operations that remove a setting."""
 
 MISSING: Final[Mapping[str, type[NotFound]]] = {
     name: error
@@ -76,4 +75,4 @@ MISSING: Final[Mapping[str, type[NotFound]]] = {
     for name, error in ((row.get, row.missing), (row.delete, row.delete_missing))
     if name is not None and error is not None
 }
-"""The refusals, by operation."""
+"""The errors, by operation."""

@@ -20,7 +20,7 @@ def encode_key(key: ObjectKey) -> str:
 
 
 def is_address(text: str) -> bool:
-    """Tell whether a text is a whole address of the web, and can stand in a header."""
+    """Return whether a text is an absolute HTTP or HTTPS URL that is safe in a header."""
     if _CONTROL.search(text) is not None:
         return False
     try:
@@ -31,6 +31,6 @@ def is_address(text: str) -> bool:
 
 
 def with_query(address: str, query: str) -> str:
-    """Return an address with more parameters behind those that it has."""
+    """Append query parameters to a URL."""
     rest, mark, fragment = address.partition("#")
     return f"{rest}{'&' if '?' in rest else '?'}{query}{mark}{fragment}"

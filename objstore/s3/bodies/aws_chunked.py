@@ -54,11 +54,11 @@ _TAIL: Final = "after the last chunk"
 
 
 class AwsChunkedDecoder:
-    """Takes the framing off one body. After an error the decoder is of no further use.
+    """Removes the aws-chunked framing from one body. It must not be used after an error.
 
-    `chain` verifies the signatures of a signed stream; without it chunk signatures are ignored.
-    `trailer_algorithm` is the checksum that `x-amz-trailer` announced, and then it must come.
-    `size_bytes` is the decoded length where the client stated one (2.4.4).
+    `chain` verifies the signatures of a signed stream; without it, chunk signatures are ignored. `trailer_algorithm` is the
+    checksum that `x-amz-trailer` announced, which is then required. `size_bytes` is the decoded length, if the client stated
+    one (2.4.4).
     """
 
     __slots__ = (
@@ -116,14 +116,14 @@ class AwsChunkedDecoder:
 
     @property
     def size_bytes(self) -> int:
-        """Payload bytes handed out so far."""
+        """The number of payload bytes returned so far."""
         return self._size - self._remaining
 
     def feed(self, data: Buffer) -> list[memoryview]:
         """Return the payload in this piece of the stream, as views of it.
 
-        Raises `IncompleteBody` for broken framing, `EntityTooLarge` beyond 5 GiB,
-        `SignatureDoesNotMatch` for a chunk and `MalformedTrailer` for a tail without end.
+        Raises `IncompleteBody` for broken framing, `EntityTooLarge` beyond 5 GiB, `SignatureDoesNotMatch` for a bad chunk
+        signature, and `MalformedTrailer` for an oversized trailer.
         """
         view = memoryview(data)
         pieces: list[memoryview] = []
@@ -145,10 +145,10 @@ class AwsChunkedDecoder:
         return pieces
 
     def finish(self) -> Checksum | None:
-        """Judge the end of the stream; return the checksum of the trailer, None without one.
+        """Validate the end of the stream, and return the trailing checksum or None.
 
-        Raises `IncompleteBody` for an early end or another length than announced, `MalformedTrailer`
-        or `SignatureDoesNotMatch` for the trailer, `BadRequestError` for a value that is no digest.
+        Raises `IncompleteBody` for a truncated body or a wrong length, `MalformedTrailer` or `SignatureDoesNotMatch` for a
+        bad trailer, and `BadRequestError` for an invalid digest.
         """
         if self._state != _TAIL:
             raise IncompleteBody(f"the body ended {self._state}")
@@ -158,8 +158,6 @@ class AwsChunkedDecoder:
         if trailers and self._chain is not None:
             self._check_trailer_signature(self._chain, trailers)
         return self._checksum(trailers)
-
-    # --- chunks --------------------------------------------------------------------------------
 
     def _take(self, piece: memoryview) -> None:
         self._remaining -= len(piece)
@@ -227,15 +225,13 @@ class AwsChunkedDecoder:
             raise IncompleteBody("the length of a chunk does not match its header")
         return position + len(found)
 
-    # --- trailer -------------------------------------------------------------------------------
-
     def _read_tail(self, view: memoryview) -> None:
         if len(self._tail) + len(view) > TRAILER_BYTES_MAX:
             raise MalformedTrailer("the trailer is too long")
         self._tail += view
 
     def _check_trailer_signature(self, chain: ChunkChain, trailers: dict[bytes, bytes]) -> None:
-        """Verify and remove the signature line; trailers without one are refused (2.4.5)."""
+        """Verify and remove the signature line. Unsigned trailers are rejected (2.4.5)."""
         provided = trailers.pop(_TRAILER_SIGNATURE, None)
         if provided is not None:
             chain.check_trailer(trailers.items(), provided)
@@ -243,7 +239,7 @@ class AwsChunkedDecoder:
             raise MalformedTrailer("the trailer of a signed stream carries no signature")
 
     def _checksum(self, trailers: dict[bytes, bytes]) -> Checksum | None:
-        """Hold the trailers against what `x-amz-trailer` announced (s3 rule 2.4.6)."""
+        """Return the trailing checksum, which must be the one that `x-amz-trailer` announced (s3 rule 2.4.6)."""
         algorithm = self._trailer_algorithm
         if algorithm is None:
             if trailers:
@@ -259,7 +255,7 @@ class AwsChunkedDecoder:
 
 
 def _parse_tail(tail: bytes) -> dict[bytes, bytes]:
-    """Return the trailers by lower-case name; empty lines may stand anywhere (2.4.2)."""
+    """Return the trailers by lower-case name. Empty lines are ignored (2.4.2)."""
     if not tail.endswith(b"\n"):
         raise IncompleteBody("the body ended after its last chunk")
     trailers: dict[bytes, bytes] = {}

@@ -31,9 +31,9 @@ _BOUNDARY: Final = re.compile(
     r';\s*boundary=(?:"([^"\r\n]{1,70})"|([^\s";,]{1,70}))', re.IGNORECASE
 )
 _HEAD_BYTES_MAX: Final = 4 * KIB
-"""Of the headers of a part: a disposition with two names, and a type."""
+"""The limit on a part's headers, enough for a Content-Disposition with two names and a Content-Type."""
 _BESIDE_FILE_BYTES_MAX: Final = 1 * MIB
-"""Of everything but the file; what follows it is ignored, but not for ever."""
+"""The limit on everything except the file, including the ignored data after it."""
 _HEAD_END: Final = b"\r\n\r\n"
 _FILE: Final = "file"
 _HEADER: Final = re.compile(r"([!-9;-~]+):[ \t]*+(.*)")
@@ -55,13 +55,13 @@ def boundary_of(content_type: str) -> bytes:
 
 
 class FormDecoder:
-    """Takes the framing off a form: fields are kept, pieces of the file are returned."""
+    """Removes the multipart framing from a form. It collects the fields and returns the file in pieces."""
 
     def __init__(self, boundary: bytes) -> None:
         self.fields: dict[str, str] = {}
-        """Values by name, as the names were sent."""
+        """The field values, by name as sent."""
         self.file_name: str | None = None
-        """What the browser calls the file, without its folders; None where it does not say."""
+        """The file name that the browser sent, without its directory, or None."""
         self.is_at_file = False
         self._delimiter = b"\r\n--" + boundary
         self._held = b"\r\n"  # so that a form may begin with its first delimiter
@@ -76,13 +76,14 @@ class FormDecoder:
         self._range: tuple[int, int] | None = None
 
     def limit(self, at_least: int, at_most: int) -> None:
-        """Refuse a file whose size in bytes is outside of this range (s3 rule 2.6.7)."""
+        """Set the allowed range of the file size in bytes (s3 rule 2.6.7)."""
         self._range = at_least, at_most
 
     def feed(self, data: bytes | bytearray | memoryview) -> Sequence[memoryview]:
-        """Return the pieces of the file that this data has.
+        """Return the pieces of the file that `data` contains.
 
-        Raises `MalformedPostRequest`, `MaxPostPreDataLengthExceeded`, `EntityTooLarge`, and `InvalidArgument` for a second file.
+        Raises `MalformedPostRequest`, `MaxPostPreDataLengthExceeded`, `EntityTooLarge`, or `InvalidArgument` for a second
+        file.
         """
         text = self._held + bytes(data) if self._held else bytes(data)
         self._held = b""
@@ -110,16 +111,14 @@ class FormDecoder:
             raise _not_one_file(0)
 
     def finish(self) -> None:
-        """Judge the end of the stream. Raises `MalformedPostRequest` for a file without an end, `EntityTooSmall`."""
+        """Validate the end of the stream. Raises `MalformedPostRequest` for a truncated file, or `EntityTooSmall`."""
         self.require_file()
         if self._is_file_open:
             raise MalformedPostRequest
         self._judge_size(is_whole=True)
 
-    # --- framing ------------------------------------------------------------------------------------------------
-
     def _read_content(self, text: bytes, start: int) -> int:
-        """Take what stands before the next delimiter, and return where to go on."""
+        """Consume content up to the next delimiter, and return the next position."""
         end = text.find(self._delimiter, start)
         is_whole = end >= 0
         if not is_whole:
@@ -138,12 +137,12 @@ class FormDecoder:
         return end + len(self._delimiter)
 
     def _begun(self, text: bytes, start: int) -> int:
-        """Return how many bytes at the end may be the beginning of a delimiter; that has only one carriage return."""
+        """Return how many trailing bytes may start a delimiter. A delimiter contains only one carriage return."""
         place = text.rfind(b"\r", max(start, len(text) - len(self._delimiter) + 1))
         return len(text) - place if place >= 0 and self._delimiter.startswith(text[place:]) else 0
 
     def _read_head(self, text: bytes, start: int) -> int:
-        """Take headers up to their empty line, and return where to go on."""
+        """Consume a part's headers up to the empty line, and return the next position."""
         head, known = self._head, len(self._head)
         head += text[start : start + _HEAD_BYTES_MAX]
         if head.startswith(b"--"):
@@ -168,10 +167,8 @@ class FormDecoder:
         if is_whole and self._file_bytes < at_least:
             raise EntityTooSmall(proposed_size=self._file_bytes, min_size_allowed=at_least)
 
-    # --- parts --------------------------------------------------------------------------------------------------
-
     def _open_part(self, head: bytes) -> None:
-        """Read the headers of a part: only one called `file` is the file, whatever else has the name of one."""
+        """Parse a part's headers. Only the part named `file` is the file, even if others have a `filename`."""
         names = _disposition(head)
         name = names.get("name")
         if name is None:
@@ -183,7 +180,7 @@ class FormDecoder:
             self.file_name = _base_name(names)
         elif not self.is_at_file:
             if any(name.lower() == known.lower() for known in self.fields):
-                # Whoever judges the first one and stores the second one can be deceived.
+                # With duplicates, the policy could be checked against one value while the other is stored.
                 raise InvalidArgument(
                     "POST requires each field only once.", argument_name=name, argument_value=""
                 )
@@ -198,7 +195,7 @@ class FormDecoder:
 
 
 def _judge_fields(size: int) -> None:
-    """Refuse more than S3 takes before the file."""
+    """Enforce S3's limit on the size of the fields before the file."""
     if size > FORM_FIELDS_BYTES_MAX:
         raise MaxPostPreDataLengthExceeded(max_post_pre_data_length_bytes=FORM_FIELDS_BYTES_MAX)
 
@@ -207,7 +204,7 @@ def _disposition(head: bytes) -> dict[str, str]:
     """Return the parameters of `Content-Disposition: form-data`, by lower-case name."""
     first, *lines = _text(head).split("\r\n")
     if first.strip(" \t") or not lines:
-        raise MalformedPostRequest  # the line of the delimiter has nothing else on it
+        raise MalformedPostRequest  # nothing may follow the delimiter on its line
     for line in lines:
         header = _HEADER.fullmatch(line)
         if header is None:
@@ -224,7 +221,7 @@ def _disposition(head: bytes) -> dict[str, str]:
 
 
 def _base_name(names: dict[str, str]) -> str | None:
-    """Return the name of the file after the last slash of either kind: some browsers send the whole path."""
+    """Return the file name after the last slash or backslash, because some browsers send the whole path."""
     name = names.get("filename")
     charset, _, extended = names.get("filename*", "").partition("''")
     if charset.lower() == "utf-8":

@@ -30,7 +30,6 @@ MINIMUM_SIZE_HEADER: Final = "x-amz-transition-default-minimum-object-size"
 
 
 def parse_minimum_size(text: str | None) -> MinimumSize:
-    """Read the value of `MINIMUM_SIZE_HEADER`."""
     try:
         return MinimumSize(text) if text else MinimumSize.ALL_CLASSES
     except ValueError:

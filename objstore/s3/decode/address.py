@@ -16,14 +16,14 @@ Thing = TypeVar("Thing")
 
 
 def bucket_of(request: S3Request) -> BucketName:
-    """Return the bucket; resolution made sure that there is one."""
+    """Routing guarantees that the request has a bucket."""
     if request.bucket is None:
         raise InvariantError("a bucket operation came without a bucket")
     return BucketName(request.bucket)
 
 
 def key_of(request: S3Request) -> ObjectKey:
-    """Return the key; resolution made sure that there is one."""
+    """Routing guarantees that the request has a key."""
     if request.key is None:
         raise InvariantError("an object operation came without a key")
     return request.key
@@ -36,7 +36,7 @@ def version_of(request: S3Request) -> VersionId | None:
 
 
 def upload_of(request: S3Request) -> UploadId:
-    """Return `uploadId` as it came: one that was never given out does not exist, whatever its form."""
+    """Return `uploadId` unvalidated: a malformed ID is treated like an unknown one."""
     return UploadId(request.query.get("uploadId") or "")
 
 
@@ -48,7 +48,7 @@ def document_of(document: Element | None, root: str) -> Element:
 
 
 def required(part: Thing | None) -> Thing:
-    """Return a piece of a document that has to be there. Raises `MalformedXml` when it is not."""
+    """Return a required part of a document, or raise `MalformedXml` if it is missing."""
     if part is None:
         raise MalformedXml
     return part

@@ -43,7 +43,7 @@ def list_objects(request: S3Request, _document: Element | None) -> ListObjectsIn
 
 
 def _list_objects_v2(request: S3Request) -> ListObjectsInput:
-    """A token, where there is one, outweighs start-after (s3 rule 5.3.3)."""
+    """A continuation token takes precedence over `start-after` (s3 rule 5.3.3)."""
     query = request.query
     common = _list_query(query, "max-keys")
     bucket = bucket_of(request)
@@ -94,10 +94,10 @@ def _version_id_marker(query: Query, *, has_key_marker: bool) -> VersionId | Non
 def list_multipart_uploads(
     request: S3Request, _document: Element | None
 ) -> ListMultipartUploadsInput:
-    """Read ListMultipartUploads; an upload marker without a key marker is ignored (s3 rule 5.5.3).
+    """Parse ListMultipartUploads. An upload ID marker without a key marker is ignored (s3 rule 5.5.3).
 
-    Raises `InvalidArgument` for an upload marker that is no upload id. One that is, but whose upload has ended, still marks
-    its place, as in S3: callers abort uploads while they page through them.
+    Raises `InvalidArgument` for a malformed upload ID marker. As in S3, the ID of a finished upload is still a valid
+    position, because clients abort uploads while they page through them.
     """
     query = request.query
     key_marker = _bytes(query, "key-marker")

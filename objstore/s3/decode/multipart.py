@@ -56,7 +56,7 @@ _CHECKSUM_ELEMENTS: Final = {
 def create_multipart_upload(
     request: S3Request, _document: Element | None
 ) -> CreateMultipartUploadInput:
-    """Read CreateMultipartUpload: all that the object will carry is judged here (s3 rule 4.11.1)."""
+    """Parse CreateMultipartUpload, which validates all attributes of the future object (s3 rule 4.11.1)."""
     headers = request.headers
     refusals.refuse(headers, refusals.WRITE_HEADERS)
     algorithm, checksum_type = new_upload_checksum(headers)
@@ -72,7 +72,7 @@ def create_multipart_upload(
 
 
 def upload_part(request: S3Request, _document: Element | None) -> UploadPartInput:
-    """Read UploadPart; the body comes beside it (s3 rule 4.11.3)."""
+    """Parse UploadPart (s3 rule 4.11.3). The body is streamed separately."""
     sse = encryption_request(request.headers)
     refuse_write_conditions(request.headers)
     number = parse_part_number(request.query.get("partNumber"))
@@ -97,7 +97,7 @@ def upload_part_copy(request: S3Request, _document: Element | None) -> UploadPar
 def abort_multipart_upload(
     request: S3Request, _document: Element | None
 ) -> AbortMultipartUploadInput:
-    """Read AbortMultipartUpload. Its one condition belongs to directory buckets (s3 rule 4.11.10)."""
+    """Parse AbortMultipartUpload. Its conditional header is only for directory buckets (s3 rule 4.11.10)."""
     if "x-amz-if-match-initiated-time" in request.headers:
         raise refusals.not_implemented("x-amz-if-match-initiated-time")
     return AbortMultipartUploadInput(bucket_of(request), key_of(request), upload_of(request))
@@ -117,9 +117,6 @@ def list_parts(request: S3Request, _document: Element | None) -> ListPartsInput:
         ),
         sse=encryption_request(request.headers),
     )
-
-
-# --- complete ---------------------------------------------------------------------------------------------------
 
 
 def complete_multipart_upload(

@@ -22,11 +22,10 @@ def new_object(
     takes_tags: bool = True,
     decodes_words: bool = True,
 ) -> NewObject:
-    """Read metadata, tags and storage class.
+    """Parse the attributes of a new object.
 
-    A copy that keeps its source's metadata or tags does not look at those of the request (s3 rule 4.9.3); the
-    redirect location always comes from the request (s3 rule 4.9.4). Fields of a form are no headers, and their words are taken as
-    they are (s3 rule 4.6.4).
+    A copy that keeps its source's metadata or tags ignores those of the request (s3 rule 4.9.3), but the redirect location
+    always comes from the request (s3 rule 4.9.4). RFC 2047 encoded words are not decoded in form fields (s3 rule 4.6.4).
     """
     system: SystemMetadata
     user: UserMetadata

@@ -30,7 +30,7 @@ __all__ = [
 ]
 
 Rule: TypeAlias = Callable[[str, Headers], None]
-"""Judges one header, by name, with all the others at hand; raises to refuse."""
+"""Checks the named header, and raises to reject the request."""
 
 NOT_IMPLEMENTED_TEXT: Final = "A header you provided implies functionality that is not implemented"
 
@@ -40,7 +40,7 @@ _GRANT: Final = "x-amz-grant-"
 
 
 def refuse(headers: Headers, rules: Mapping[str, Rule]) -> None:
-    """Apply the rule of every header that is there, in the order of the table. Raises what the rule raises."""
+    """Apply the rule of each header that is present, in table order."""
     if rules.keys().isdisjoint(headers):
         return
     for name, rule in rules.items():
@@ -49,7 +49,7 @@ def refuse(headers: Headers, rules: Mapping[str, Rule]) -> None:
 
 
 def not_implemented(header: str, *, reason: str = "") -> NotImplementedByStore:
-    """Build the answer 501 that names a header (s3 rule 4.5.2)."""
+    """Return the 501 error for a header (s3 rule 4.5.2)."""
     if not reason:
         return NotImplementedByStore(NOT_IMPLEMENTED_TEXT, header=header)
     return NotImplementedByStore(NOT_IMPLEMENTED_TEXT, header=header, additional_message=reason)
@@ -100,12 +100,10 @@ def _canned(name: str, headers: Headers) -> None:
         raise AccessControlListNotSupported("The bucket does not allow ACLs")
 
 
-# --- the tables -------------------------------------------------------------------------------------------------
-
 ACCESS_HEADERS: Final[Mapping[str, Rule]] = {
     "x-amz-acl": _canned,
 }
-"""For everything that may carry an ACL."""
+"""The rules for requests that may carry an ACL."""
 
 WRITE_HEADERS: Final[Mapping[str, Rule]] = {
     f"{_LOCK}-event-hold": _never,
@@ -116,7 +114,7 @@ WRITE_HEADERS: Final[Mapping[str, Rule]] = {
     SNOWBALL_HEADER: _auto_extract,
     **ACCESS_HEADERS,
 }
-"""For everything that makes an object."""
+"""The rules for requests that create an object."""
 
 DELETE_HEADERS: Final[Mapping[str, Rule]] = {"x-minio-force-delete": _force_delete}
 """For deletions of objects. DeleteBucket ignores the header, because it succeeds only if nothing remains."""

@@ -51,7 +51,7 @@ def create_multipart_upload(output: CreateMultipartUploadOutput, request: S3Requ
 
 
 def upload_part(output: UploadPartOutput, request: S3Request) -> Reply:
-    """Answer UploadPart; a part's checksum has no type of its own (s3 rule 3.5.3)."""
+    """Encode the UploadPart response. A part's checksum has no type header (s3 rule 3.5.3)."""
     headers = [(b"ETag", f'"{output.etag}"'.encode()), *checksum_headers(output.checksum)[:1]]
     return Reply(200, headers + encryption_headers(output.encryption, request))
 
@@ -97,7 +97,7 @@ def list_parts(output: ListPartsOutput, request: S3Request) -> Reply:
 
 
 def _part(part: Part, upload: Upload) -> str:
-    """Return a part; its checksum only where the upload has an algorithm (s3 rules 3.5.3, 3.5.4)."""
+    """Render a part. Its checksum is included only if the upload has an algorithm (s3 rules 3.5.3, 3.5.4)."""
     checksum = part.checksum if upload.checksum_algorithm is not None else None
     return (
         f"<Part><PartNumber>{part.number}</PartNumber>"

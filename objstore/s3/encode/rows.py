@@ -28,7 +28,7 @@ _SECONDS: Final = [f"{second:02}.000Z" for second in range(60)]
 
 
 def names(keys: Sequence[bytes], *, encodes_url: bool) -> list[str]:
-    """Return the keys as they stand in the document."""
+    """Return the keys escaped for XML, or URL-encoded."""
     if encodes_url:
         return _url_names(keys)
     texts = [key.decode("utf-8", "replace") for key in keys]
@@ -112,10 +112,7 @@ def common_prefixes(prefixes: Iterable[bytes], *, encodes_url: bool) -> str:
 
 
 class _Dates(dict[int, str]):
-    """Text of every second that occurs on the page, put together from its day, its minute and its second.
-
-    A second that is yet to come is shown as the present one, as `Last-Modified` is.
-    """
+    """Caches the ISO date of each second on a page. As in `Last-Modified`, a future time is shown as the present."""
 
     def __init__(self, now: Instant) -> None:
         super().__init__()
@@ -134,7 +131,7 @@ class _Dates(dict[int, str]):
 
 
 class _Kinds(dict[tuple[str | None, str | None], str]):
-    """Elements of every pair of checksum algorithm and type on the page; empty for no algorithm."""
+    """Caches the XML for each pair of checksum algorithm and type on a page. It is empty without an algorithm."""
 
     def __missing__(self, pair: tuple[str | None, str | None]) -> str:
         algorithm, kind = pair
@@ -147,7 +144,7 @@ class _Kinds(dict[tuple[str | None, str | None], str]):
 
 
 class _Tails(dict[tuple[str, str], str]):
-    """Owner and storage class of every pair on the page; an empty class leaves its element out."""
+    """Caches the XML for each pair of storage class and owner on a page. An empty class omits its element."""
 
     def __init__(self, owners: DisplayNames | None) -> None:
         super().__init__()

@@ -29,16 +29,16 @@ _V4: Final = {
 _V2: Final = {"awsaccesskeyid": "AWSAccessKeyId", "signature": "Signature"}
 """Fields by lower-case name, as S3 spells them."""
 SIGNATURE_FIELDS: Final = frozenset({*_V4, *_V2, "x-amz-security-token"})
-"""Fields that say who signed, and nothing about the object."""
+"""The fields that authenticate the form and do not describe the object."""
 _BLAME: Final = Blame(InvalidArgument, "")
 _NO_KEY: Final = SigningKey(b"")
 
 
 def authenticate_form(fields: Mapping[str, str], trust: Trust) -> Authenticated | Anonymous:
-    """Verify who signed the policy of a form; `fields` have lower-case names.
+    """Verify the signature of a form's policy. `fields` has lower-case names. A form without a policy is anonymous.
 
-    A form without policy is anonymous. Raises `InvalidArgument` for an incomplete signature and for parts that cannot be read,
-    `AccessDenied` for a policy that nobody signed, `InvalidAccessKeyId` and `SignatureDoesNotMatch`.
+    Raises `InvalidArgument` for missing or malformed signature fields, `AccessDenied` for an unsigned policy,
+    `InvalidAccessKeyId` or `SignatureDoesNotMatch`.
     """
     if "policy" not in fields:
         return Anonymous(UNSIGNED)
@@ -50,7 +50,7 @@ def authenticate_form(fields: Mapping[str, str], trust: Trust) -> Authenticated 
 
 
 def _complete(fields: Mapping[str, str], names: Mapping[str, str]) -> list[str]:
-    """Return the values of a signature's fields, of which none may be missing."""
+    """Return the values of the signature fields, all of which are required."""
     for name, spelled in names.items():
         if name not in fields:
             raise _bad_field(

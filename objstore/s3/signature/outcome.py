@@ -27,7 +27,7 @@ __all__ = [
 
 
 class Mechanism(Enum):
-    """How a request proves who sent it (s3 rule 2.1.1)."""
+    """The authentication mechanism of a request (s3 rule 2.1.1)."""
 
     V4_HEADER = "AWS4-HMAC-SHA256 header"
     V4_PRESIGNED = "AWS4-HMAC-SHA256 query"
@@ -102,13 +102,13 @@ def parse_payload(value: bytes) -> Payload:
 
 
 class Anonymous(msgspec.Struct, frozen=True, gc=False):
-    """Nobody signed; the body may still announce its framing or digest."""
+    """An unsigned request. It may still announce the framing or digest of its body."""
 
     payload: Payload
 
 
 class Authenticated(msgspec.Struct, frozen=True, gc=False):
-    """A verified signature. What the holder of the key may do is decided elsewhere."""
+    """A request with a verified signature. It has not been authorized yet."""
 
     mechanism: Mechanism
     access_key: str
@@ -118,10 +118,10 @@ class Authenticated(msgspec.Struct, frozen=True, gc=False):
     scope: bytes
     """`date/region/s3/aws4_request`; empty for version 2, like the next two."""
     timestamp: bytes
-    """`yyyymmddThhmmssZ`, as it stands in the string that was signed."""
+    """`yyyymmddThhmmssZ`, as in the string to sign."""
     signing_key: SigningKey
     session_token: str | None = None
-    """As sent; whether it belongs to the key is for the issuer to say (s3 rule 2.2.16)."""
+    """As sent. The caller must check that it belongs to the access key (s3 rule 2.2.16)."""
 
     def __repr__(self) -> str:
         return (
@@ -130,7 +130,7 @@ class Authenticated(msgspec.Struct, frozen=True, gc=False):
 
 
 class RegionPolicy(msgspec.Struct, frozen=True):
-    """Lenient: any region of the scope is taken as signed. Strict: it must be ours (2.2.14)."""
+    """The regions accepted in a credential scope: only `region` if `strict`, otherwise any (2.2.14)."""
 
     region: str = "us-east-1"
     strict: bool = False

@@ -84,7 +84,7 @@ def authenticate_presigned(
 ) -> Authenticated:
     """Verify a request whose query carries a SigV4 signature.
 
-    `digest` is the hash of a body that was read already: only S3 has unsigned ones.
+    `digest` is the hash of a body that was already read, for services other than S3, which have no unsigned payloads.
     """
     parameters = _parameters(pairs)
     if parameters[b"x-amz-algorithm"] != ALGORITHM:
@@ -167,7 +167,7 @@ def _expires_s(text: bytes) -> int:
         raise AuthorizationQueryParametersError("X-Amz-Expires should be a number")
     if text.startswith(b"-") and text.strip(b"-0"):
         raise AuthorizationQueryParametersError("X-Amz-Expires must be non-negative")
-    # Converting a number of many digits costs quadratic time, so its length is judged first.
+    # Converting a number of many digits takes quadratic time, so its length is checked first.
     if len(text) > _EXPIRES_DIGITS_MAX or int(text) > PRESIGNED_EXPIRES_S_MAX:
         raise AuthorizationQueryParametersError(
             "X-Amz-Expires must be less than a week (in seconds); that is, the given X-Amz-Expires "
@@ -181,10 +181,10 @@ def _payload(
     headers: Mapping[bytes, bytes],
     signed_names: Container[bytes],
 ) -> tuple[bytes, Payload]:
-    """Return the line that was signed and how the body is to be read (s3 rule 2.3.5).
+    """Return the payload line of the canonical request, and how to read the body (s3 rule 2.3.5).
 
-    An unsigned header is not part of the signature, but it still says how the sender framed the
-    body, and the holder of an unsigned body may bind it to a digest.
+    An unsigned `x-amz-content-sha256` header is not part of the signature. It still describes the framing of an unsigned
+    body, or gives a digest to verify.
     """
     header = headers.get(b"x-amz-content-sha256")
     signed = parameters.get(b"x-amz-content-sha256")
@@ -198,16 +198,15 @@ def _payload(
 
 
 _CONDITIONS: Final = frozenset({b"if-match", b"if-none-match"})
-"""A condition that was passed over would let an upload overwrite what it must not."""
+"""Ignoring one of these conditions would let an upload overwrite an object that it should not."""
 
 
 def hoisted_headers(query: bytes) -> list[tuple[bytes, bytes]]:
     """Return the parameters of a signed query that stand for headers: `x-amz-*` and conditions (s3 rule 2.3.8).
 
-    Names come in lower case, values decoded, in order of arrival. Authentication parameters are
-    left out, and so are checksums, which a presigner computes over an empty body (2.3.9). Raises
-    `InvalidArgument` for a value that no header could carry: a line break would let the signer of
-    one URL write headers into the answers of other requests.
+    Names are in lower case and values are decoded, in order of arrival. Authentication parameters are omitted, and so are
+    checksums, which a presigner computes over an empty body (2.3.9). Raises `InvalidArgument` for control characters: a line
+    break would let the signer of one URL inject headers into the responses to other requests.
     """
     hoisted: list[tuple[bytes, bytes]] = []
     others = [

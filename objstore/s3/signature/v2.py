@@ -49,12 +49,12 @@ _HARMLESS_QUERY: Final = frozenset(
     b"continuation-token delimiter encoding-type fetch-owner key-marker list-type marker max-keys max-parts max-uploads "
     b"part-number-marker prefix start-after upload-id-marker version-id-marker x-id".split()
 )
-"""Arguments of listings, and what SDKs add for their logs: unsigned, and no operation is chosen by them."""
+"""Listing parameters and SDK labels. They may be unsigned, because they select no operation."""
 _AS_HEADERS: Final = (b"content-md5", b"content-type")
 _HOISTED_NAME: Final = re.compile(rb"x-amz-[a-z0-9\-._~]+")
 _EXPIRES: Final = re.compile(rb"[0-9]{1,15}")
 _NO_KEY: Final = SigningKey(b"")
-"""The scheme signs no chunks; no chunk fits this key."""
+"""SigV2 has no chunk signatures, so this key is a placeholder."""
 
 _Terms = list[tuple[bytes, bytes | None]]
 
@@ -140,7 +140,7 @@ def _terms(query: bytes) -> _Terms:
 
 
 def _parameters(terms: _Terms) -> dict[bytes, bytes]:
-    """Return the three parameters of the scheme, once each, after a look at all the others."""
+    """Return the three SigV2 parameters. Reject missing or repeated ones, and unsigned ones that are not harmless."""
     found: dict[bytes, bytes] = {}
     unsigned = []
     for name, value in terms:
@@ -193,7 +193,7 @@ def _headers_of(terms: _Terms) -> dict[bytes, bytes]:
 
 
 def _payload(headers: dict[bytes, bytes]) -> Payload:
-    """Say how the body is framed; the scheme itself does not cover the body."""
+    """Return how the body is framed. SigV2 does not sign the body."""
     line = headers.get(b"x-amz-content-sha256")
     payload = UNSIGNED if line is None else parse_payload(line)
     if payload.mode.is_signed_stream:

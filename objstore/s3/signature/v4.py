@@ -34,9 +34,9 @@ def authenticate_header(
     now: Instant,
     payload_line: bytes | None = None,
 ) -> Authenticated:
-    """Verify a request whose Authorization header says AWS4-HMAC-SHA256.
+    """Verify a request with an AWS4-HMAC-SHA256 Authorization header.
 
-    `payload_line` is the hash of a body that was read already: only S3 has it in a header.
+    `payload_line` is the hash of a body that was already read, for services other than S3, which do not send it in a header.
     """
     authorization = headers[b"authorization"]
     # Everything before the signature repeats in a client's requests for a day.
@@ -94,7 +94,7 @@ def _remember(prefix: bytes, claim: Claim, trust: Trust) -> None:
 
 
 def _check_date(headers: dict[bytes, bytes], credential_date: str, now: Instant) -> bytes:
-    """Return the timestamp as signed, once it is near enough (s3 rule 2.2.11)."""
+    """Check the clock skew and the credential date, and return the signed timestamp (s3 rule 2.2.11)."""
     text = headers.get(b"x-amz-date")
     signed_at = parse_http_date(headers.get(b"date", b"")) if text is None else parse_basic(text)
     signed_at = check_request_time(signed_at, now)
