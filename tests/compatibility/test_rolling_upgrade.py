@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import random
+import re
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -184,11 +185,10 @@ def check_views(cluster):
 
 def check_versions(cluster, node, code):
     """`cluster status` shows the version of each node, and warns while they differ."""
-    status = json.loads(cluster.cluster_command(node, "status", "--json", code=code).stdout)
-    shown = [one["version"] for one in sorted(status["nodes"], key=lambda one: one["address"])]
-    running = [__version__ if cluster.code[n] == CURRENT else "0.1.0" for n in cluster.nodes]
-    assert shown == running
+    running = [__version__ if one == CURRENT else "0.1.0" for one in cluster.code.values()]
     text = cluster.cluster_command(node, "status", code=code).stdout
+    shown = re.findall(r"(?m)^\w+ +127\.0\.0\.1:(\d+) .*? (\d+\.\d+\.\d+) ", text)
+    assert [version for _, version in sorted(shown)] == running, text
     assert ("nodes run different versions" in text) == (len(set(running)) > 1)
 
 
