@@ -13,7 +13,7 @@ __all__ = ["Checksum", "ChecksumAlgorithm", "ChecksumType"]
 
 
 class ChecksumAlgorithm(Enum):
-    """Name as it stands in header names (`x-amz-checksum-<value>`)."""
+    """The values are those in header names (`x-amz-checksum-<value>`)."""
 
     CRC32 = "crc32"
     CRC32C = "crc32c"
@@ -26,12 +26,12 @@ class ChecksumAlgorithm(Enum):
     XXHASH3 = "xxhash3"
     XXHASH128 = "xxhash128"
 
-    # Members are singletons. Enum's own hash is a function in Python, and every small write asks for it twenty times.
+    # Members are singletons. `Enum.__hash__` is written in Python, and each small write would call it 20 times.
     __hash__ = object.__hash__
 
 
 class ChecksumType(Enum):
-    """Over the bytes of the object, or over the digests of its parts."""
+    """Whether a checksum covers the object's bytes or the digests of its parts."""
 
     FULL_OBJECT = "FULL_OBJECT"
     COMPOSITE = "COMPOSITE"
@@ -40,7 +40,7 @@ class ChecksumType(Enum):
 
 
 class Checksum(msgspec.Struct, frozen=True, array_like=True):
-    """A digest with its meaning. `parts_count` is 0 for FULL_OBJECT."""
+    """A raw digest with its algorithm and type. `parts_count` is 0 for FULL_OBJECT."""
 
     algorithm: ChecksumAlgorithm
     type: ChecksumType

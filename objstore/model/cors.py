@@ -16,21 +16,21 @@ __all__ = ["CORS_CODEC", "CorsConfiguration", "CorsRule"]
 
 
 class CorsRule(msgspec.Struct, frozen=True, array_like=True):
-    """One rule, in the words of its owner. Origins and names of headers may have one `*`, for any text."""
+    """One CORS rule, as submitted. Origins and header names may contain one `*` wildcard."""
 
     origins: tuple[str, ...]
     methods: tuple[str, ...]
     headers: tuple[str, ...] = ()
-    """Those that a page may send."""
+    """The allowed request headers."""
     exposed: tuple[str, ...] = ()
-    """Headers of the answer that a page may read."""
+    """The response headers that scripts may read."""
     max_age_s: int | None = None
-    """How long a browser may remember the answer to its question."""
+    """How long a browser may cache a preflight response."""
     rule_id: str | None = None
 
 
 class CorsConfiguration(msgspec.Struct, frozen=True, array_like=True):
-    """All rules of a bucket; the first that fits counts."""
+    """The CORS rules of a bucket. The first match applies."""
 
     rules: tuple[CorsRule, ...]
 

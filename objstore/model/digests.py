@@ -39,16 +39,16 @@ __all__ = [
 Buffer: TypeAlias = bytes | bytearray | memoryview
 
 _HELD_BYTES: Final = 2047
-"""The largest piece that hashlib digests without giving the interpreter lock back."""
+"""The largest piece that hashlib digests without releasing the GIL."""
 _HELD_BYTES_MAX: Final = 8 * 1024
-"""Up to here digesting piece by piece costs less than winning the lock again from a busy writer's thread."""
+"""Up to this size, hashing in small pieces is cheaper than regaining the GIL from a busy writer thread."""
 
 EMPTY_SHA256: Final = hashlib.sha256(b"").digest()
-"""SHA-256 of nothing, which every signed request without a body carries (s3 rule 2.2.17)."""
+"""The SHA-256 of an empty body, which every signed request without a body carries (s3 rule 2.2.17)."""
 
 
 class AlgorithmTraits(msgspec.Struct, frozen=True):
-    """What S3 fixes for one algorithm (s3 rules 3.2, table)."""
+    """The properties that S3 defines for one algorithm (s3 rules 3.2, table)."""
 
     digest_bytes: int
     multipart_types: tuple[ChecksumType, ...]
@@ -85,7 +85,6 @@ _TRAITS: Final[Mapping[ChecksumAlgorithm, AlgorithmTraits]] = MappingProxyType(
 
 
 def traits_of(algorithm: ChecksumAlgorithm) -> AlgorithmTraits:
-    """Return digest length and multipart types of an algorithm."""
     return _TRAITS[algorithm]
 
 
@@ -156,11 +155,10 @@ _SHA: Final = frozenset({ChecksumAlgorithm.SHA1, _SHA256, ChecksumAlgorithm.SHA5
 
 
 class DigestSet:
-    """All digests that one body needs, each computed once, over the same buffers.
+    """Computes all digests that one body needs in one pass. Not thread-safe.
 
-    MD5 (the ETag) and SHA-256 (the signed payload) share their engine with a checksum of the same
-    algorithm. Digests may be read at any time and do not end the computation. Not for two threads
-    at once.
+    MD5 (the ETag) and SHA-256 (the signed payload) are shared with a checksum of the same algorithm. Reading a digest does
+    not end the computation.
     """
 
     __slots__ = ("_engines", "size_bytes")
@@ -182,7 +180,7 @@ class DigestSet:
         self.size_bytes = 0
 
     def update(self, data: Buffer) -> None:
-        """Take the next piece of the body; a memoryview must be contiguous bytes."""
+        """Hash the next piece of the body. A memoryview must be contiguous bytes."""
         size = len(data)
         self.size_bytes += size
         for engine in self._engines.values():
@@ -204,7 +202,7 @@ class DigestSet:
         return [partial(_feed, engines, pieces)]
 
     def digest(self, algorithm: ChecksumAlgorithm) -> bytes:
-        """Return the raw digest of what came so far, of an algorithm asked for at creation."""
+        """Return the raw digest of the data so far. The algorithm must have been passed to the constructor."""
         try:
             return self._engines[algorithm].digest()
         except KeyError:
@@ -226,7 +224,6 @@ def _feed(engines: Sequence[_Hash], pieces: Sequence[Buffer]) -> None:
 
 
 def digest_of(algorithm: ChecksumAlgorithm, data: Buffer) -> bytes:
-    """Return the raw big-endian digest of one buffer."""
     crc = _CRC.get(algorithm)
     if crc is not None:
         return crc(data, 0).to_bytes(_TRAITS[algorithm].digest_bytes, "big")
@@ -236,9 +233,9 @@ def digest_of(algorithm: ChecksumAlgorithm, data: Buffer) -> bytes:
 
 
 def combine_full(algorithm: ChecksumAlgorithm, parts: Iterable[tuple[bytes, int]]) -> bytes:
-    """Return the CRC of the whole from (CRC, size in bytes) of its parts in order (s3 rule 3.2.3).
+    """Combine the (CRC, size in bytes) pairs of consecutive parts into the CRC of the whole (s3 rule 3.2.3).
 
-    Only for algorithms whose traits say `combines`. No parts give the CRC of nothing.
+    Only for algorithms with the `combines` trait. Without parts, the result is the CRC of empty data.
     """
     check(algorithm in _COMBINE, "only CRCs combine")
     combine = _COMBINE[algorithm]
@@ -263,8 +260,7 @@ def encode_digest(digest: bytes) -> str:
 def decode_digest(algorithm: ChecksumAlgorithm, text: str | bytes) -> bytes | None:
     """Return the raw digest, or None unless the text is standard base64 of the right length.
 
-    The caller knows the place (header, trailer, XML, Content-MD5) and so the error (s3 rules 2.4.6,
-    3.1.1, 3.3.2).
+    The caller raises the error, which depends on where the digest appeared (s3 rules 2.4.6, 3.1.1, 3.3.2).
     """
     try:
         digest = binascii.a2b_base64(text, strict_mode=True)

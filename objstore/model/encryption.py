@@ -69,7 +69,6 @@ class DefaultEncryption(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def blocks_customer_keys(self) -> bool:
-        """Whether new objects must not use SSE-C."""
         return EncryptionMode.CUSTOMER.value in self.blocked
 
 

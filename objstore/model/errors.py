@@ -70,7 +70,7 @@ class ObjstoreError(Exception):
         return hash((type(self).__name__, self.message))
 
     def to_parts(self) -> tuple[str, str, dict[str, Detail]]:
-        """Return what a result table or a frame needs to rebuild this error elsewhere."""
+        """Return the class name, message and details, from which `error_from_parts` rebuilds a stored or transmitted error."""
         return type(self).__name__, self.message, self.detail
 
 
@@ -79,11 +79,11 @@ class InvalidRequest(ObjstoreError):
 
 
 class Denied(ObjstoreError):
-    """The caller is not allowed, or did not prove who it is."""
+    """The caller is not authorized, or not authenticated."""
 
 
 class NotFound(ObjstoreError):
-    """What the request names does not exist."""
+    """The named resource does not exist."""
 
 
 class Conflict(ObjstoreError):
@@ -91,7 +91,7 @@ class Conflict(ObjstoreError):
 
 
 class Unavailable(ObjstoreError):
-    """Try again later. For a write the outcome is unknown, never "no" (trap T7)."""
+    """A temporary failure. A write that raises this may still have taken effect."""
 
 
 class Corrupt(ObjstoreError):
@@ -99,11 +99,11 @@ class Corrupt(ObjstoreError):
 
 
 class Unsupported(ObjstoreError):
-    """S3 knows it, this store does not offer it."""
+    """An S3 feature that this store does not implement."""
 
 
 class InvariantError(ObjstoreError):
-    """Our own bug."""
+    """A bug in objstore."""
 
 
 def check(condition: object, message: str) -> None:
@@ -120,7 +120,7 @@ def error_from_parts(name: str, message: str, detail: dict[str, Detail]) -> Objs
     return kind(message, **detail)
 
 
-# --- what a request can be wrong about ------------------------------------------------------------------------
+# --- invalid requests
 
 
 class InvalidArgument(InvalidRequest):
@@ -136,15 +136,15 @@ class TooManyTags(InvalidRequest):
 
 
 class InsufficientPreflight(InvalidRequest):
-    """S3's code `BadRequest`, used for a CORS preflight that lacks what it asks about; raised with a text."""
+    """S3's code `BadRequest`, for a CORS preflight request that lacks a required header; raised with a text."""
 
 
 class InvalidPolicyDocument(InvalidRequest):
-    """The policy of a browser's form cannot be read; raised with a text."""
+    """The policy of a form upload is malformed; raised with a text."""
 
 
 class MalformedPostRequest(InvalidRequest):
-    """The body of a browser's upload is no form."""
+    """The body of a form upload is not valid `multipart/form-data`."""
 
 
 class MaxPostPreDataLengthExceeded(InvalidRequest):
@@ -156,7 +156,7 @@ class MalformedAcl(InvalidRequest):
 
 
 class MalformedPolicy(InvalidRequest):
-    """A policy does not fit its language (`detail`: the element); always raised with a text."""
+    """A policy violates the policy grammar (`detail`: the element); always raised with a text."""
 
 
 class InvalidUri(InvalidRequest):
@@ -188,7 +188,7 @@ class MalformedXml(InvalidRequest):
 
 
 class MissingRequestBody(InvalidRequest):
-    """A document is required and none came."""
+    """The request lacks its required body."""
 
 
 class MaxMessageLengthExceeded(InvalidRequest):
@@ -236,15 +236,15 @@ class InvalidEncryptionAlgorithm(InvalidRequest):
 
 
 class UnresolvableGrantByEmailAddress(InvalidRequest):
-    """A list of access names somebody by his address (`email_address`); accounts have none."""
+    """An ACL names a grantee by email address (`email_address`), which accounts here do not have."""
 
 
 class AccessControlListNotSupported(InvalidRequest):
-    """The bucket takes no ACLs."""
+    """ACLs are disabled on the bucket."""
 
 
 class InvalidBucketAclWithObjectOwnership(InvalidRequest):
-    """A list of access for others, and ownership that is enforced, contradict each other."""
+    """A bucket ACL that grants access to others conflicts with `BucketOwnerEnforced`."""
 
 
 class InvalidBucketOwnerAccountId(InvalidRequest):
@@ -316,7 +316,7 @@ class InvalidToken(InvalidRequest):
 
 
 class ExpiredToken(InvalidRequest):
-    """The temporary credentials are over."""
+    """The temporary credentials have expired."""
 
 
 class MethodNotAllowed(InvalidRequest):
@@ -324,18 +324,18 @@ class MethodNotAllowed(InvalidRequest):
 
 
 class UnexpectedContent(InvalidRequest):
-    """A body came where none belongs."""
+    """The request has a body that the operation does not accept."""
 
 
 class MissingSecurityHeader(InvalidRequest):
     """A required header is absent (`missing_header_name`)."""
 
 
-# --- who may ----------------------------------------------------------------------------------------------------
+# --- authentication and authorization
 
 
 class AccessDenied(Denied):
-    """Refused (`headers_not_signed`, `expires`, `server_time` where they explain it)."""
+    """The request is denied (optional `headers_not_signed`, `expires`, `server_time`)."""
 
 
 class CrossLocationLoggingProhibited(Denied):
@@ -359,14 +359,14 @@ class RequestTimeTooSkewed(Denied):
 
 
 class QuotaExceeded(Denied):
-    """The bucket would hold more than it may (`bytes_max` or `objects_max`)."""
+    """The write would exceed a quota (`bytes_max` or `objects_max`)."""
 
 
 class CorsForbidden(Denied):
-    """No CORS rule of the bucket allows what a preflight asks (`method`, `resource_type`); raised with S3's text."""
+    """No CORS rule allows the preflight request (`method`, `resource_type`); raised with S3's text."""
 
 
-# --- what is not there --------------------------------------------------------------------------------------------
+# --- not found
 
 
 class NoSuchBucket(NotFound):
@@ -430,7 +430,7 @@ class NoSuchReplicationConfiguration(NotFound):
 
 
 class NoSuchWebsiteConfiguration(NotFound):
-    """The bucket is no website (`bucket_name`)."""
+    """The bucket has no website configuration (`bucket_name`)."""
 
 
 class KmsKeyNotFound(NotFound):
@@ -438,14 +438,14 @@ class KmsKeyNotFound(NotFound):
 
 
 class NoSuchPath(NotFound):
-    """Nothing of the server's own pages lives there."""
+    """The path is not one of the server's own endpoints."""
 
 
-# --- what the state forbids -----------------------------------------------------------------------------------------
+# --- conflicts with the current state
 
 
 class BucketAlreadyExists(Conflict):
-    """Somebody else owns a bucket of that name (`bucket_name`)."""
+    """Another account owns a bucket of that name (`bucket_name`)."""
 
 
 class BucketAlreadyOwnedByYou(Conflict):
@@ -461,7 +461,7 @@ class PreconditionFailed(Conflict):
 
 
 class NotModified(Conflict):
-    """A conditional read found nothing new; an answer, not a fault."""
+    """A conditional read results in 304. This is not a failure."""
 
 
 class ConditionalRequestConflict(Conflict):
@@ -489,7 +489,7 @@ class InvalidObjectState(Conflict):
 
 
 class OperationAborted(Conflict):
-    """Another change of the same resource is under way."""
+    """Another change of the same resource is in progress."""
 
 
 class EncryptionDefaultChanged(Conflict):
@@ -504,11 +504,11 @@ class DeleteMarkerNotAllowed(Conflict):
     """The named version is a delete marker (`method`, `resource_type`)."""
 
 
-# --- later ------------------------------------------------------------------------------------------------------------
+# --- temporary failures
 
 
 class SlowDown(Unavailable):
-    """Queues are full; come back."""
+    """A queue is full; the client should retry."""
 
 
 class QuorumNotReached(Unavailable):
@@ -516,7 +516,7 @@ class QuorumNotReached(Unavailable):
 
 
 class NotLeader(Unavailable):
-    """The partition is led elsewhere (`leader`)."""
+    """Another replica leads the partition (`leader`)."""
 
 
 class LevelTooHigh(Unavailable):
@@ -528,7 +528,7 @@ class KmsUnavailable(Unavailable):
 
 
 class RingUnknown(Unavailable):
-    """Data was placed by a version of the ring that this process has not heard of yet."""
+    """The data was placed by a ring version that this process has not received yet."""
 
 
 class DriveUnavailable(Unavailable):
@@ -536,15 +536,15 @@ class DriveUnavailable(Unavailable):
 
 
 class StorageFull(Unavailable):
-    """No drive has room for new data; deletes still work."""
+    """No drive has free space for new data. Deletes still work."""
 
 
 class Draining(Unavailable):
-    """The server is going down and takes no new work."""
+    """The server is shutting down and accepts no new requests."""
 
 
 class HistoryForgotten(Unavailable):
-    """A watch asks for changes that are no longer kept (`revision`); read the items again."""
+    """A watch requested changes that have been compacted (`revision`). The caller must list the items again."""
 
 
 class ControlStoreUnfit(Unavailable):
@@ -552,18 +552,18 @@ class ControlStoreUnfit(Unavailable):
 
 
 class OtherCluster(ControlStoreUnfit):
-    """This node has data of one cluster (`own`), and what it was pointed to is another one (`found`)."""
+    """This node belongs to one cluster (`own`), but connected to another (`found`)."""
 
 
 class ClientDisconnected(Unavailable):
-    """The client went away; nobody reads the answer."""
+    """The client disconnected before the response."""
 
 
-# --- damage, gaps, bugs ---------------------------------------------------------------------------------------------------
+# --- corruption and unimplemented features
 
 
 class CorruptRecord(Corrupt):
-    """A row or a file header does not carry its own checksum."""
+    """A row or a file header does not match its checksum."""
 
 
 class CorruptShard(Corrupt):
@@ -583,4 +583,4 @@ class UnknownFormat(Corrupt):
 
 
 class NotImplementedByStore(Unsupported):
-    """An operation or header of S3 that is not built (`header` or `operation`)."""
+    """An S3 operation or header that is not implemented (`header` or `operation`)."""

@@ -149,7 +149,6 @@ class GatedField(NamedTuple):
 
 
 def feature_of(name: str) -> Feature | None:
-    """Return the feature that lists a format, or None."""
     return next((feature for feature in FEATURES if name in feature.formats), None)
 
 

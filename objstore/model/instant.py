@@ -22,9 +22,9 @@ class Clock(Protocol):
     """The time source of code that performs I/O. Tests supply their own."""
 
     def now(self) -> Instant:
-        """Return the wall time. May step backwards; never order data by it."""
+        """Return the wall-clock time. It can step backwards, so never order data by it."""
         ...
 
     def monotonic_s(self) -> float:
-        """Return seconds that only grow, for deadlines and durations."""
+        """Return monotonic seconds, for deadlines and durations."""
         ...

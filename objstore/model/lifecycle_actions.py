@@ -144,7 +144,6 @@ class KeyRules:
         return self.abort(upload.initiated)
 
     def abort(self, initiated: Instant) -> Due | None:
-        """Return the abort of a multipart upload that was initiated at a given time."""
         return _earliest(
             Due(self._when(initiated, days, None), Action.ABORT_UPLOAD, rule.rule_id)
             for rule in self._group.matching(0, ())

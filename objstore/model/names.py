@@ -36,7 +36,7 @@ __all__ = [
 
 BucketName = NewType("BucketName", str)
 BucketId = NewType("BucketId", bytes)
-"""16 bytes, fresh for every creation of a bucket: a re-created name is another bucket."""
+"""16 random bytes. A bucket that is recreated under the same name gets a new ID."""
 ObjectKey = NewType("ObjectKey", bytes)
 """1 to 1,024 bytes of valid UTF-8, never normalised (s3 rules 1.2.4 to 1.2.8)."""
 VersionId = NewType("VersionId", str)
@@ -45,13 +45,13 @@ VersionId = NewType("VersionId", str)
 Imported versions keep the IDs of other stores: UUIDs (MinIO), or 31 to 32 URL-safe characters (AWS, Ceph).
 """
 UploadId = NewType("UploadId", str)
-"""Hex of a `DataId`: sorts by initiation, as ListMultipartUploads wants (s3 rule 5.5.1)."""
+"""The hex form of a `DataId`. It sorts by initiation time, as ListMultipartUploads requires (s3 rule 5.5.1)."""
 DataId = NewType("DataId", bytes)
-"""16 bytes naming the bytes of one write; unique for ever, shared by nothing."""
+"""16 bytes that identify the data of one write. Never reused or shared between objects."""
 OpId = NewType("OpId", bytes)
-"""16 bytes naming one mutation, so that a retry finds the first result."""
+"""16 bytes that identify one mutation, so that a retry gets the first result."""
 CanonicalId = NewType("CanonicalId", str)
-"""64 hex digits naming an owner, as S3 shows it."""
+"""S3's canonical user ID: 64 hex digits."""
 AccountId = NewType("AccountId", str)
 """12 digits, as `x-amz-expected-bucket-owner` carries it."""
 NodeId = NewType("NodeId", str)
@@ -76,7 +76,7 @@ _STAMP_BYTES = 6
 
 
 def is_bucket_name(name: str) -> bool:
-    """Tell whether a bucket of this name may be created (s3 rules 1.3.1 and 1.3.2)."""
+    """Return whether a name is valid for a new bucket (s3 rules 1.3.1 and 1.3.2)."""
     return (
         _BUCKET_NAME.fullmatch(name) is not None
         and _IPV4.fullmatch(name) is None
@@ -87,12 +87,12 @@ def is_bucket_name(name: str) -> bool:
 
 
 def is_upload_id(text: str) -> bool:
-    """Tell whether a text can be the id of an upload, open or ended."""
+    """Check only the syntax; the upload need not exist."""
     return _UPLOAD_ID.fullmatch(text) is not None
 
 
 def is_version_id(text: str) -> bool:
-    """Tell whether a text can be the id of a version, there or gone."""
+    """Check only the syntax; the version need not exist."""
     return _VERSION_ID.fullmatch(text) is not None
 
 
@@ -102,5 +102,4 @@ def make_stamped_id(now: Instant, entropy: bytes) -> bytes:
 
 
 def stamp_of(stamped_id: bytes) -> Instant:
-    """Return the time that `make_stamped_id` put in."""
     return Instant(int.from_bytes(stamped_id[:_STAMP_BYTES], "big"))
