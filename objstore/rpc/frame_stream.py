@@ -12,14 +12,14 @@ __all__ = ["FrameStream"]
 
 _READ_BYTES: Final = 256 * 1024
 _CONGESTED_BYTES: Final = 64 * 1024
-"""As many bytes wait for the other side before callers wait, too: asyncio's own high-water mark."""
+"""Senders wait once this many bytes are buffered. It equals asyncio's default high-water mark."""
 
 
 class FrameStream:
-    """Frames on a pair of asyncio streams.
+    """Sends and receives frames on a pair of asyncio streams.
 
-    Frames that are sent in one turn of the event loop leave together: answers to a group commit come in groups, and so do
-    the requests that they set off.
+    Frames sent in one event loop iteration are written together. The responses to a group commit come in bursts, and so do
+    the requests that follow them.
     """
 
     def __init__(
@@ -43,7 +43,7 @@ class FrameStream:
 
     @property
     def is_congested(self) -> bool:
-        """Tell whether the other side is behind with reading: wait for `room` before sending more."""
+        """Whether the peer is reading too slowly. If so, await `room` before sending more."""
         return self.unsent_bytes > _CONGESTED_BYTES
 
     async def receive(self) -> list[Frame]:
@@ -54,7 +54,7 @@ class FrameStream:
         return []
 
     def send(self, frame: Frame) -> None:
-        """Put a frame on its way; dropped where the stream is closed. Raises `CorruptRecord` for one that is too large."""
+        """Queue a frame, or drop it if the stream is closed. Raises `CorruptRecord` if it is too large."""
         if self._writer.is_closing():
             return
         data = encode_frame(frame, self._frame_bytes_max)
@@ -68,17 +68,17 @@ class FrameStream:
             self._writer.write(sending[0] if len(sending) == 1 else b"".join(sending))
 
     async def room(self) -> None:
-        """Wait until the other side takes what was sent before; return at once where it does."""
-        with suppress(ConnectionError):  # whoever reads the stream finds out and tells
+        """Wait until the send buffer has drained."""
+        with suppress(ConnectionError):  # the stream's reader detects and reports it
             await self._writer.drain()
 
     def close(self) -> None:
-        """End the stream after what was sent."""
+        """Flush the queued frames and close the stream."""
         self._flush()
         self._writer.close()
 
     async def end(self) -> None:
-        """End the stream after what was sent, and wait until it is closed."""
+        """Like `close`, but wait until the stream is closed."""
         self.close()
         with suppress(OSError):
             await self._writer.wait_closed()

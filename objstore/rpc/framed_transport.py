@@ -62,10 +62,10 @@ _READ_AHEAD_BYTES: Final = MIB
 
 @dataclass(frozen=True, slots=True)
 class TransportLimits:
-    """What bounds one connection."""
+    """The limits of one connection."""
 
     requests_max: int = 4_096
-    """Callers that may wait on this side, and requests of the other side that are under way at the same time."""
+    """The limit on waiting local calls, and separately on the peer's requests in flight."""
     unsent_bytes_max: int = 64 * MIB
     """The size of the send buffer beyond which `submit` raises `SlowDown`."""
     handshake_s: float = 10.0
@@ -95,7 +95,7 @@ class FramedConnection:
         early: Sequence[Frame] = (),
     ) -> None:
         self.peer = peer
-        """The name that the other side gave itself."""
+        """The name from the peer's handshake."""
         self.closed = asyncio.Event()
         """Set when the stream has ended."""
         self._stream = stream
@@ -198,7 +198,7 @@ class FramedConnection:
     # --- the stream
 
     def close(self) -> None:
-        """End the stream after what is already on its way out."""
+        """Flush the queued frames and close the stream."""
         self._stream.close()
 
     async def run(self) -> None:
@@ -309,7 +309,7 @@ def _failure(request: Request, error: Exception) -> Failure:
 async def shake_hands(
     stream: FrameStream, local: Hello, handle: Handler, limits: TransportLimits
 ) -> FramedConnection:
-    """Exchange hellos; raise `UnknownFormat` or `Unavailable` when these two must not talk."""
+    """Exchange handshakes. Raises `UnknownFormat` for another protocol version, or `Unavailable` for another cluster."""
     stream.send(local)
     try:
         async with asyncio.timeout(limits.handshake_s):

@@ -15,17 +15,17 @@ Streams: TypeAlias = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 HANDSHAKE_S: Final = 10.0
 TLS_SHUTDOWN_S: Final = 0.5
-"""What a machine that is gone may take to say good-bye."""
+"""How long a TLS shutdown waits for a peer that may be dead."""
 
 _unwanted: Final[set[asyncio.Task[Streams]]] = set()
-"""What nobody waits for any more; each ends with its handshake, which is bounded."""
+"""Connection attempts whose caller was cancelled. Each runs until its handshake ends or times out."""
 
 
 async def connect(host: str, port: int) -> socket.socket:
     """Try the addresses of a host in their order; raise `OSError`."""
     loop = asyncio.get_running_loop()
     last = OSError(f"{host} has no address")
-    try:  # an address needs no thread that asks for names
+    try:  # a numeric address needs no resolver thread
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
     except socket.gaierror:
         found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
@@ -47,10 +47,10 @@ async def connect(host: str, port: int) -> socket.socket:
 
 
 async def open_streams(connected: socket.socket, tls: ssl.SSLContext | None, name: str) -> Streams:
-    """Return the streams of a socket, which is closed with them; raise `OSError` where the other side is another one.
+    """Return streams that own a connected socket. Raises `OSError` if the TLS handshake or the peer's verification fails.
 
-    Who is cancelled meanwhile leaves the handshake to its end. uvloop closes the socket under one that is given up, and when the
-    answer comes all the same it says so at length ("the handler is closed"), for each connection to a machine that is late.
+    Cancellation lets the handshake finish in the background. Otherwise uvloop would close the socket, and log a long "the
+    handler is closed" error for every slow peer whose response still arrives.
     """
     opening = asyncio.get_running_loop().create_task(_open(connected, tls, name))
     try:
@@ -76,10 +76,10 @@ async def _open(connected: socket.socket, tls: ssl.SSLContext | None, name: str)
 
 @contextmanager
 def handed_over(connected: socket.socket) -> Iterator[None]:
-    """Give a socket to the event loop, which makes a transport of it within the block, and closes it from then on.
+    """Transfer ownership of a socket to the event loop, which wraps it in a transport inside the block.
 
-    Where a connection is reset while uvloop opens it, the descriptor is closed, and the Python object keeps its number. Whenever
-    that is collected it closes whatever has the number by then: another connection, or a database.
+    If a connection is reset while uvloop opens it, uvloop closes the descriptor but the Python object keeps its number.
+    Garbage collection would later close whatever has reused that number, such as another connection or a database.
     """
     is_closed_here = isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop)
     try:
