@@ -39,33 +39,33 @@ from objstore.storage import ShardId
 __all__ = ["SLICE", "CheckRequest", "ClusterCheck", "SeenSlice"]
 
 _REFERENCES: Final = 8
-"""In a slice: few, so that people see it go on."""
+"""Extents per slice. A small number keeps the progress display moving."""
 
 
 BucketNames = Callable[[], Awaitable[Mapping[BucketId, str]]]
 
 
 class CheckRequest(msgspec.Struct, frozen=True):
-    """Where to look."""
+    """The position of the next slice to check."""
 
     partition: PartitionId = PartitionId(0)
     after: bytes = b""
-    """What the last answer ended with; empty at the beginning of a partition."""
+    """`after` of the previous response; empty at the start of a partition."""
 
 
 class SeenSlice(msgspec.Struct, kw_only=True):
-    """What was found."""
+    """The findings of one slice."""
 
     partitions: int
-    """How many there are."""
+    """The total number of partitions."""
     after: bytes = b""
-    """Where to go on; empty at the end of the partition."""
+    """The position of the next slice; empty at the end of the partition."""
     drives: dict[str, DriveFindings] = msgspec.field(default_factory=dict)
-    """By their places, as people know them."""
+    """By node address and directory."""
     unreadable: list[str] = msgspec.field(default_factory=list)
-    """Objects of which too little is left."""
+    """Objects with too few intact shards to be read."""
     agreement: str = ""
-    """What the replicas are to each other; only at the beginning of a partition."""
+    """The result of comparing the replicas. Set only in the first slice of a partition."""
     finding: str = ""
     superseded: list[str] = msgspec.field(default_factory=list)
     """Unreadable versions that the operator has dealt with."""
@@ -78,7 +78,7 @@ _REPLICA: Final = Method[PartitionId, dict[DriveId, ReplicaReading]]("cluster.ch
 
 
 class ClusterCheck:
-    """A node's part."""
+    """The RPC handlers of `cluster check` on one node."""
 
     def __init__(  # noqa: PLR0913, PLR0917 - the components of a node
         self,
@@ -104,7 +104,7 @@ class ClusterCheck:
         router.register(_REPLICA, self._read_replicas)
 
     async def look(self, look: CheckRequest) -> SeenSlice:
-        """Look at a slice. Raises what the catalogue raises."""
+        """Check one slice. Catalog errors propagate."""
         ring = self._partitions.ring
         seen = SeenSlice(partitions=0 if ring is None else ring.partitions_count)
         if not look.after:
@@ -146,7 +146,7 @@ class ClusterCheck:
         return check
 
     async def _state(self, shard: ShardId, slot: DriveId | None) -> ObjstoreError | None:
-        """Return what is wrong with a shard."""
+        """Verify a shard, and return its error or None."""
         if slot is None:
             return ShardMissing()
         if slot not in self._drives:
@@ -158,7 +158,7 @@ class ClusterCheck:
         return None
 
     def _places(self) -> Mapping[DriveId, str]:
-        """Return what people call drives, by the names of their slots and their own."""
+        """Return the node address and directory of each drive, by slot and by drive ID."""
         address = next(view.address for view in self._peers.views() if view.state == "self")
         sites = [
             *((site.slot, site.drive_id, site.directory) for site in self._drives.others()),
@@ -166,17 +166,17 @@ class ClusterCheck:
         ]
         return {name: place for slot, drive, place in sites for name in (slot, drive)}
 
-    # --- replicas of the catalogue
+    # --- catalog replicas
 
     async def _compare(self, partition: PartitionId) -> tuple[str, str]:
-        """Return what the replicas of a partition are to each other, and who or why."""
+        """Compare the replicas of a partition. Return the `Agreement` value and an explanation."""
         ring = self._partitions.ring
         if ring is None:
             return "", ""
         local = await self._read_replicas(partition)
         remote, _ = await _REPLICA.broadcast(
             self._peers.others, partition
-        )  # Others count as missing.
+        )  # Replicas on nodes that do not respond count as missing.
         readings = {
             drive: {partition: reading}
             for told in (local, *remote.values())
@@ -224,7 +224,7 @@ def _is_superseded(reference: Reference, settled: Iterable[Finding]) -> bool:
 
 
 def _name(reference: Reference, buckets: Mapping[BucketId, str]) -> str:
-    """Return what a person calls it."""
+    """Return the printable name of the object or upload that an extent belongs to."""
     bucket = "" if reference.bucket_id is None else buckets.get(reference.bucket_id, "?")
     if reference.upload_id:
         return f"{bucket}: part of upload {reference.upload_id}"

@@ -28,7 +28,7 @@ __all__ = ["missing_objects", "repair_copy"]
 
 
 def repair_copy(directories: Sequence[Path]) -> list[str]:
-    """Put back what is needed, and return the objects of which too little is there; blocks, and reads none of their bytes."""
+    """Move referenced shards back from the trash, and return the objects with too few shards. Blocks, but reads no data."""
     layout = read_layout(directories)
     if layout is None:
         return []

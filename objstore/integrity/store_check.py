@@ -61,14 +61,14 @@ class CheckedDirectory(DriveFindings, kw_only=True):
 
 @dataclass(slots=True)
 class StoreCheck:
-    """The outcome."""
+    """The result of `check_store`."""
 
     directories: list[CheckedDirectory]
     partitions: Counter[Agreement] = field(default_factory=Counter)
     findings: list[str] = field(default_factory=list)
-    """Replicas that are not the same."""
+    """A description of each partition whose replicas are not identical."""
     unreadable: list[str] = field(default_factory=list)
-    """Objects of which too little is left."""
+    """Objects with too few intact shards to be read."""
     superseded: list[str] = field(default_factory=list)
     """Unreadable versions that the operator has dealt with. They are no problem."""
     key_problems: list[str] = field(default_factory=list)
@@ -80,7 +80,7 @@ class StoreCheck:
 
     @property
     def is_whole(self) -> bool:
-        """Tell whether nothing is wrong; replicas that are behind are not wrong."""
+        """Whether the check found no problem. A lagging replica is not a problem."""
         faults = (Agreement.JOINING, Agreement.DIFFERENT, Agreement.MISSING, Agreement.DAMAGED)
         problems = self.unreadable or self.unwritten or self.key_problems or self.database_problems
         return not (problems or any(self.partitions[kind] for kind in faults)) and not any(
@@ -88,7 +88,7 @@ class StoreCheck:
         )
 
     def lines(self) -> Iterator[str]:
-        """Yield the outcome as text."""
+        """Yield the lines of the report."""
         for checked in self.directories:
             text = checked.problem or (
                 f"{counted(checked.shards, 'shard')} verified, {len(checked.missing)} missing, {len(checked.damaged)} damaged"
@@ -123,7 +123,7 @@ class StoreCheck:
 
 
 def check_store(directories: Sequence[Path]) -> StoreCheck:
-    """Check all directories of a store; blocks. Raises `StartupError` where nothing can be said."""
+    """Check all directories of a store. Blocks. Raises `StartupError` if no control store can be read."""
     directories = list(dict.fromkeys(directories))
     layout = read_layout(directories)
     if layout is None:
@@ -190,7 +190,8 @@ def _check_objects(
         try:
             losses += walk.losses(layout, is_readable)
         except (ObjstoreError, OSError, *READ_ERRORS) as error:
-            files[walk.drive].problem = str(error)  # a server may give up its catalog at any moment
+            # A running server can replace its catalog file at any time.
+            files[walk.drive].problem = str(error)
     return losses
 
 
@@ -215,7 +216,7 @@ def _record(layout: StoreLayout, directory: Path) -> DriveRecord:
 def _not_named(
     layout: StoreLayout, directories: Sequence[Path], found: AbstractSet[DriveId]
 ) -> Iterator[CheckedDirectory]:
-    """Yield directories of the store that nobody asked for: without them copies seem to be missing."""
+    """Yield the store's directories that were not listed, which explains why their copies appear to be missing."""
     named = {directory.absolute() for directory in directories}
     members = {member.drive for member in layout.data.current.members}
     for record in layout.records.values():
@@ -229,7 +230,7 @@ def _not_named(
 def _homes(
     ring: Ring | None, readings: Mapping[DriveId, Mapping[PartitionId, ReplicaReading]]
 ) -> dict[PartitionId, frozenset[DriveId]]:
-    """Return where each partition should be; without a ring the catalogue has no copies."""
+    """Return the drives that should hold each partition. Without a ring, the catalog is unreplicated."""
     if ring is None:
         return {p: frozenset([drive]) for drive, replicas in readings.items() for p in replicas}
     numbers = map(PartitionId, range(ring.partitions_count))

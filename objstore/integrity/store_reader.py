@@ -57,16 +57,16 @@ _BATCH: Final = 1_000
 
 @dataclass(frozen=True, slots=True)
 class StoreLayout:
-    """What the control store says."""
+    """The rings, drives and buckets of a store, read from its control store."""
 
     metadata: Ring | None
-    """None where one directory has the whole catalogue."""
+    """None for an unreplicated catalog."""
     data: DataRings
     records: Mapping[DriveId, DriveRecord]
     buckets: Mapping[BucketId, str]
-    """Names by id."""
+    """Bucket names by ID."""
     run: int
-    """The last start."""
+    """The run number of the store's last start."""
     control_file: Path
     """The copy that this was read from."""
     cluster: str = ""
@@ -81,9 +81,9 @@ class StoreLayout:
 
 
 def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
-    """Return what the newest copy of the control store says; None where there is none that can be read.
+    """Read the layout from the newest readable copy of the control store. Return None if there is none.
 
-    Raises `StartupError` where it belongs to somebody else.
+    Raises `StartupError` if this user lacks permission to read a directory.
     """
     newest: tuple[int, int] = (-1, 0)
     found: StoreLayout | None = None

@@ -66,9 +66,9 @@ class _Sources(NamedTuple):
 def create_backup(
     directories: Sequence[Path], to: Path, *, keep: int = 0, progress: Progress = lambda *_: None
 ) -> Backup:
-    """Save a store into a new folder below `to`; blocks. Of the backups there the newest `keep` stay, 0 = all.
+    """Back up a store into a new folder below `to`, and keep the newest `keep` backups there (0 keeps all).
 
-    Raises `StartupError`.
+    Blocks. Raises `StartupError`.
     """
     directories = list(dict.fromkeys(directories))
     layout = _standalone_layout(directories, to)
@@ -235,7 +235,7 @@ def _save_shards(
     saver: ShardSaver,
     progress: Progress,
 ) -> Losses:
-    """Save what the copied databases name; return the objects of which too little is there."""
+    """Save the shards that the copied databases refer to. Return the objects that have too few intact shards."""
     walks = catalog_walks(
         {drive.drive_id: target for drive, target in targets.items()}, databases.applied
     )

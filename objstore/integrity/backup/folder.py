@@ -26,10 +26,10 @@ from objstore.storage.publish import sync_directory
 __all__ = ["KEY_LOST", "UNKNOWN_LOSS", "Backup", "Progress", "backup_errors", "write_backup"]
 
 Progress = Callable[[int, int, int], None]
-"""Called with shards saved, shards in all, bytes copied."""
+"""Called with the shards saved, the total number of shards, and the bytes copied."""
 _UNFINISHED: Final = ".part"
 _LEFTOVERS: Final = f"????-??-??T??-??-??Z{_UNFINISHED}"
-"""Matches unfinished backups only: the folder may hold files of others."""
+"""Matches only unfinished backups, because the folder may contain unrelated files."""
 KEY_LOST: Final = (
     f"no directory has an intact {STORE_KEY_FILE}, so the access keys in this backup cannot be used, and --keep removes "
     "nothing: copy that file from an earlier backup into the store's directories"
@@ -88,7 +88,7 @@ def backup_errors(to: Path) -> Iterator[None]:
 
 @contextmanager
 def _locked(to: Path) -> Iterator[None]:
-    """Keep other backups out of the folder; what one left that was cut off is removed."""
+    """Lock the folder against concurrent backups, and delete the remains of interrupted ones."""
     descriptor = os.open(to, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -106,7 +106,7 @@ def _locked(to: Path) -> Iterator[None]:
 
 
 def _free_name(to: Path, made_s: int) -> Path:
-    """Return the folder of a backup that was made at a time, or in the next second of which there is none."""
+    """Return an unused folder name for the backup time, advancing by a second while the name is taken."""
     while (folder := to / f"{datetime.fromtimestamp(made_s, UTC):%Y-%m-%dT%H-%M-%SZ}").exists():
         made_s += 1
     return folder

@@ -43,7 +43,7 @@ class SavedDrive(msgspec.Struct, frozen=True):
 
     folder: str
     path: str
-    """Where it was."""
+    """Its original path."""
     drive_id: DriveId
     created: Instant
     slot: DriveId
@@ -51,17 +51,17 @@ class SavedDrive(msgspec.Struct, frozen=True):
 
 
 class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
-    """What a backup holds."""
+    """The contents of a backup."""
 
     format_version: int = FORMAT_VERSION
     store: str
     made: Instant
     run: int
-    """The last start of the store before it."""
+    """The store's run number, which counts its starts, at the time of the backup."""
     drives: tuple[SavedDrive, ...]
     shards: int
     unreadable: tuple[str, ...] = ()
-    """Objects that the store could not read itself."""
+    """Objects that were already unreadable in the store."""
     superseded: tuple[str, ...] = ()
     """Unreadable versions that had already been overwritten or deleted (`objstore.metadata.sqlite.superseded`)."""
     problems: tuple[str, ...] | None = None
@@ -75,19 +75,19 @@ class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
         return self.problems == () and not self.unreadable
 
     def identity(self, drive: SavedDrive, store: str) -> DriveIdentity:
-        """Return what a directory is when it belongs to a store again."""
+        """Return the drive identity of a restored directory."""
         return DriveIdentity(store, drive.drive_id, drive.created)
 
 
 def write_manifest(folder: Path, manifest: BackupManifest) -> None:
-    """Make a folder a backup, durably. Raises `OSError`."""
+    """Write the manifest durably, which completes the backup. Raises `OSError`."""
     data = msgspec.json.format(msgspec.json.encode(manifest), indent=2) + b"\n"
     with writing(folder / MANIFEST_NAME):
         create_file(folder / MANIFEST_NAME, data)
 
 
 def read_manifest(folder: Path) -> BackupManifest:
-    """Return what a backup holds; raises `StartupError` where there is none."""
+    """Raises `StartupError` if the manifest is missing, damaged or from a newer version."""
     try:
         data = (folder / MANIFEST_NAME).read_bytes()
     except OSError as error:

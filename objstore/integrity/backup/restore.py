@@ -42,12 +42,12 @@ __all__ = ["Restored", "restore_backup"]
 
 
 class Restored(NamedTuple):
-    """What was made of a backup."""
+    """The result of a restore."""
 
     manifest: BackupManifest
     shards: int
     damaged: list[str]
-    """Files of the backup that are not what was saved."""
+    """Files of the backup that failed verification."""
     unreadable: list[str]
     """Objects whose data the backup lacks, apart from those that its manifest lists."""
     warnings: list[str]
@@ -64,7 +64,7 @@ def restore_backup(
     as_new: bool = False,
     progress: Callable[[int, int], None] = lambda *_: None,
 ) -> Restored:
-    """Fill empty directories from a backup; blocks. `as_new` gives the store another id. Raises `StartupError`."""
+    """Restore a backup into empty directories. `as_new` gives the store a new ID. Blocks. Raises `StartupError`."""
     manifest = read_manifest(folder)
     _require_catalog(folder, manifest)
     places = _places(folder, manifest, directories)
@@ -231,7 +231,7 @@ def _fill(source: Path, directory: Path, damaged: list[str]) -> Iterator[None]:
 
 
 def _found(manifest: BackupManifest, places: Mapping[SavedDrive, Path], store: str) -> None:
-    """Make the directories drives of one store that was stopped in order."""
+    """Write the drive identities and clean-shutdown marks that make the directories a store."""
     paths = tuple(str(directory.absolute()) for directory in places.values())
     for drive, directory in places.items():
         replace_identity(directory, manifest.identity(drive, store))

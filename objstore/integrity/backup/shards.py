@@ -29,15 +29,15 @@ from objstore.storage.open_shards import verify_file
 __all__ = ["ShardSaver", "copy_shard", "is_full", "link", "link_shard"]
 
 _HOPELESS: Final = (errno.ENOENT, errno.EROFS, *NO_SPACE)
-"""What keeps a link from being made, and would keep a copy as well."""
+"""Link errors that would also make a copy fail."""
 
 
 @dataclass(slots=True)
 class ShardSaver:
-    """Saves the shards of extents, each below the drive that it belongs to."""
+    """Saves the shards of extents, each in the backup directory of its drive."""
 
     sources: Mapping[DriveId, Path]
-    """The directories of the store by their names in the rings."""
+    """The store's directories, by ring slot."""
     targets: Mapping[DriveId, Path]
     earlier: Sequence[Mapping[DriveId, Path]]
     """The same directories in the earlier backups, newest first."""
@@ -102,7 +102,7 @@ def link_shard(source: Path, target: Path, shard_id: ShardId) -> bool:
 
 
 def link(source: Path, target: Path) -> bool:
-    """Give a file a second name; tell whether it could be done. Raises `OSError` for what a copy would not mend."""
+    """Create a hard link. Return False if the caller should copy instead. Raises `OSError` if a copy would fail too."""
     try:
         os.link(source, target)
     except OSError as error:
@@ -113,9 +113,9 @@ def link(source: Path, target: Path) -> bool:
 
 
 def copy_shard(source: Path, target: Path, shard_id: ShardId) -> int:
-    """Copy and verify a shard; nothing is left of one that is damaged.
+    """Copy and verify a shard. A failed copy is deleted.
 
-    Raises `Corrupt` for a source that cannot be read, `OSError` for one that is not there and for a target that takes nothing.
+    Raises `Corrupt` for a damaged or unreadable source, and `OSError` for a missing source or an unwritable target.
     """
     try:
         content = source.read_bytes()
@@ -133,7 +133,7 @@ def copy_shard(source: Path, target: Path, shard_id: ShardId) -> int:
 
 
 def is_full(error: Exception) -> bool:
-    """Tell whether something went wrong because a disk is full, or a quota reached."""
+    """Return whether an error is due to a full disk or an exceeded disk quota."""
     return isinstance(error, apsw.FullError) or (
         isinstance(error, OSError) and error.errno in NO_SPACE
     )

@@ -61,18 +61,18 @@ class Replica(NamedTuple):
 
     voters: frozenset[str]
     relies_on: int
-    """The last entry of the log that it takes for committed."""
+    """The last log entry that it considers committed."""
     has: int
-    """The last entry that it has."""
+    """Its last log entry."""
     relies_on_epoch: int = 0
     has_epoch: int = 0
 
 
 def copy_databases(drives: Mapping[DriveId, tuple[Path, Path]]) -> list[str]:
-    """Copy catalog and control store of each drive from its directory into another one; blocks.
+    """Copy each drive's catalog and control store from the first directory of its pair to the second. Blocks.
 
-    A file that cannot be opened is left out if other drives have replicas; returns a warning for each such file.
-    Raises `apsw.Error`, `OSError`, and `StartupError` where a copy fails or the snapshots never agree.
+    A file that cannot be opened is skipped if other drives have replicas. Returns a warning for each such file. Raises
+    `apsw.Error`, `OSError` or `StartupError` if a copy fails or the snapshots never become consistent.
     """
     skipped: list[str] = []
     with ExitStack() as stack:
@@ -116,7 +116,7 @@ def copy_databases(drives: Mapping[DriveId, tuple[Path, Path]]) -> list[str]:
 def _hold_together(
     catalogs: Mapping[DriveId, apsw.Connection], controls: Sequence[apsw.Connection]
 ) -> None:
-    """Leave a read transaction open on each database, all of one moment."""
+    """Open a read transaction on each database, such that the snapshots are mutually consistent."""
     for _ in range(_TRIES):
         revisions = [control.execute(_REVISION).get for control in controls]
         for catalog in catalogs.values():
@@ -139,7 +139,7 @@ def _hold_together(
 
 
 def _replicas(source: apsw.Connection) -> dict[int, Replica]:
-    """Return the replicas of a file by partition; a catalogue in one directory has none."""
+    """Return the replicas in a file by partition. An unreplicated catalog has none."""
     if not source.execute("SELECT 1 FROM sqlite_schema WHERE name='replicas'").fetchall():
         return {}
     rows: Any = source.execute(_REPLICAS).fetchall()
@@ -156,7 +156,7 @@ def _replicas(source: apsw.Connection) -> dict[int, Replica]:
 
 
 def is_one_moment(found: Mapping[DriveId, Mapping[int, Replica]]) -> bool:
-    """Tell whether each partition can elect a leader from these snapshots, and only one that has all committed entries.
+    """Return whether each partition can elect a leader from these snapshots, and only one that has all committed entries.
 
     A drive without a snapshot, such as a failed disk, does not vote in the restored store.
     """
@@ -183,7 +183,7 @@ def _copy(source: apsw.Connection, path: Path) -> None:
             with target.backup("main", source, "main") as backup:
                 while not backup.done:
                     backup.step(_PAGES)
-            # One file, without a log that could be left behind.
+            # Produce a single file, without a WAL that could get separated from it.
             target.pragma("journal_mode", "DELETE")
         except apsw.FullError:
             raise

@@ -36,11 +36,11 @@ class Survey(NamedTuple):
     """The cause for each node that did not respond, by node ID."""
 
     def homes(self, partition: PartitionId) -> Sequence[DriveId]:
-        """Return the drives that should hold a partition."""
+        """Return the drives to which the ring assigns a partition."""
         return list(self.files) if self.ring is None else self.ring.homes(partition)
 
     def holders(self, partition: PartitionId) -> list[DriveId]:
-        """Return the drives whose file has a partition. During a rebalance they can differ from its homes."""
+        """Return the drives whose file has a partition. During a rebalance they can differ from `homes`."""
         return [drive for drive, file in self.files.items() if partition in file.partitions]
 
     def applied(self, drive: DriveId, partition: PartitionId) -> int:
