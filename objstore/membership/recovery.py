@@ -122,7 +122,7 @@ PLAN_REBUILD: Final = Method[list[str], Recovered | None]("recovery.plan_etcd", 
 
 
 async def fetch_saved(node: Client, *, is_own: bool) -> tuple[bytes, bool]:
-    """Return what a node knows, or etcd, as the bytes of a file, and whether it is what that node knows."""
+    """Download a node's mirror or a snapshot of etcd. Return the encoded export, and whether it is the mirror."""
     data, request = bytearray(), RecoveryRequest(is_own=is_own)
     while True:
         piece = await EXPORT.call(node, request)
@@ -180,14 +180,14 @@ def _listed(names: Sequence[str]) -> str:
 
 
 class LocalEtcd(Protocol):
-    """What is on the disk of an etcd that a node looks after; all of it blocks."""
+    """The on-disk data of an etcd member that this node manages. All methods block."""
 
     def can_serve(self) -> bool:
-        """Tell whether it has data, and the others find it."""
+        """Return whether the member has data and is at the address that the other members expect."""
         ...
 
     def set_aside(self) -> None:
-        """Begin with nothing; what is there stays for somebody to look at."""
+        """Move the member's data aside for inspection, so that it starts empty."""
         ...
 
     def bootstrap_alone(self, recoveries: int) -> None:
@@ -196,11 +196,11 @@ class LocalEtcd(Protocol):
 
 
 class Seat(NamedTuple):
-    """A node among those that run etcd."""
+    """This node's address and its etcd membership."""
 
     address: str
     etcd: LocalEtcd | None
-    """None where it runs none."""
+    """None if this node runs no etcd member."""
     members_count: Callable[[], Awaitable[int]]
     """Returns the number of etcd members, including offline ones."""
 
@@ -225,7 +225,7 @@ class Recovery:
         clock: Clock,
         seat: Seat,
     ) -> None:
-        """Make it; `source` is what the control store follows."""
+        """`source` is the etcd that the mirror follows."""
         self._home = home
         self._source = source
         self._peers = peers
@@ -385,13 +385,13 @@ class Recovery:
         return decode_saved((await fetch_saved(peer, is_own=True))[0])
 
     async def _found(self, recoveries: int) -> None:
-        """Begin an etcd on this node, and return when it serves."""
+        """Start a new etcd cluster on this node, and wait until it serves requests."""
         if self._local_etcd is not None:
             local_etcd = self._local_etcd
             await self._home.begin_anew(lambda: local_etcd.bootstrap_alone(recoveries))
         self._source.forget_servers()
         async with asyncio.timeout(_FOUNDING_S):
-            while not await self._serves():  # noqa: ASYNC110 - nobody tells
+            while not await self._serves():  # noqa: ASYNC110 - etcd can only be polled
                 await asyncio.sleep(_LOOK_S)
 
     async def _serves(self) -> bool:
@@ -402,7 +402,7 @@ class Recovery:
         return True
 
     async def _fill(self, cluster: str, content: Mapping[str, bytes]) -> None:
-        """Write everything, and the name at the end."""
+        """Write all items to the new etcd, the cluster ID last."""
         source = RetryingControlStore(self._source)
         keys = list(content)
         for start in range(0, len(keys), _AT_ONCE):
@@ -418,5 +418,4 @@ class Recovery:
             )
 
 
-def _nothing() -> None:
-    """Prepare nothing."""
+def _nothing() -> None: ...
