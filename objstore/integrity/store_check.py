@@ -88,7 +88,6 @@ class StoreCheck:
         )
 
     def lines(self) -> Iterator[str]:
-        """Yield the lines of the report."""
         for checked in self.directories:
             text = checked.problem or (
                 f"{counted(checked.shards, 'shard')} verified, {len(checked.missing)} missing, {len(checked.damaged)} damaged"

@@ -104,7 +104,6 @@ def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
 
 
 def why_no_layout(directory: Path) -> str:
-    """Explain why `read_layout` found nothing in a directory."""
     if not os.path.exists(directory):  # noqa: PTH110 - does not raise on a failed disk
         return "there is no such directory"
     if not directory.is_dir():

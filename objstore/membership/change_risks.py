@@ -69,7 +69,6 @@ def change_warnings(before: Ring, after: Ring, offline: dict[NodeId, str]) -> It
 
 
 def idle_nodes(records: Sequence[NodeRecord]) -> Iterator[Problem]:
-    """Report the storage nodes that get no data."""
     for record in records:
         if STORAGE in record.roles and record.out in _IDLE:
             text = f"this node {_IDLE[record.out].format(record.address)}"

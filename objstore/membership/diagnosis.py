@@ -128,7 +128,6 @@ class Diagnosis:
         return found
 
     async def differing_settings(self) -> list[Problem]:
-        """Compare the settings of all nodes that respond."""
         return list(_differences(await self._conditions()))
 
     async def _conditions(self) -> dict[str, NodeCondition]:

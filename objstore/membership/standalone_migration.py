@@ -61,7 +61,6 @@ class StandaloneStore:
 
     @property
     def store_id(self) -> str:
-        """The store ID, which becomes the cluster ID."""
         return self.sites.cluster_id
 
     @property

@@ -140,7 +140,6 @@ class KeyRules:
         return _earliest(self._marker_removals(marker.last_modified))
 
     def upload(self, upload: Upload) -> Due | None:
-        """Return the abort of an incomplete multipart upload."""
         return self.abort(upload.initiated)
 
     def abort(self, initiated: Instant) -> Due | None:

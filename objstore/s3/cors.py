@@ -141,5 +141,4 @@ def shared_headers(configuration: bytes, method: str, headers: Headers) -> Heade
 
 @lru_cache(maxsize=256)
 def configuration_of(record: bytes) -> CorsConfiguration:
-    """Decode a bucket's stored CORS configuration."""
     return CORS_CODEC.decode(record)

@@ -112,7 +112,6 @@ def customer_key(headers: Headers) -> CustomerKey | None:
 
 
 def source_customer_key(headers: Headers) -> CustomerKey | None:
-    """Read the SSE-C key for the source of a copy."""
     return _customer_key(headers, _SOURCE)
 
 

@@ -123,8 +123,6 @@ def check_user_metadata(pairs: Iterable[tuple[str, str]]) -> None:
         raise MetadataTooLarge(size=size, max_size_allowed=USER_METADATA_BYTES_MAX)
 
 
-# --- RFC 2047 ---------------------------------------------------------------------------------------------------
-
 _ENCODED_WORD: Final = re.compile(r"=\?([A-Za-z0-9_-]+)\?([BbQq])\?([!->@-~]*)\?=", re.ASCII)
 _BETWEEN_WORDS: Final = re.compile(r"(\?=)[ \t]+(?==\?[A-Za-z0-9_-]+\?[BbQq]\?)", re.ASCII)
 _Q_ESCAPE: Final = re.compile(rb"=([0-9A-Fa-f]{2})")

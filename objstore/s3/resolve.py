@@ -351,7 +351,6 @@ def _not_allowed(method: str, resource_type: str, allowed: Iterable[str]) -> Met
 
 
 def _no_row(request: S3Request, level: _Level, flag: str) -> ObjstoreError:
-    """Return the error for a request that matches no row."""
     method = request.method
     if not flag and (method, level) == ("POST", _BUCKET):
         return PreconditionFailed(condition=_POST_CONDITION)

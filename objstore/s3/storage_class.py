@@ -43,5 +43,4 @@ def storage_class_of(headers: Headers) -> str:
 
 
 def shown_class(kept: str) -> str:
-    """Return the storage class that responses show for a stored one."""
     return _READ_AT_ONCE if kept in ARCHIVES else kept

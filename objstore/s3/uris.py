@@ -31,6 +31,5 @@ def is_address(text: str) -> bool:
 
 
 def with_query(address: str, query: str) -> str:
-    """Append query parameters to a URL."""
     rest, mark, fragment = address.partition("#")
     return f"{rest}{'&' if '?' in rest else '?'}{query}{mark}{fragment}"

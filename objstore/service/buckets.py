@@ -172,9 +172,11 @@ class BucketService:
         )
 
     async def head_bucket(self, _: Call, request: BucketInput) -> HeadBucketOutput:
+        """Confirm that the bucket exists (s3 rule 1.3.10)."""
         return HeadBucketOutput(request.bucket)
 
     async def get_bucket_location(self, call: Call, _: BucketInput) -> GetBucketLocationOutput:
+        """Return the bucket's region (s3 rule 1.7.13)."""
         return GetBucketLocationOutput(call.bucket.region)
 
     async def delete_bucket(self, call: Call, _: BucketInput) -> EmptyOutput:

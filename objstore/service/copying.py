@@ -184,7 +184,6 @@ class CopySources:
         return OpenedSource(bucket, version, None if is_null else version.version_id, key)
 
     async def stream(self, opened: OpenedSource, start: int, length: int) -> StoredSource:
-        """Open a range of the source as a body."""
         data = await self._reader.at_once(opened.version, start, length, opened.key)
         if data is not None:
             return StoredSource(one_piece(data), length, self._hash_pool)

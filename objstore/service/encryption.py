@@ -99,7 +99,6 @@ class DataKeys:
     async def create(
         self, bucket: BucketRecord, request: EncryptionRequest | None, writer: Identity
     ) -> DataKey | None:
-        """Return the key of a new object or upload."""
         has_default = bucket.configurations and bucket.has_configuration(ENCRYPTION.subresource)
         if not (request or has_default or self._keys.settings.auto_encryption):
             return None

@@ -54,7 +54,6 @@ class RunningDigests:
             self._start()
 
     async def end(self) -> DigestSet:
-        """Hash the queued pieces and return the digests."""
         await self._settle()
         if self._waiting_bytes >= _THREAD_BYTES_MIN:
             self._start()

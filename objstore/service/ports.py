@@ -55,7 +55,6 @@ class BodyDigests(msgspec.Struct, frozen=True, gc=False):
     values: Mapping[ChecksumAlgorithm, bytes]
 
     def full_object(self, algorithm: ChecksumAlgorithm) -> Checksum:
-        """Return a digest of the whole body as a checksum record."""
         return Checksum(algorithm, ChecksumType.FULL_OBJECT, self.values[algorithm])
 
 

@@ -14,7 +14,6 @@ __all__ = ["dated", "key_text", "shown_id", "visible", "written_id"]
 
 
 def key_text(key: ObjectKey) -> str:
-    """Return a key as error documents show it."""
     return key.decode("utf-8")
 
 

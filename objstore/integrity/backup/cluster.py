@@ -64,9 +64,7 @@ class ClusterSource(Protocol):
         """Keep connections to the nodes for the length of the block."""
         ...
 
-    async def control(self) -> ControlExport:
-        """Export the control store."""
-        ...
+    async def control(self) -> ControlExport: ...
 
     def snapshot(self, partition: PartitionId) -> AsyncIterator[Sequence[Slice] | None]:
         """Yield None at the start of each attempt, then its slices. The last attempt is a complete snapshot."""

@@ -75,7 +75,6 @@ class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
         return self.problems == () and not self.unreadable
 
     def identity(self, drive: SavedDrive, store: str) -> DriveIdentity:
-        """Return the drive identity of a restored directory."""
         return DriveIdentity(store, drive.drive_id, drive.created)
 
 

@@ -36,7 +36,7 @@ class Survey(NamedTuple):
     """The cause for each node that did not respond, by node ID."""
 
     def homes(self, partition: PartitionId) -> Sequence[DriveId]:
-        """Return the drives to which the ring assigns a partition."""
+        """Return the drives that should hold a partition."""
         return list(self.files) if self.ring is None else self.ring.homes(partition)
 
     def holders(self, partition: PartitionId) -> list[DriveId]:

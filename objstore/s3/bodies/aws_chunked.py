@@ -104,7 +104,6 @@ class AwsChunkedDecoder:
         trailer_algorithm: ChecksumAlgorithm | None,
         size_bytes: int | None = None,
     ) -> AwsChunkedDecoder:
-        """Return the decoder for a request whose payload mode is chunked."""
         mode = proof.payload.mode
         check(mode.is_chunked, "the payload of this request is not chunked")
         chain = None

@@ -195,7 +195,6 @@ class FormDecoder:
 
 
 def _judge_fields(size: int) -> None:
-    """Enforce S3's limit on the size of the fields before the file."""
     if size > FORM_FIELDS_BYTES_MAX:
         raise MaxPostPreDataLengthExceeded(max_post_pre_data_length_bytes=FORM_FIELDS_BYTES_MAX)
 

@@ -78,14 +78,14 @@ def _force_delete(name: str, headers: Headers) -> None:
         )
 
 
-# --- encryption (s3 rule 4.17.6) --------------------------------------------------------------------------------
+# --- encryption (s3 rule 4.17.6)
 
 
 def _fixed_elsewhere(name: str, _headers: Headers) -> None:
     raise BadRequestError(f"{name} header is not supported for this operation.")
 
 
-# --- access control lists (s3 rules 4.18.1 to 4.18.3) -----------------------------------------------------------
+# --- access control lists (s3 rules 4.18.1 to 4.18.3)
 
 _NOT_KEPT: Final = "log-delivery-write"
 

@@ -34,7 +34,6 @@ _log = structlog.get_logger("objstore.lock")
 
 
 def _lock_events(metrics: Metrics) -> Counter[str]:
-    """Declare the counter of denials and governance bypasses."""
     return metrics.counter(
         "objstore_object_lock_events",
         "Deletions and retention changes that object lock denied, or that bypassed governance mode.",
