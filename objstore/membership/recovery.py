@@ -191,7 +191,7 @@ class LocalEtcd(Protocol):
         ...
 
     def bootstrap_alone(self, recoveries: int) -> None:
-        """Let it be the only member of a new cluster of etcd, which others join."""
+        """Make this the only member of a new etcd cluster, which the other nodes then join."""
         ...
 
 
