@@ -209,14 +209,14 @@ def test_moved_data_can_always_be_read(run_anew):
 
 BROKEN = {
     "the old copies go before the new places are known": (
-        mover, mover.Rebalancer, "_rehome", "extent = await self._data.rehome(old)",
+        mover, mover.Rebalancer, "_migrate", "extent = await self._data.rehome(old)",
         "extent = await self._data.rehome(old); await self._data.leave(old, extent)",
     ),
     "what could not move is forgotten": (
         store, store.DataStore, "rehome", "misplaced=tuple(misplaced)", "misplaced=()",
     ),
     "a move that has to wait is taken for done": (
-        mover, mover.Rebalancer, "_rehome", "return not extent.misplaced", "return True",
+        mover, mover.Rebalancer, "_migrate", "return not extent.misplaced", "return True",
     ),
     "copies that stay are left behind, too": (
         rehoming, rehoming, "left_behind", "old != new", "True",
