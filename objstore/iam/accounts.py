@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final
 
-from objstore.iam.call import Answer, Handler, IamCall
+from objstore.iam.call import Answer, Handler, IamCall, page_of
 from objstore.iam.directory import Directory, LoadedEntity
 from objstore.iam.errors import (
     DeleteConflict,
@@ -18,7 +18,6 @@ from objstore.iam.errors import (
     NoSuchEntity,
     ValidationError,
 )
-from objstore.iam.paging import page_of
 from objstore.iam.records import AccessKey, Account, Kind, account_id_of, account_named
 from objstore.iam.users import KEYS_MAX, named_key, new_key
 from objstore.model.names import CanonicalId

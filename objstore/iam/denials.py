@@ -14,9 +14,8 @@ from urllib.parse import quote
 from msgspec import Struct
 from msgspec.structs import replace
 
-from objstore.iam.call import Answer, IamCall
+from objstore.iam.call import Answer, IamCall, page_of
 from objstore.iam.directory import Directory, compiled_policy
-from objstore.iam.paging import page_of
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.names import CanonicalId
 from objstore.model.objects import BucketRecord

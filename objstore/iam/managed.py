@@ -7,12 +7,11 @@ from typing import Final
 
 from objstore.iam.attachments import size_of
 from objstore.iam.builtin_policies import READY_MADE
-from objstore.iam.call import Answer, IamCall, encoded, tag_elements
+from objstore.iam.call import Answer, IamCall, encoded, page_of, tag_elements
 from objstore.iam.directory import Directory, PolicyUses
 from objstore.iam.documents import identity_policy_text
 from objstore.iam.errors import DeleteConflict, EntityAlreadyExists, LimitExceeded, NoSuchEntity
 from objstore.iam.lookup import find_policy
-from objstore.iam.paging import page_of
 from objstore.iam.records import Entity, Kind, ManagedPolicy, PolicyVersion
 from objstore.iam.users import new_id
 from objstore.model.instant import Instant

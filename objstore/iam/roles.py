@@ -6,12 +6,11 @@ from typing import Final
 
 import msgspec
 
-from objstore.iam.call import Answer, IamCall, entity_element
+from objstore.iam.call import Answer, IamCall, entities_of, entity_element
 from objstore.iam.directory import Directory
 from objstore.iam.documents import as_iam_error
 from objstore.iam.errors import DeleteConflict, ValidationError
 from objstore.iam.lookup import find_role
-from objstore.iam.paging import entities_of
 from objstore.iam.principals import PrincipalIds
 from objstore.iam.records import Entity, Kind
 from objstore.iam.users import new_entity

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeAlias
 
-from objstore.iam.call import Answer, Handler, IamCall, tag_elements
+from objstore.iam.call import Answer, Handler, IamCall, page_of, tag_elements
 from objstore.iam.directory import Directory, LoadedEntity
 from objstore.iam.errors import LimitExceeded
-from objstore.iam.paging import page_of
 from objstore.iam.parameters import TAGS_MAX
 from objstore.iam.records import Kind
 

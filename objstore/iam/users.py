@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
-from objstore.iam.call import Answer, IamCall, attachable, entity_element
+from objstore.iam.call import Answer, IamCall, attachable, entities_of, entity_element, page_of
 from objstore.iam.directory import Directory, LoadedEntity
 from objstore.iam.errors import (
     DeleteConflict,
@@ -21,7 +21,6 @@ from objstore.iam.errors import (
     ValidationError,
 )
 from objstore.iam.lookup import find_user, load_entity
-from objstore.iam.paging import entities_of, page_of
 from objstore.iam.records import AccessKey, Account, Entity, Kind
 from objstore.model.instant import Instant
 from objstore.s3.dates import iso_date

@@ -15,7 +15,7 @@ from objstore.cluster.control.store import Change
 from objstore.iam.accounts import AccountActions
 from objstore.iam.actions import actions_of_iam, actions_of_sts
 from objstore.iam.attachments import size_of
-from objstore.iam.call import IamCall
+from objstore.iam.call import IamCall, page_of
 from objstore.iam.directory import Directory
 from objstore.iam.errors import (
     ConcurrentModification,
@@ -28,7 +28,6 @@ from objstore.iam.errors import (
 )
 from objstore.iam.issuer_keys import IssuerKeys
 from objstore.iam.managed import PolicyActions
-from objstore.iam.paging import page_of
 from objstore.iam.parameters import Parameters
 from objstore.iam.permission import require
 from objstore.iam.providers import ProviderActions
