@@ -21,7 +21,7 @@ DURING_THE_START = (
     "cffi",
     "urllib.request",
     "uvloop",
-    "objstore.cluster.control.remote_store",
+    "objstore.cluster.control.proxy_store",
     "objstore.cluster.etcd.initial_members",
     "objstore.config.control_address",
     "objstore.integrity.copy_check",
