@@ -49,3 +49,25 @@ def test_no_module_is_named_after_nothing(files) -> None:
         for path in named
         if EMPTY_NAMES & {part.removesuffix(".py") for part in path.split("/")}
     ]
+
+
+STORAGE_LAYERS = tuple(
+    f"objstore/{name}/"
+    for name in ("cluster", "consensus", "drives", "metadata", "policy", "sqlite", "storage")
+)
+NONSTANDARD = re.compile(
+    r"\b(whoever|somebody|nobody|anybody|everybody|catalogues?|anew|under way|takes? note|patience"
+    r"|look-ups?|keeper|tell whether|he|his|him)\b",
+    re.IGNORECASE,
+)
+
+
+def test_storage_layers_use_standard_terms(root, files) -> None:
+    """Name the actor, and write catalog, again, in flight, record, timeout, lookup and coordinator."""
+    assert not [
+        f"{path}:{number}: {line.strip()}"
+        for path in files
+        if path.startswith(STORAGE_LAYERS) and path.endswith((".py", ".md"))
+        for number, line in enumerate((root / path).read_text(encoding="utf-8").splitlines(), 1)
+        if NONSTANDARD.search(line)
+    ]

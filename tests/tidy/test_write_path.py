@@ -39,7 +39,6 @@ SERVER_USES = {
     # Key rotation wraps the same data key again, under the same master key.
     ("objstore/jobs/rewrap.py", "RewrapKey"),
     # These use the base class only to annotate their own server commands.
-    ("objstore/jobs/lifecycle.py", "Command"),
     ("objstore/jobs/rebalance.py", "Command"),
     ("objstore/service/spread_deletion.py", "Command"),
 }
