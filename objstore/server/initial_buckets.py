@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
+from time import monotonic
+from typing import Final, TypeVar
 
 import structlog
+from msgspec.structs import replace
 
 from objstore.iam.principals import PrincipalIds
 from objstore.jobs.job import Job, JobState, Scope
-from objstore.model.errors import ObjstoreError
+from objstore.model.errors import ObjstoreError, OperationAborted, StorageFull, Unavailable
 from objstore.model.names import BucketName, is_bucket_name
 from objstore.model.startup import StartupError
 from objstore.s3.inputs import CreateBucketInput, PutBucketPolicyInput
@@ -23,6 +27,11 @@ from objstore.storage.layout import foreign_directories
 
 __all__ = ["BucketDirectories", "create_configured_buckets"]
 
+T = TypeVar("T")
+
+RETRY_S: Final = 0.5
+RETRY_TIMEOUT_S: Final = 60.0
+
 _log = structlog.get_logger("objstore.node")
 
 
@@ -31,28 +40,50 @@ async def create_configured_buckets(path: RequestPath) -> None:
     for entry in path.parts.settings.s3.buckets:
         name, _, level = entry.partition(":")
         try:
-            await _create(path, name, public_policy(name, level or "none"))
+            if await _retrying(partial(path.gateway.registry.find, name)) is not None:
+                continue
+            await _retrying(partial(_create, path, name))
+            if policy := public_policy(name, level or "none"):
+                await _retrying(partial(_set_policy, path, name, policy))
         except ObjstoreError as error:
             raise StartupError(f"cannot create bucket {name}: {error}") from error
 
 
-async def _create(path: RequestPath, name: str, policy: bytes = b"") -> None:
-    parts, gateway = path.parts, path.gateway
-    if await gateway.registry.find(name) is not None:
+async def _retrying(step: Callable[[], Awaitable[T]]) -> T:
+    """Repeat a step while a new cluster settles. A node that exits instead can cost the others their quorum."""
+    deadline_s = monotonic() + RETRY_TIMEOUT_S
+    while True:
+        try:
+            return await step()
+        except (Unavailable, OperationAborted) as error:
+            if isinstance(error, StorageFull) or monotonic() >= deadline_s:
+                raise
+        await asyncio.sleep(RETRY_S)
+
+
+def _root_call(path: RequestPath) -> Call:
+    root = path.gateway.identities.identity_of(path.parts.root_keys.access_key)
+    return Call(identity=root, now=path.parts.clock.now())
+
+
+async def _create(path: RequestPath, name: str) -> None:
+    if await path.gateway.registry.find(name) is not None:
         return
-    root, now = gateway.identities.identity_of(parts.root_keys.access_key), parts.clock.now()
     try:
-        await gateway.services.buckets.create_bucket(
-            Call(identity=root, now=now), CreateBucketInput(BucketName(name))
-        )
+        request = CreateBucketInput(BucketName(name))
+        await path.gateway.services.buckets.create_bucket(_root_call(path), request)
     except ObjstoreError:
-        if await gateway.registry.find(name) is None:
+        if await path.gateway.registry.find(name) is None:  # Otherwise another node has created it.
             raise
-        return  # Another node has created it in the meantime.
-    if policy and (bucket := await gateway.registry.find(name)) is not None:
+
+
+async def _set_policy(path: RequestPath, name: str, policy: bytes) -> None:
+    gateway, call = path.gateway, _root_call(path)
+    bucket = await gateway.registry.find(name)
+    if bucket is not None and bucket.owner == call.identity.canonical_id:
         access = BucketAccessService(gateway.registry, PrincipalIds(gateway.directory))
         await access.put_bucket_policy(
-            Call(identity=root, now=now, bucket=bucket),
+            replace(call, bucket=bucket),
             PutBucketPolicyInput(BucketName(name), policy, confirms_removal=True),
         )
 

@@ -11,7 +11,10 @@ import anyio
 
 from objstore.api.minio import app
 from objstore.cli.server import open_translated, translate
+from objstore.model.errors import QuorumNotReached
 from objstore.observability.health import Readiness
+from objstore.service.bucket_access import BucketAccessService
+from objstore.service.buckets import BucketService
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.http.conftest import Clock, Web
 from tests.kit.clients.minio_admin import Admin, allow, cheap_key, deny, policy
@@ -178,3 +181,25 @@ def test_limited_users_list_the_buckets_that_they_can_access(tmp_path, monkeypat
 
     anyio.run(main)
     run(under_serve)
+
+
+def test_default_buckets_are_created_after_a_temporary_loss_of_quorum(tmp_path, monkeypatch):
+    def fail_once(service, name):
+        method, errors = getattr(service, name), [QuorumNotReached("no leader")]
+
+        async def failing(*arguments):
+            if errors:
+                raise errors.pop()
+            return await method(*arguments)
+
+        monkeypatch.setattr(service, name, failing)
+
+    fail_once(BucketService, "create_bucket")
+    fail_once(BucketAccessService, "put_bucket_policy")
+    monkeypatch.setattr("objstore.server.initial_buckets.RETRY_S", 0.0)
+
+    async def main():
+        async with server(tmp_path, MINIO_DEFAULT_BUCKETS="open:download") as web:
+            assert (await anonymous(web, "GET", "/open")).status == 200
+
+    anyio.run(main)
