@@ -6,7 +6,6 @@ damaged file therefore stays in service, and the scrub repairs or seals the row.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
@@ -14,6 +13,7 @@ from time import monotonic
 from typing import Final
 
 from objstore.consensus import ReplicaId
+from objstore.machine import ThreadPool
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.partition_rows import read_slices, verify
@@ -26,7 +26,9 @@ from objstore.rpc.router import Router, is_unknown_method
 __all__ = ["INTACT_REPLICAS", "CopySources"]
 
 RESULT_S: Final = 15.0
-"""How long a result is reused, and how long a scan continues after the last request for it."""
+"""How long a scan continues, and how long a success is kept, after the last request for it."""
+RESCAN_FACTOR: Final = 10
+"""A failure is kept this many times as long as its scan took, so lasting damage does not keep the drive busy."""
 
 INTACT_REPLICAS: Final = Method[PartitionId, list[ReplicaId]]("replicas.intact", 3.0)
 """Returns the node's replicas of a partition that passed verification. The first call starts the scans; callers poll."""
@@ -35,18 +37,20 @@ INTACT_REPLICAS: Final = Method[PartitionId, list[ReplicaId]]("replicas.intact",
 class _Scan:
     """The verification of one replica, in a thread."""
 
-    def __init__(self, path: Path, partition: PartitionId) -> None:
+    def __init__(self, thread: ThreadPool, path: Path, partition: PartitionId) -> None:
         self.expires_at = monotonic() + RESULT_S
-        self.result = asyncio.get_running_loop().run_in_executor(None, self._run, path, partition)
+        self._result = thread.submit(self._run, path, partition)
 
     def poll(self) -> bool:
         """Return whether the replica is known to be intact."""
-        if self.result.done():
-            return self.result.result()
-        self.expires_at = monotonic() + RESULT_S
-        return False
+        is_done = self._result.done()
+        is_intact = is_done and self._result.result()
+        if is_intact or not is_done:  # The caller may still wait for other partitions.
+            self.expires_at = max(self.expires_at, monotonic() + RESULT_S)
+        return is_intact
 
     def _run(self, path: Path, partition: PartitionId) -> bool:
+        started_s = monotonic()
         try:
             with closing(open_catalog_reader(path)) as connection:
                 connection.execute("BEGIN")
@@ -55,6 +59,7 @@ class _Scan:
                     if monotonic() > self.expires_at:
                         return False
         except (*READ_ERRORS, OSError):
+            self.expires_at = monotonic() + max(RESULT_S, RESCAN_FACTOR * (monotonic() - started_s))
             return False
         return True
 
@@ -65,6 +70,7 @@ class CopySources:
     def __init__(self, host: NodeHost, peers: Sequence[RemoteNode]) -> None:
         self._host = host
         self._peers = peers
+        self._thread = ThreadPool(1, thread_name_prefix="verify replica")
         self._scans: dict[tuple[ReplicaId, PartitionId], _Scan] = {}
 
     def register(self, router: Router) -> None:
@@ -81,17 +87,18 @@ class CopySources:
             return True
         # A node of an older release cannot verify its replica, and is trusted.
         is_mixed = any(map(is_unknown_method, remote.errors.values()))
-        return is_mixed or bool(set(await self._intact(partition)) - {damaged})
+        return is_mixed or bool(await self._intact(partition, damaged))
 
-    async def _intact(self, partition: PartitionId) -> list[ReplicaId]:
+    async def _intact(self, partition: PartitionId, skipped: str = "") -> list[ReplicaId]:
         now = monotonic()
         self._scans = {key: scan for key, scan in self._scans.items() if now < scan.expires_at}
         intact = []
         for store in self._host.stores:
-            if store.is_usable and partition in self._host.voted_by(store.replica):
+            is_candidate = store.is_usable and store.replica != skipped
+            if is_candidate and partition in self._host.voted_by(store.replica):
                 key = store.replica, partition
                 if key not in self._scans:
-                    self._scans[key] = _Scan(store.path, partition)
+                    self._scans[key] = _Scan(self._thread, store.path, partition)
                 if self._scans[key].poll():
                     intact.append(store.replica)
         return intact
