@@ -55,7 +55,7 @@ def test_both_languages_say_the_same():
 
 def codes_of_the_server() -> set[str]:
     """Return the codes of all errors that a page can be answered: of S3, of IAM, and of the console itself."""
-    places = (CONSOLE, CONSOLE.parent / "service" / "iam")
+    places = (CONSOLE, CONSOLE.parent / "admin", CONSOLE.parent / "iam")
     sources = [path.read_text(encoding="utf-8") for place in places for path in place.rglob("*.py")]
     own = {code for source in sources for code in REFUSAL.findall(source)}
     assert {"TooManyShares", "EntityAlreadyExists"} <= own

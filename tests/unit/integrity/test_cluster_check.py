@@ -60,7 +60,7 @@ def seen(pages, **drives):
         SimpleNamespace(catalog=SimpleNamespace(readable=readable), map=SimpleNamespace(ring=None)),
         Drives(drives),
         SimpleNamespace(catch_up=catch_up, homes=lambda _block, _version: slots),
-        SimpleNamespace(sites=[]),
+        SimpleNamespace(listed=[]),
         SimpleNamespace(others=[], views=lambda: [SimpleNamespace(state="self", address="here")]),
         names,
         SimpleNamespace(list=no_items),

@@ -159,7 +159,7 @@ def play(tmp_path):
     def play_story(story):
         async def main():
             path = tmp_path / "catalog.sqlite"
-            async with CatalogStore(path, on_fatal=print, is_shared=True) as store:
+            async with CatalogStore(path, on_fatal=print) as store:
                 await story(World(SqlCatalog([store]), path))
 
         asyncio.run(main())

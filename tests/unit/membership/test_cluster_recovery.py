@@ -60,7 +60,7 @@ async def prepare(group):
         seat = Seat(node.name, None, lambda: asyncio.sleep(0, 3))
         home = SimpleNamespace(control=node.control)
         Recovery(home, group.etcd, peers, clock, seat).register(node.router)
-        sites = SimpleNamespace(clock=clock, sites=[])
+        sites = SimpleNamespace(clock=clock, listed=[])
         LocalReplicas(node.node, node.control, sites).register(node.router)
         local = ThisNode(node.name, node.name, [group.directory / node.name], node.router)
         ClusterRecovery(local, peers, node.control, None).register()

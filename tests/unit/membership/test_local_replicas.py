@@ -20,7 +20,7 @@ def test_a_catalogue_that_was_begun_is_not_begun_again(tmp_path):
         site = DataDirectory(tmp_path, "drive", drive=object())
         for is_known in (False, True):
             node = CatalogNode(etcd, "n", (), lambda _node: False)
-            replicas = LocalReplicas(node, etcd, SimpleNamespace(sites=[site], clock=None))
+            replicas = LocalReplicas(node, etcd, SimpleNamespace(listed=[site], clock=None))
             stores = await replicas.open()
             assert [store.replica for store in stores] == ([] if is_known else ["drive"])
             assert (replicas.fault_of("drive") is not None) is is_known

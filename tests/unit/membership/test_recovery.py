@@ -71,7 +71,9 @@ def test_a_mirror_from_before_an_earlier_recovery_is_not_the_newest():
 def test_an_empty_etcd_is_filled_from_the_newest_mirror_as_planned():
     async def scenario():
         etcd = MemoryEtcd()
-        etcd.list = etcd.watch = None  # Part of a control store, but not needed to fill one.
+        etcd.list = etcd.watch = etcd.delete = (
+            None  # Part of a control store, but not needed to fill one.
+        )
         called = node("n1", etcd, 5, [node("n2", etcd, 9)])
         plan = await PLAN_REBUILD.call(called, [])
         assert (plan.source, etcd.items) == ("n2", {})

@@ -84,7 +84,7 @@ async def away(*_, **__):
 
 def test_old_bytes_are_read() -> None:
     """Numbers that an earlier version saved must not keep a later one from showing links."""
-    from objstore.iam import share_counters as fetches
+    from objstore.service import share_counters as fetches
 
     assert fetches._CODEC.decode(
         bytes.fromhex("01ba153ea71463ec059207cf000001977420dc00")

@@ -19,7 +19,7 @@ class Store:
         self.replica = replica
         self.founded = {}
 
-    async def found(self, members):
+    async def bootstrap(self, members):
         self.founded |= members
 
 
