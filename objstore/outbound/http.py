@@ -65,9 +65,10 @@ class HttpAnswer(Struct, frozen=True):
 
 
 class _ResponseState:
-    """The parser's callbacks for one response."""
+    """The parser of one response, and its callbacks."""
 
     def __init__(self) -> None:
+        self.parser = httptools.HttpResponseParser(self)
         self.pieces: list[bytes] = []
         self.is_complete = False
         self.has_head = False
@@ -78,13 +79,14 @@ class _ResponseState:
         self.is_framed |= name.lower() in {b"content-length", b"transfer-encoding"}
 
     def on_headers_complete(self) -> None:
-        self.has_head = True
+        self.has_head = self.parser.get_status_code() >= 200  # 1xx responses are skipped.
+        self.is_framed &= self.has_head
 
     def on_body(self, data: bytes) -> None:
         self.pieces.append(data)
 
     def on_message_complete(self) -> None:
-        self.is_complete = True
+        self.is_complete = self.has_head
 
 
 class HttpConnection:
@@ -97,7 +99,6 @@ class HttpConnection:
         self._reader = reader
         self._writer = writer
         self._response = _ResponseState()
-        self._parser = httptools.HttpResponseParser(self._response)
         self._is_idle = True
 
     @classmethod
@@ -117,13 +118,12 @@ class HttpConnection:
     @property
     def status(self) -> int:
         """The status of the current response, or 0 until its headers have arrived."""
-        return int(self._parser.get_status_code()) if self._response.has_head else 0
+        return int(self._response.parser.get_status_code()) if self._response.has_head else 0
 
     def send(self, path: str, body: bytes, headers: dict[str, str], method: str = "POST") -> None:
         """Write a request without waiting for the response."""
         self._is_idle = False
         self._response = _ResponseState()
-        self._parser = httptools.HttpResponseParser(self._response)
         lines = [
             f"{method} {path} HTTP/1.1",
             f"Host: {self.endpoint.authority}",
@@ -142,11 +142,11 @@ class HttpConnection:
                 self._response.is_complete = True
                 return b""
             try:
-                self._parser.feed_data(data)
+                self._response.parser.feed_data(data)
             except httptools.HttpParserError as error:
                 raise ConnectionAbortedError(f"the response is not HTTP: {error}") from error
         if self._response.is_complete:
-            self._is_idle = bool(self._parser.should_keep_alive())
+            self._is_idle = bool(self._response.parser.should_keep_alive())
         pieces, self._response.pieces = self._response.pieces, []
         return b"".join(pieces)
 

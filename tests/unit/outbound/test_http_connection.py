@@ -69,3 +69,21 @@ def test_truncated_response_is_rejected(response):
 def test_response_ended_by_close_keeps_the_size_limit():
     with pytest.raises(OSError, match="too large"):
         asyncio.run(fetch(UNFRAMED[0] + bytes(256 * 1024 + 1)))
+
+
+@pytest.mark.parametrize("final", [UNFRAMED[0], b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n"])
+def test_interim_responses_are_skipped(final):
+    interim = b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 100 Continue\r\n\r\n"
+
+    async def handle(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(interim)
+        await asyncio.sleep(0.05)
+        writer.write(final + b"{}")
+        writer.close()
+
+    async def story():
+        async with await asyncio.start_server(handle, "127.0.0.1", 0) as server:
+            return await fetch_document(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")
+
+    assert asyncio.run(story()) == b"{}"
