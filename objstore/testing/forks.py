@@ -67,7 +67,7 @@ class ServerProcess(Protocol):
 class ForkedProcess:
     """A server that another process has forked for this one."""
 
-    def __init__(self, name: str, connection: socket.socket, pid: int) -> None:
+    def __init__(self, connection: socket.socket, pid: int, name: str = "") -> None:
         self.pid = pid
         self.returncode: int | None = None
         self._name = name
@@ -152,7 +152,7 @@ def fork_from(
     except BaseException:
         connection.close()
         raise
-    return ForkedProcess(name, connection, pid)
+    return ForkedProcess(connection, pid, name)
 
 
 def warm_up() -> None:
