@@ -6,6 +6,7 @@ AWS has a separate service for this. Here the actions are sent like IAM actions.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import wraps
 from typing import Final
 
 from objstore.iam.call import Answer, Handler, IamCall, page_of
@@ -59,6 +60,7 @@ class AccountActions:
         return {name: _for_root(handler) for name, handler in found.items()}
 
     async def _create(self, call: IamCall) -> Answer:
+        """Create an account with an access key. The secret key is returned only once."""
         name = call.parameters.name("AccountName")
         if self._is_in_settings(name) or await self._directory.load_account(name) is not None:
             raise EntityAlreadyExists(f"Account with name {name} already exists.")
@@ -68,6 +70,7 @@ class AccountActions:
         return {"Account": _element(account), "AccessKey": _key_element(key, secret)}
 
     async def _list(self, call: IamCall) -> Answer:
+        """List the accounts that were created through this API."""
         accounts = self._directory.accounts()
         return page_of(call, "Accounts", [(one.name, _element(one)) for one in accounts])
 
@@ -84,6 +87,7 @@ class AccountActions:
         return {}
 
     async def _create_key(self, call: IamCall) -> Answer:
+        """Create another access key for an account."""
         held = await self._held(call)
         if len(held.record.keys) >= KEYS_MAX:
             raise LimitExceeded(f"Cannot exceed quota for AccessKeysPerAccount: {KEYS_MAX}")
@@ -93,6 +97,7 @@ class AccountActions:
         return {"AccessKey": _key_element(key, secret)}
 
     async def _delete_key(self, call: IamCall) -> Answer:
+        """Delete an access key of an account."""
         held = await self._held(call)
         gone = named_key(call, held.record)
         await self._save(held, keys=tuple(key for key in held.record.keys if key is not gone))
@@ -133,6 +138,7 @@ class AccountActions:
 
 
 def _for_root(handler: Handler) -> Handler:
+    @wraps(handler)  # Its docstring is the summary in the OpenAPI document.
     async def authorized(call: IamCall) -> Answer:
         if not call.caller.principal.is_administrator:
             raise Denied("Only root can manage accounts.")

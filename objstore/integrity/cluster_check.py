@@ -28,7 +28,7 @@ from objstore.metadata.replicas.comparison import ReplicaReading, compare_replic
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.metadata.sqlite.superseded import DamageHistory
-from objstore.model.errors import DriveUnavailable, ObjstoreError, ShardMissing
+from objstore.model.errors import CorruptRecord, DriveUnavailable, ObjstoreError, ShardMissing
 from objstore.model.names import BucketId, DriveId, PartitionId
 from objstore.model.objects import Extent
 from objstore.replication.data_rings import DataRings
@@ -40,6 +40,7 @@ __all__ = ["SLICE", "CheckRequest", "ClusterCheck", "SeenSlice"]
 
 _REFERENCES: Final = 8
 """Extents per slice. A small number keeps the progress display moving."""
+_DAMAGED_RECORD: Final = "an object with a damaged record in partition {}; the scrub names it, and verifies the shards after it"
 
 
 BucketNames = Callable[[], Awaitable[Mapping[BucketId, str]]]
@@ -104,13 +105,17 @@ class ClusterCheck:
         router.register(_REPLICA, self._read_replicas)
 
     async def look(self, look: CheckRequest) -> SeenSlice:
-        """Check one slice. Catalog errors propagate."""
+        """Check one slice. A damaged record ends the check of its partition, and other catalog errors propagate."""
         ring = self._partitions.ring
         seen = SeenSlice(partitions=0 if ring is None else ring.partitions_count)
         if not look.after:
             seen.agreement, seen.finding = await self._compare(look.partition)
         after = position_of(look.after)
-        found, further = await self._catalog.readable(look.partition, after, limit=_REFERENCES)
+        try:
+            found, further = await self._catalog.readable(look.partition, after, limit=_REFERENCES)
+        except CorruptRecord:
+            seen.unreadable.append(_DAMAGED_RECORD.format(look.partition))
+            return seen
         checks = await asyncio.gather(*(self._verify(one.extent, seen) for one in found))
         if any(check.has_faults for check in checks):
             # An extent that was deleted or moved meanwhile is not a fault.

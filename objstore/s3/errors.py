@@ -54,7 +54,7 @@ _AWAY: Final = _unavailable("ServiceUnavailable", "Please try again.")
 _DAMAGED: Final = S3ErrorCode(
     "InternalError",
     500,
-    "The stored data is damaged and cannot be reconstructed. Restore it from a backup or upload it again.",
+    "The stored data is damaged and cannot be reconstructed. If the error persists, restore it from a backup or upload it again.",
     is_internal=True,
 )
 

@@ -68,12 +68,15 @@ def are_readable(store, keys):
     return all(s3(store, "GET", key).body == key.encode() for key in keys)
 
 
-def back_up(store):
-    source = (
+def peer_options(store):
+    return (
         f"--peer-address={store.peer_addresses[0]}",
         f"--cluster-secret-file={store.secret_file}",
     )
-    return store.command("backup", *source, f"--to={store.home / 'backups'}")
+
+
+def back_up(store):
+    return store.command("backup", *peer_options(store), f"--to={store.home / 'backups'}")
 
 
 def follow_the_printed_remedy(store):
@@ -88,6 +91,10 @@ def follow_the_printed_remedy(store):
 
 def test_record_damaged_everywhere_and_met_by_a_backup_discards_no_file(store, monkeypatch):
     assert store.admin_command("scrub", "pause").code == 0
+    assert s3(store, "PUT", KEYS[0], body=bytes(10_000)).status == 200  # With shards, for the check
+    store.wait_until(
+        lambda: all(catalog_rows(one)[0].data_id for one in store.directories), "followers"
+    )
     with store.stopped():
         for directory in store.directories:
             damage(directory, KEYS[0])
@@ -100,6 +107,8 @@ def test_record_damaged_everywhere_and_met_by_a_backup_discards_no_file(store, m
 
     monkeypatch.setattr(copy_sources.CopySources, "can_refill", recorded)
     assert s3(store, "GET", KEYS[0]).status == 500
+    check = store.command("cluster", "check", *peer_options(store))
+    assert (check.code, "scrub start --wait" in check.stdout + check.stderr) == (1, True), check
     with monkeypatch.context() as patch:
         patch.setattr(backup_source, "ATTEMPTS", 2)
         failed = back_up(store)

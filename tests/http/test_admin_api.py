@@ -243,10 +243,9 @@ def test_the_description_names_every_operation_with_its_parameters(run):
             "limit": False,
             "after": False,
         }
-        assert (
-            document["paths"]["/iam/CreateUser"]["post"]["summary"]
-            == "Make a user, who may nothing."
-        )
+        paths = document["paths"]
+        assert paths["/iam/CreateUser"]["post"]["summary"] == "The AWS action CreateUser."
+        assert paths["/iam/CreateAccount"]["post"]["summary"].startswith("Create an account")
         text = json.dumps(document)
         names = {part.partition('"')[0] for part in text.split("#/components/schemas/")[1:]}
         assert names <= set(document["components"]["schemas"])

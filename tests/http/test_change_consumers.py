@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from objstore.jobs.change_consumer import ChangeConsumer
+from objstore.jobs.change_log import ChangeLogJob
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.errors import DriveUnavailable
 from tests.http.test_change_feed import api, send
@@ -24,7 +25,7 @@ class Recorder(ChangeConsumer):
     backoff_s_max = 0.02
 
     def __init__(self):
-        self.gateway = None
+        self.registry = None
         self.keys = defaultdict(list)
         self.gaps = []
         self.states = []
@@ -44,7 +45,7 @@ class Recorder(ChangeConsumer):
         self.gaps.append(gap.lost)
 
     async def subscribe(self, web, *names):
-        registry = self.gateway.registry
+        registry = self.registry
 
         def revised(record):
             revision = record.settings_revision + 1
@@ -59,11 +60,11 @@ class Recorder(ChangeConsumer):
 def recorder(monkeypatch):
     consumer = Recorder()
 
-    def consumers(path, *_):
-        consumer.gateway = path.gateway
-        return [consumer]
+    def job(parts, _consumers):
+        consumer.registry = parts.registry
+        return ChangeLogJob(parts, [consumer])
 
-    monkeypatch.setattr("objstore.server.jobs._change_consumers", consumers)
+    monkeypatch.setattr("objstore.server.jobs.ChangeLogJob", job)
     monkeypatch.setattr("objstore.jobs.change_log._SAVE_S", 0.02)
     monkeypatch.setattr("objstore.jobs.change_consumer._BACKOFF_S_FIRST", 0.01)
     # Only a commit can wake a consumer in time.

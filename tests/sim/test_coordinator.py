@@ -69,7 +69,7 @@ def test_a_seed_always_gives_the_same_schedule():
 
 
 IS_SILENT = (
-    "(home := self._layout.homes.get(name.leader)) and home not in self._fresh"
+    "(home := self._layout.homes.get(assignment.leader)) and home not in self._fresh"
     " and 2 * sum(home in each.down for each in self._fresh.values()) <= len(self._fresh)"
 )
 MUTANTS = {
