@@ -10,7 +10,7 @@ __all__ = ["Connectivity", "is_quorum"]
 
 
 def is_quorum(nodes: Collection[NodeId], electorate: Collection[NodeId]) -> bool:
-    """Return whether `nodes` include a majority of the electorate. Always true if it is empty, as before the first ring."""
+    """Return whether `nodes` include a majority of the nodes that elect the coordinator. True if there are none yet."""
     return not electorate or 2 * sum(node in nodes for node in electorate) > len(electorate)
 
 
@@ -28,14 +28,14 @@ class Connectivity:
                     self._cuts.setdefault(other, set()).add(node)
 
     def reaches(self, node: NodeId, other: NodeId) -> bool:
-        """Return whether a reporting node has a working link to `other`, which need not be reporting."""
+        """Return whether a node that reports to the coordinator has a working link to `other`, which need not report."""
         return node == other or not (other in self._down[node] or other in self.cut_from(node))
 
     def cut_from(self, node: NodeId) -> Collection[NodeId]:
         return self._cuts.get(node, ())
 
     def cut_links(self) -> set[tuple[NodeId, NodeId]]:
-        """Return the broken links between reporting nodes, in both directions."""
+        """Return the broken links between the nodes that report to the coordinator, each in both directions."""
         return {(node, other) for node, others in self._cuts.items() for other in others}
 
     def isolated(self) -> set[NodeId]:

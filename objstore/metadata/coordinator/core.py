@@ -34,7 +34,7 @@ FRESH_S: Final = 3.0
 GRACE_S: Final = 2.0
 """How long the coordinator waits for current reports after its election, a pause or a ring change."""
 CUT_S: Final = 1.5
-"""How long both ends must keep reporting before a broken link counts as cut. Until then, one end may have just died."""
+"""How long both ends of a broken link must keep reporting before it counts as a network fault and not as a node crash."""
 TAKEOVER_S: Final = 3.0
 """How long an assigned leader may take to learn of its assignment and win a majority."""
 TAKEOVER_S_MAX: Final = 24.0
@@ -42,7 +42,7 @@ TAKEOVER_S_MAX: Final = 24.0
 
 Assignments = Mapping[PartitionId, LeaderAssignment]
 _Cuts = tuple[int, int]
-"""A node's number of cut links: first to electorate nodes, which rank higher, then to all nodes."""
+"""A node's numbers of broken network links: to the nodes that elect the coordinator, and to all nodes."""
 _NO_CUTS: Final[_Cuts] = (0, 0)
 
 
@@ -55,19 +55,19 @@ class NodeReport(msgspec.Struct, frozen=True, array_like=True):
     serving: dict[PartitionId, Epoch] = {}
     """The partitions that the node leads and serves, with their epochs."""
     promised: dict[PartitionId, Epoch] = {}
-    """Epochs that the node can no longer lead in. The partition's next assignment must be higher."""
+    """For each partition, the highest epoch in which this node can no longer lead. The next assignment must be higher."""
     down: tuple[NodeId, ...] = ()
     """The peers that the node's failure detector considers down."""
     members: dict[PartitionId, Membership] = {}
-    """The memberships in the node's logs, for the partitions where they differ from its ring."""
+    """The members of each partition according to the node's replica logs, where they differ from the metadata ring."""
     handed_over: dict[PartitionId, ReplicaId] = {}
-    """Requested leadership transfers whose target has caught up."""
+    """The leadership transfers that are ready: for each partition, the target replica that has caught up."""
     ring_version: int | None = None
-    """The ring version that `members` is relative to. Older nodes send neither this field nor the following ones."""
+    """The metadata ring version that `members` is relative to. Nodes of older releases do not send it."""
     blank: tuple[PartitionId, ...] = ()
     """The partitions that the ring assigns to the node, but for which it has no log yet."""
     epochs_sum: int | None = None
-    """The sum of all assigned epochs known to the node. It grows with every assignment, so it reveals a lagging node."""
+    """The sum of the leader epochs of all partitions, as the node knows them. A low sum shows that it missed assignments."""
 
 
 class Coordinator:
@@ -84,7 +84,7 @@ class Coordinator:
         self._grace_until = 0.0
         self._broken_since: dict[tuple[NodeId, NodeId], float] = {}
         self._lagging: dict[NodeId, tuple[int, float]] = {}
-        """For each lagging node, the `epochs_sum` that it has yet to reach and when it fell behind."""
+        """For each node that has missed leader assignments: the sum of epochs that it must reach, and when it fell behind."""
         self._unserved_since: dict[PartitionId, float] = {}
         self._takeover_s: dict[PartitionId, float] = {}
         self._balance = LeaderBalance()
@@ -113,7 +113,7 @@ class Coordinator:
 
     @property
     def is_balanced(self) -> bool:
-        """Whether the leader of every partition has reported the members that the ring assigns."""
+        """Whether the leader of every partition has reported exactly the replicas that the metadata ring assigns to it."""
         return all(
             matches_target(self._members.get(partition), wanted)
             for partition, wanted in self.layout.wanted.items()
@@ -174,7 +174,7 @@ class Coordinator:
     # --- nodes
 
     def _has_enough_reports(self, fresh: Mapping[NodeId, NodeReport], now: float) -> bool:
-        """Return whether a quorum is reporting, and the nodes without a report can be considered failed."""
+        """Return whether a quorum of nodes reports, and the others have been silent for long enough to count as failed."""
         has_quorum = bool(fresh) and is_quorum(fresh, self.layout.electorate)
         if not has_quorum or now - self._decided_at > GRACE_S:
             self._grace_until = now + GRACE_S
@@ -192,7 +192,7 @@ class Coordinator:
         return report.ring_version in {None, self.layout.ring_version}
 
     def _cuts(self, links: Connectivity, now: float) -> Mapping[NodeId, _Cuts]:
-        """Count each node's cut links. Links to an isolated node are ignored, because no leader could serve that node."""
+        """Count each node's broken links. Links to a fully isolated node are ignored, because no leader could serve it."""
         self._broken_since = {link: self._broken_since.get(link, now) for link in links.cut_links()}
         isolated = links.isolated()
         cuts: dict[NodeId, _Cuts] = {}
@@ -243,7 +243,7 @@ class Coordinator:
     def _replace_removed(
         self, picture: ReplicaView, healthy: Collection[ReplicaId]
     ) -> dict[PartitionId, ReplicaId]:
-        """Return successors for leaders that the ring no longer lists, once all target replicas are voters."""
+        """Choose new leaders for partitions whose leader the metadata ring has dropped, once all target replicas are voters."""
         unwanted = [p for p in self._members if picture.leader_of(p) not in picture.wanted[p]]
         if not unwanted:
             return {}
@@ -253,7 +253,7 @@ class Coordinator:
     def _rebalance(
         self, picture: ReplicaView, healthy: Collection[ReplicaId], now: float
     ) -> dict[PartitionId, ReplicaId]:
-        """Plan transfers that balance the leader counts, and return those whose target has caught up."""
+        """Plan leadership transfers that even out the leaders per drive, and return those whose target has caught up."""
         handed_over, self._ready_transfers = self._ready_transfers, {}
         if self._balance.is_due(now) and all(p in picture.serving for p in picture.wanted):
             leaders = {partition: picture.leader_of(partition) for partition in self._members}
@@ -308,7 +308,7 @@ class _Candidates:
         return tuple(sorted(replica for replica, rank in ranks.items() if rank == best))
 
     def healthy(self) -> set[ReplicaId]:
-        """Return the replicas that may receive a planned transfer: no link of their node is cut."""
+        """Return the replicas that may receive a planned leadership transfer: those whose node has no broken link."""
         unfit = {*self._cuts, *self._behind, *self._links.isolated()}
         return {replica for replica, node in self._usable.items() if node not in unfit}
 
@@ -322,7 +322,7 @@ class _Candidates:
     def _rank(self, replica: ReplicaId, partition: PartitionId) -> tuple[bool, _Cuts] | None:
         """Rank a replica as a leader candidate, lower being better. Return None if it cannot lead.
 
-        The rank is whether its majority depends on replicas that are not reported as usable, and then its number of cut links.
+        Replicas that reach a majority of usable voters come first. Among equals, fewer broken network links are better.
         """
         node = self._usable[replica]
         report, homes = self._fresh[node], self._layout.homes

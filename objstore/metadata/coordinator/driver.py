@@ -29,10 +29,10 @@ __all__ = ["CoordinatorDriver", "CoordinatorJob"]
 
 TICK_S: Final = 0.5
 WRITE_S: Final = 2.5
-"""Timeout of a coordinator step, which is then retried. During its own election, etcd drops writes and responds late."""
+"""Timeout of one coordinator step, which is then retried. While etcd elects its own leader, it may drop writes."""
 PROBE_S: Final = 1.5
 PROBE_KEY: Final = "steward-probe"
-"""A key that is never written. The local mirror lacks it, so reading it tests the connection to etcd."""
+"""A control store key that is never written. It is not cached locally, so reading it tests the connection to etcd."""
 
 CoordinatorJob = Callable[[ControlStore], Awaitable[None]]
 
@@ -61,7 +61,7 @@ class CoordinatorDriver:
         self._core: Coordinator | None = None
         self._assignments: LeaderAssignments | None = None
         self._problems: dict[str, str] = {}
-        """The error of each activity whose last attempt failed."""
+        """The error of each coordinator activity, such as the election or a job, whose last attempt failed."""
         self._wake_step = asyncio.Event()
 
     @property
@@ -100,7 +100,7 @@ class CoordinatorDriver:
             group.create_task(self._repeat("duties", run_jobs, None, asyncio.Event()))
 
     async def attempt(self, activity: str, work: Awaitable[None]) -> None:
-        """Await one attempt of an activity, and record whether it failed."""
+        """Await one attempt of a coordinator activity, such as the election or a job, and record whether it failed."""
         try:
             await work
         except (ObjstoreError, TimeoutError) as error:
@@ -112,7 +112,7 @@ class CoordinatorDriver:
             self._problems.pop(activity, None)
 
     async def step(self) -> None:
-        """Take part in the election, and assign the missing leaders if elected."""
+        """Take part in the coordinator election. If elected, assign leaders to the partitions that have none."""
         term = await self._election.term()
         if term != self._term:
             self._term = term

@@ -66,7 +66,7 @@ class ElectionControl(Protocol):
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
     ) -> int | None:
-        """Write a key if it has the expected revision and the `while_held` precondition still holds."""
+        """Write a key if it has the expected revision, and the key in `while_held` still has the revision given there."""
         ...
 
     async def delete(
@@ -76,7 +76,7 @@ class ElectionControl(Protocol):
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
     ) -> bool:
-        """Delete a key if it has the expected revision and the `while_held` precondition still holds."""
+        """Delete a key if it has the expected revision, and the key in `while_held` still has the revision given there."""
         ...
 
     def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]: ...

@@ -19,9 +19,9 @@ class Layout:
 
     ring_version: int
     electorate: frozenset[NodeId]
-    """The nodes that count in the coordinator's quorums: those of the newest ring that have not been removed."""
+    """The nodes that elect the coordinator: those in the newest metadata ring that have not been removed."""
     homes: Mapping[ReplicaId, NodeId]
-    """The node of each replica of any ring. A replica votes until it is replaced, even if the newest ring omits it."""
+    """The node of each replica in any version of the metadata ring. A replica that left the ring votes until it is replaced."""
     wanted: Mapping[PartitionId, tuple[ReplicaId, ...]]
 
     @classmethod

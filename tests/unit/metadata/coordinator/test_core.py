@@ -43,7 +43,7 @@ def test_leader_that_does_not_report_is_replaced(down, delay_s):
     assert assignments(report("a", down), report("c", down))[0] == (delay_s, "r-a")
 
 
-def test_leadership_leaves_both_ends_of_a_cut_link():
+def test_leaders_move_off_both_nodes_of_a_broken_network_link():
     reports = report("a", "bd"), report("b", serving={0: 1}), report("c", serving={0: 2})
     assert assignments(*reports, seconds=60) == [(1.5, "r-c")]
 
@@ -58,20 +58,20 @@ def test_takeover_timeout_doubles_after_each_failure():
     assert [later - earlier for earlier, later in pairwise(times)] == [6.5, 12.5, 24.5, 24.5]
 
 
-def test_new_leader_is_a_voter_in_its_own_log():
+def test_replica_is_made_leader_only_if_its_log_lists_it_as_a_voter():
     """The ring may be ahead of the partition."""
     actual = {0: Membership(("r-b", "r-c", "r-d"))}
     reports = report("a", "b", blank=(0,)), *(report(node, "b", members=actual) for node in "cd")
     assert {leader for _, leader in assignments(*reports, seconds=20)} == {"r-c", "r-d"}
 
 
-def test_outdated_membership_of_an_older_node_does_not_exclude_it():
+def test_node_of_an_older_release_can_lead_despite_reporting_outdated_members():
     outdated = {0: Membership(("r-a", "r-b", "r-d"))}
     reports = (report(node, "bd", members=outdated, ring_version=None) for node in "ac")
     assert assignments(*reports)[0] == (0.0, "r-a")
 
 
-def test_node_that_misses_assignments_is_skipped():
+def test_node_that_misses_leader_assignments_is_not_made_leader():
     reports = report("a", "bd", epochs_sum=0), report("c", "bd")
     assert [leader for _, leader in assignments(*reports, seconds=20)] == ["r-a", "r-c", "r-c"]
 
