@@ -3,7 +3,7 @@
 Every 2 seconds, a node asks the leaders which partitions they serve with a reachable majority of the voters. If some are
 unavailable, the node is not ready:
 
-* at once, if it reaches no majority of the electorate;
+* at once, if it reaches no majority of the metadata nodes;
 * after the time of a failover, if it can use no partition or another node can use more partitions.
 
 If the same partitions are unavailable everywhere, it stays ready and gives a notice. Otherwise a load balancer would turn a
@@ -44,9 +44,9 @@ class Availability(msgspec.Struct, frozen=True, array_like=True):
     """The response of a node to the availability poll."""
 
     served: tuple[PartitionId, ...]
-    """The partitions that it leads, with a majority of the voters in reach."""
+    """The partitions that the node leads and for which it can reach a majority of the voters."""
     unavailable_count: int
-    """How many partitions it could not use at its last poll."""
+    """The number of partitions that the node could not use at its last poll."""
 
 
 AVAILABILITY: Final = Method[None, Availability]("replicas.availability", 2.0)
@@ -75,7 +75,6 @@ class AvailabilityMonitor:
         router.register(AVAILABILITY, self._local)
 
     async def run(self) -> None:
-        """Poll until cancelled."""
         while True:
             await self.poll()
             await asyncio.sleep(RETRY_S if self._unavailable_since else POLL_S)

@@ -49,7 +49,7 @@ async def bootstrap_replicas(
 
 
 async def complete_bootstrap(control: ControlStore, ring: Ring) -> bool:
-    """Return whether the partitions exist. The coordinator records that after the last node has created its replicas."""
+    """Return whether all nodes have created their initial replicas. If they just have, record that in the control store."""
     if await control.get(FOUNDED) is not None:
         return True
     if await nodes_without_replicas(control, ring):
@@ -58,6 +58,6 @@ async def complete_bootstrap(control: ControlStore, ring: Ring) -> bool:
 
 
 async def nodes_without_replicas(control: ControlStore, ring: Ring) -> set[NodeId]:
-    """Return the nodes of the first ring that have not created their replicas."""
+    """Return the nodes of the cluster's first metadata ring that have not yet created their initial replicas."""
     ready = {item.key.removeprefix(FOUNDERS) for item in await control.list(FOUNDERS)}
     return {member.node for member in ring.members if member.node not in ready}

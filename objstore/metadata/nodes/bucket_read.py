@@ -1,4 +1,4 @@
-"""One read of a spread bucket: a call to each node that leads some of its partitions.
+"""A read of a bucket that spans several partitions: one call to each node that leads some of them.
 
 The quorum read check (`objstore.metadata.nodes.quorum_read`) needs a majority of each partition's voters to confirm its leader
 after the read began. In a small cluster the read calls those voters anyway, because they lead other partitions of the bucket. So
@@ -22,7 +22,7 @@ __all__ = ["BucketRead", "NodeRead"]
 T = TypeVar("T")
 
 NodeRead = Callable[[Mapping[str, Any], Sequence[Claim]], Coroutine[Any, Any, tuple[T, Votes]]]
-"""Reads the partitions that one node leads, given the arguments of a `Catalog` method and the claims."""
+"""Reads from one leader node, given a `Catalog` method's arguments and the leaders that the node should confirm."""
 
 
 class BucketRead(Generic[T]):

@@ -114,7 +114,7 @@ class ClusterCatalog(RoutedCatalog):
     async def _walk(
         self, read: Read, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
     ) -> Any:
-        """Read one slice of a partition from its leader. The position is opaque bytes on the wire."""
+        """Read the next batch of a partition scan from the partition's leader. The scan position is sent as opaque bytes."""
         node = self._leader(partitions[0])
         if node is None:
             return await self._local_partitions.read(read.name, partitions, arguments)
@@ -145,7 +145,7 @@ class ClusterCatalog(RoutedCatalog):
     def _bucket_read(
         self, name: str, partitions: Sequence[PartitionId]
     ) -> tuple[BucketRead[Any], Sequence[int]]:
-        """Prepare a read from the current leaders. Also return how many of the partitions each node leads."""
+        """Group a bucket's partitions by leader node. Return a `BucketRead` over those nodes, and each one's partition count."""
         names, ring = self._map.names, self._map.ring
         claims = [Claim(p, (assigned := names[p]).epoch, assigned.leader) for p in partitions]
         by_replica: dict[ReplicaId, list[PartitionId]] = {}
@@ -190,7 +190,7 @@ class ClusterCatalog(RoutedCatalog):
     async def _unless_moved(
         self, partitions: Iterable[PartitionId], call: Coroutine[Any, Any, T]
     ) -> T:
-        """Return the response, or raise `NotLeader` once another leader is assigned: an isolated node may never respond."""
+        """Await an RPC to a leader. Raises `NotLeader` once another is assigned, because an isolated node may never respond."""
         task = asyncio.get_running_loop().create_task(call)
         self._map.cancel_on_leader_change(partitions, task)
         try:

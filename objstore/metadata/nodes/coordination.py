@@ -37,13 +37,13 @@ _FLAG: Final = Codec[bool](lambda is_set: bytes([is_set]), lambda data: data == 
 _Transfers = Mapping[PartitionId, ReplicaId]
 
 REPORT: Final = Method[NodeReport, _Transfers]("steward.report", 1.0)
-"""Returns the leadership transfers that the reporting node must prepare."""
+"""The RPC that sends a node's report to the coordinator. It returns the leadership transfers that the node must prepare."""
 RELAY: Final = Method[NodeReport, _Transfers]("steward.relay", 1.0)
-"""Passes a report on to the coordinator, and returns its response."""
+"""The RPC that asks a peer to forward a node's report to the coordinator. It returns the coordinator's response."""
 DOWN: Final = Method[str, bool]("steward.down", 1.0, request=TEXT, response=_FLAG)
 """Returns whether the called node considers the node with this ID down."""
 REJOINED: Final = Method[list[ReplicaId], None]("replicas.rejoined", 1.0)
-"""Announces replicas that restarted or were unreachable."""
+"""The RPC that tells a peer which replicas are back after a restart or an outage, so that its leaders update them."""
 
 
 class Coordination:
@@ -70,7 +70,7 @@ class Coordination:
         """The coordinator that has not accepted the latest reports, and since when."""
         self._relay_number = 0
         self._announced: dict[RemoteNode, Sequence[ReplicaId]] = {}
-        """The replicas announced to each peer since it connected."""
+        """For each peer, the local replicas that it has been told are online since it connected."""
         self._report_now = asyncio.Event()
         host.on_change_to_report = partitions.on_coordinator = self._report_now.set
         self.driver = CoordinatorDriver(
@@ -95,14 +95,14 @@ class Coordination:
             group.create_task(_repeat(self._announce, asyncio.Event()))
 
     async def finish_bootstrap(self, store: ControlStore) -> None:
-        """Let the coordinator assign leaders once all nodes of the first ring have created their replicas."""
+        """Let the coordinator assign leaders once all initial nodes of the cluster have created their replicas."""
         if not self._is_bootstrapped and self._map.ring is not None:
             self._is_bootstrapped = await complete_bootstrap(store, self._map.ring)
 
     # --- the election
 
     async def _has_failed(self, coordinator: NodeId) -> bool:
-        """Return whether this node and a majority of the electorate consider the coordinator down."""
+        """Return whether this node and a majority of the nodes that elect the coordinator consider it down."""
         if not await self._considers_down(coordinator):
             return False
         electorate = self._map.electorate
@@ -171,7 +171,7 @@ class Coordination:
     # --- announcements
 
     async def _announce(self) -> None:
-        """Make remote leaders check the local replicas, after a node becomes reachable or a drive returns."""
+        """Send the list of local replicas to peers that lack it, so that their leaders bring those replicas up to date."""
         local = [store.replica for store in self._host.stores]
         connected = [peer for peer in self._peers if peer.is_connected]
         self._announced = {peer: self._announced.get(peer, []) for peer in connected}

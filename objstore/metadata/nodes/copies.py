@@ -33,9 +33,9 @@ _IS_STORED: Final = Codec[bool](
 )
 
 STAGE: Final = BulkMethod[_Staging, bool]("replicas.stage", STAGE_S, response=_IS_STORED)
-"""The payload is a `Slice`, or empty at the start of a snapshot. Returns whether the target stored it."""
+"""The RPC that sends one `Slice` of a snapshot; an empty payload starts a transfer. Returns whether it was stored."""
 DIGEST: Final = BulkMethod[_Staging, bytes]("replicas.digest", 600.0)
-"""Returns the digest of the snapshot rows that the target has staged."""
+"""The RPC that returns the digest of the snapshot rows that a store has received but not yet installed."""
 
 
 class RemoteTarget:

@@ -1,4 +1,4 @@
-"""The check that another node can supply a partition, before a catalog file is discarded for damage in that partition.
+"""The check that a damaged partition has an intact replica elsewhere, before its catalog file is discarded.
 
 A row can be damaged in every replica. A new file could then not be filled, because a snapshot transfer verifies each row. The
 damaged file therefore stays in service, and the scrub repairs or seals the row.
@@ -26,9 +26,9 @@ from objstore.rpc.router import Router, is_unknown_method
 __all__ = ["INTACT_REPLICAS", "CopySources"]
 
 RESULT_S: Final = 15.0
-"""How long a scan continues, and how long a success is kept, after the last request for it."""
+"""How long a replica's verification continues, and its success stays cached, after the last request for the result."""
 RESCAN_FACTOR: Final = 10
-"""A failure is kept this many times as long as its scan took, so lasting damage does not keep the drive busy."""
+"""A failed verification stays cached for this multiple of its duration, so that rescans do not keep the drive busy."""
 
 INTACT_REPLICAS: Final = Method[PartitionId, list[ReplicaId]]("replicas.intact", 3.0)
 """Returns the node's replicas of a partition that passed verification. The first call starts the scans; callers poll."""
@@ -65,7 +65,7 @@ class _Scan:
 
 
 class CopySources:
-    """The caller and the handler of `INTACT_REPLICAS`."""
+    """Finds intact replicas from which a damaged catalog file can be rebuilt, and serves the same query for other nodes."""
 
     def __init__(self, host: NodeHost, peers: Sequence[RemoteNode]) -> None:
         self._host = host

@@ -30,7 +30,7 @@ __all__ = ["EXPORT_PARTITION", "ExportPage", "ExportRequest", "PartitionExport"]
 
 IDLE_S: Final = 60.0
 PAGE_BYTES: Final = MIB
-"""A page ends with the slice that exceeds this size."""
+"""An export page ends with the batch of rows that takes it above this size."""
 
 _Pages = Generator[list[bytes], None, None]
 
@@ -44,10 +44,10 @@ class ExportRequest(msgspec.Struct, frozen=True):
 
 
 class ExportPage(msgspec.Struct, frozen=True):
-    """Rows of a snapshot. The last page has none."""
+    """One page of the rows of an exported partition snapshot. The last page is empty."""
 
     slices: list[bytes]
-    """Each is a `Slice` in MessagePack."""
+    """Batches of snapshot rows, each a `Slice` encoded in MessagePack."""
     token: str = ""
     """A single-use token for the next page. It is empty after the last page."""
 
@@ -57,7 +57,7 @@ EXPORT_PARTITION: Final = SizedMethod[ExportRequest, ExportPage]("led.export", 3
 
 
 class PartitionExport:
-    """The handler of `EXPORT_PARTITION`."""
+    """The RPC handler that serves partition snapshots to backups, page by page."""
 
     def __init__(self, host: NodeHost) -> None:
         self._host = host
@@ -95,7 +95,7 @@ class PartitionExport:
 
 
 def _pages(path: Path, partition: PartitionId) -> _Pages:
-    """Yield the verified slices of one snapshot; blocks. Dropping the generator closes the connection."""
+    """Yield the verified rows of a partition snapshot in batches. Blocking. Dropping the generator closes its connection."""
     with closing(open_catalog_reader(path)) as connection:
         connection.execute("BEGIN")
         page, size = list[bytes](), 0

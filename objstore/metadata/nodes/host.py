@@ -49,7 +49,7 @@ class NodeHost(ReplicaHost):
         partitions.on_ring = self._on_ring
 
     def promises_of(self, replica: ReplicaId) -> Promises | None:
-        """Return the epochs that a local store has promised, or None if the replica is not local."""
+        """Return the leader epoch that a local replica has promised in each partition, or None if the replica is not local."""
         store = self._stores.get(replica)
         return None if store is None else store.promises
 
@@ -64,7 +64,7 @@ class NodeHost(ReplicaHost):
                 store.post(Lead(partition, assignment.epoch))
 
     def find_members(self) -> None:
-        """Load the membership of replicas that were created after their stores were added, for the reports to the coordinator."""
+        """Load each partition's members from the local stores' logs. This covers replicas created after a store was added."""
         for store in self.stores:
             self._members.find(store.log_ends)
 
@@ -141,7 +141,7 @@ class NodeHost(ReplicaHost):
 
     @property
     def usable(self) -> tuple[ReplicaId, ...]:
-        """The stores of this node that are in service."""
+        """The replica stores of this node that are in service."""
         return tuple(sorted(self._usable()))
 
     def report(self) -> NodeReport:
@@ -197,7 +197,7 @@ class NodeHost(ReplicaHost):
             await self._scheduling_lag.wait(self._wake, TICK_S)
 
     def align(self) -> None:
-        """Move the membership of each partition that this node leads one step towards that of the ring."""
+        """Make one membership change in each partition that this node leads, toward the replicas that the ring assigns."""
         for partition in self.unaligned():
             store = self._serving.get(partition)
             if store is not None:

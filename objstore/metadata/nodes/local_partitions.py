@@ -36,7 +36,7 @@ __all__ = [
 
 
 WALKS: Final = frozenset({"extents", "readable", "references"})
-"""The reads that scan a partition in slices. They take a `Walk`, and return a slice and the next position."""
+"""The names of the `Catalog` reads that scan a partition in batches. Each returns a batch and the next position."""
 
 
 class PartitionRequest(msgspec.Struct, frozen=True, array_like=True):
@@ -45,7 +45,7 @@ class PartitionRequest(msgspec.Struct, frozen=True, array_like=True):
     name: str
     partitions: tuple[PartitionId, ...]
     question: bytes
-    """The encoded arguments: see `objstore.metadata.nodes.requests`."""
+    """The method's arguments, as a MessagePack map by parameter name."""
 
 
 class Submitted(msgspec.Struct, frozen=True, array_like=True):
@@ -56,23 +56,23 @@ class Submitted(msgspec.Struct, frozen=True, array_like=True):
 
 
 class GatherRequest(msgspec.Struct, frozen=True, array_like=True):
-    """A read of a spread bucket, with the leaders that the caller offers to confirm."""
+    """A request to read several partitions of a bucket, and to confirm the leaders that the caller expects (`claims`)."""
 
     read: PartitionRequest
     claims: Sequence[Claim]
 
 
 class Votes(msgspec.Struct, frozen=True, array_like=True):
-    """One node's contribution to the caller's quorum read check."""
+    """The leader confirmations that a node returns with a read. The caller counts them to check each leader's quorum."""
 
     unproven: dict[PartitionId, Sequence[ReplicaId]]
-    """The partitions that were read without a check, with their voters."""
+    """The partitions that were read without confirming their leader, each with its voters. The caller must confirm it."""
     confirmed: dict[ReplicaId, list[PartitionId]]
-    """For each local replica, the partitions whose claim it confirms."""
+    """For each replica on the responding node, the partitions in which it confirms the leader that the caller expects."""
 
 
 class Gathered(msgspec.Struct, frozen=True, array_like=True):
-    """The encoded return value of a read, and the node's votes."""
+    """A node's response to a multi-partition read: the encoded result, and the leaders that the node confirms."""
 
     result: msgspec.Raw
     votes: Votes
@@ -80,7 +80,7 @@ class Gathered(msgspec.Struct, frozen=True, array_like=True):
 
 GATHER: Final = SizedMethod[GatherRequest, Gathered]("led.gather", 15.0)
 READ: Final = SizedMethod[PartitionRequest, bytes]("led.read", 15.0)
-"""The response is the encoded return value, whose type depends on the `Catalog` method."""
+"""The RPC that runs a `Catalog` read on a leader. It returns the method's encoded return value."""
 SUBMIT: Final = SizedMethod[Submitted, CommandResult]("led.submit", 15.0)
 
 _WALK: Final = msgspec.msgpack.Decoder(Walk)
@@ -102,7 +102,7 @@ class LocalPartitions:
     async def read(
         self, name: str, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
     ) -> Any:
-        """Run the quorum read check, then call the `Catalog` method `name` on these partitions."""
+        """Confirm with a quorum that this node still leads these partitions, then call the `Catalog` method `name` on them."""
         await self._host.check_leadership(partitions)
         if name == "find":
             return await self.catalog.find(**arguments)
@@ -115,7 +115,7 @@ class LocalPartitions:
         arguments: Mapping[str, Any],
         claims: Sequence[Claim],
     ) -> tuple[Any, Votes]:
-        """Read like `read`, but leave the check to the caller for each partition that is led here as it claims."""
+        """Run a `Catalog` read, and report which expected leaders (`claims`) this node confirms. The caller counts the quorum."""
         host, votes = self._host, Votes({}, {})
         for store in host.stores:
             promises = store.promises

@@ -78,7 +78,7 @@ class CatalogNode:
             group.create_task(self.coordination.run(duties))
 
     async def found(self, control: ControlStore) -> None:
-        """Wait for the first ring. If the cluster is still bootstrapping, create this node's replicas."""
+        """Wait for the cluster's first metadata ring. If the cluster is still bootstrapping, create this node's replicas."""
         await self.map.has_ring.wait()
         if self.map.ring is not None:
             await bootstrap_replicas(control, self._node_id, self.map.ring, self.host.stores)

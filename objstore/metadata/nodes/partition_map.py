@@ -91,7 +91,7 @@ class PartitionMap:
             LEADERS: self._apply_assignments,
             COORDINATOR_KEY: self._apply_coordinator,
         }
-        """The function that applies the changes below each key prefix."""
+        """For each control store key prefix, the function that applies its changes to this map."""
         self._views = [
             ControlView(control, prefix, jitter=jitter, on_change=take)
             for prefix, take in self.handlers.items()
@@ -117,7 +117,6 @@ class PartitionMap:
         return self.peer(self.node_id_of(replica))
 
     def peer(self, node: NodeId) -> RemoteNode | None:
-        """Return the remote node with this ID, or None."""
         for peer in self._peers:
             if peer.node_id == node != _NO_NODE:
                 return peer
@@ -141,11 +140,10 @@ class PartitionMap:
 
     @property
     def electorate(self) -> frozenset[NodeId]:
-        """The nodes that elect the coordinator (see `Layout`). It is empty before the first ring."""
+        """The nodes that elect the coordinator. Empty until the first metadata ring is published."""
         return frozenset() if self.layout is None else self.layout.electorate
 
     def replicas_on(self, node: NodeId) -> frozenset[ReplicaId]:
-        """Return the replicas of a node."""
         return frozenset(replica for replica, node_id in self._node_ids.items() if node_id == node)
 
     # --- waiting

@@ -34,11 +34,11 @@ from objstore.rpc.router import Router
 __all__ = ["CONFIRM", "Claim", "Promises", "QuorumReadCheck", "confirms", "is_quorum_confirmed"]
 
 HEDGE_S: Final = 0.3
-"""If a node has not responded after this time, the check also queries other voters."""
+"""If a node has not confirmed a leader after this time, the quorum read check also queries other voters."""
 LATE_S: Final = 1.0
 """For this long after a slow or failed response, a node is queried last."""
 CALLS_MAX: Final = 2
-"""The limit of concurrent calls to one node. Further claims wait and share the next call."""
+"""The limit of concurrent leader confirmation RPCs to one node. Further requests wait and share the next RPC."""
 
 Promises: TypeAlias = Mapping[PartitionId, tuple[Epoch, ReplicaId]]
 
@@ -54,11 +54,11 @@ class Claim(msgspec.Struct, frozen=True, array_like=True):
 _Request: TypeAlias = tuple[ReplicaId, Claim]
 
 CONFIRM: Final = Method[list[_Request], bytes]("replicas.confirm", 5.0)
-"""Returns one byte per claim: 1 if the named replica confirms it."""
+"""The RPC that asks replicas to confirm partition leaders. It returns one byte per request: 1 if confirmed."""
 
 
 def confirms(promises: Promises, claim: Claim) -> bool:
-    """Return whether a replica's latest promise for the partition is to the claimed leader and epoch."""
+    """Return whether a replica still recognizes a leader: its latest promise in the partition is to that leader and epoch."""
     return promises.get(claim.partition) == (claim.epoch, claim.leader)
 
 
@@ -73,7 +73,7 @@ class QuorumReadCheck:
     def __init__(
         self, remote_node_of: RemoteNodeOf, promises_of: Callable[[ReplicaId], Promises | None]
     ) -> None:
-        """`promises_of` returns the promises of a local replica, and None for a remote one."""
+        """`promises_of` returns the leader and epoch that a local replica has promised in each partition; None if remote."""
         self._remote_node_of = remote_node_of
         self._promises_of = promises_of
         self._batchers: dict[int, _Batcher] = {}
@@ -137,13 +137,13 @@ class QuorumReadCheck:
 
 
 class _Response:
-    """The pending response of a remote replica to a claim."""
+    """A remote replica's pending response to a request to confirm a leader."""
 
     __slots__ = ("final", "prompt")
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.prompt: asyncio.Future[bool] = loop.create_future()
-        """The response, or False if it is late. `final` always receives the actual response."""
+        """Resolves to whether the replica confirmed the leader, or to False if its response is late."""
         self.final: asyncio.Future[bool] = loop.create_future()
 
     def mark_late(self) -> None:
@@ -152,14 +152,13 @@ class _Response:
             self.prompt.set_result(False)
 
     def resolve(self, *, is_confirmed: bool) -> None:
-        """Deliver the response to the waiting checks."""
         self.final.set_result(is_confirmed)
         if not self.prompt.done():
             self.prompt.set_result(is_confirmed)
 
 
 class _Batcher:
-    """Batches the requests to one node."""
+    """Batches the leader confirmation requests to one node into shared RPCs."""
 
     def __init__(self, node: RemoteNode) -> None:
         self.late_until = 0.0
@@ -170,7 +169,7 @@ class _Batcher:
         self.in_flight = BackgroundCalls()
 
     def enqueue(self, claim: Claim, voter: ReplicaId) -> _Response:
-        """Queue a claim for the next call to the node. A failed call counts as not confirmed."""
+        """Queue a leader confirmation request for the next RPC to the node. A failed RPC counts as not confirmed."""
         request = voter, claim
         response = self._waiting.get(request)
         if response is None:
@@ -222,7 +221,7 @@ async def _wait_for_late_responses(
     late: Mapping[asyncio.Future[bool], ReplicaId],
     is_assigned: Callable[[], bool],
 ) -> bool:
-    """Wait for late responses, and return whether they complete a majority."""
+    """Wait for the voters that were slow to respond, and return whether a majority has then confirmed the leader."""
     waiting: Collection[asyncio.Future[bool]] = late.keys()
     while waiting and is_assigned():
         done, waiting = await asyncio.wait(

@@ -55,7 +55,7 @@ class ReplicationStatus(msgspec.Struct, frozen=True, array_like=True):
     led: dict[PartitionId, Holders]
     """The voters of each partition that the node leads."""
     down: tuple[NodeId, ...] = ()
-    """The nodes that it considers down. Older nodes do not report them."""
+    """The peers that the reporting node considers down. Nodes of older releases do not send this field."""
 
 
 REPLICATION_STATUS: Final = Method[None, ReplicationStatus]("replicas.holdings", 3.0)
@@ -145,7 +145,7 @@ class ReplicationStatusBoard:
         return self._map.ring is not None and can_spare(replica, self.partitions_count, statuses)
 
     async def _collect(self) -> Mapping[NodeId, ReplicationStatus]:
-        """Return the status of this node and of the peers that respond."""
+        """Return the replication status of this node and of each peer that responds."""
         local, remote = await asyncio.gather(
             self._local_status(), REPLICATION_STATUS.broadcast(self._peers, None)
         )

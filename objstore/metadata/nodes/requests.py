@@ -34,7 +34,7 @@ def position_bytes(position: ReferencePosition | None) -> bytes:
 
 
 def position_of(data: bytes) -> ReferencePosition | None:
-    """Decode the output of `position_bytes`."""
+    """Decode a scan position that was received in an RPC. Empty bytes become None."""
     return ReferencePosition(*msgspec.msgpack.decode(data)) if data else None
 
 
@@ -55,7 +55,7 @@ def arguments_decoder(name: str) -> msgspec.msgpack.Decoder[msgspec.Struct]:
 
 @cache
 def result_decoder(name: str, *, is_walk: bool = False) -> msgspec.msgpack.Decoder[Any]:
-    """Return the decoder for the return value of a `Catalog` method. A walk sends its position as bytes."""
+    """Return the decoder for a `Catalog` method's return value. With `is_walk`, the scan position in it is bytes."""
     kind = get_type_hints(getattr(Catalog, name))["return"]
     return msgspec.msgpack.Decoder(
         GenericAlias(tuple, (get_args(kind)[0], bytes)) if is_walk else kind

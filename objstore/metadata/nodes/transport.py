@@ -33,7 +33,7 @@ IN_FLIGHT_MAX: Final = 64
 
 _Batch: TypeAlias = list[tuple[ReplicaId, list[tuple[PartitionId, Message]]]]
 _ENCODER: Final = msgspec.msgpack.Encoder(enc_hook=memoryview)
-"""The hook encodes entry payloads, which are a subclass of `bytes` that also caches the decoded commands."""
+"""The encoder of consensus messages. Its hook handles log entry payloads, which are a subclass of `bytes`."""
 _BATCH: Final = Codec[_Batch](_ENCODER.encode, msgspec.msgpack.Decoder(_Batch).decode)
 
 DELIVER: Final = SizedMethod[_Batch, None]("replicas.deliver", 10.0, request=_BATCH)

@@ -39,7 +39,7 @@ class MainProcessNode:
 
 
 class WorkerCatalog:
-    """The cluster catalog of a worker. Create it on the event loop that uses it, and run `map.follow`."""
+    """The cluster catalog of a worker process. Create it on the event loop that uses it, and run `map.follow`."""
 
     def __init__(self, control: ControlStore, nodes: Sequence[RemoteNode]) -> None:
         self.map = PartitionMap(control, _NO_NODE, nodes)

@@ -38,7 +38,7 @@ def test_readiness_during_ordinary_failover_is_unchanged(lost):
     assert {texts for tick in observe(cluster) for texts in tick} == {("", "")}
 
 
-def test_readiness_without_majority_fails_on_detection():
+def test_node_cut_off_from_the_majority_is_not_ready():
     cluster = Cluster(Random(1), 3)
     alone, *others = cluster.nodes
     cluster.cuts = {frozenset((alone, other)) for other in others}
@@ -47,7 +47,7 @@ def test_readiness_without_majority_fails_on_detection():
     assert [notice, *rest] == ["", ("", ""), ("", "")]
 
 
-def test_readiness_with_partitions_unavailable_everywhere_stays_and_gives_notice():
+def test_nodes_stay_ready_and_warn_if_partitions_are_unavailable_everywhere():
     cluster = Cluster(Random(1), 5)
     holders = cluster.committed[0].membership.voters[:2]
     for replica in holders:
@@ -58,7 +58,7 @@ def test_readiness_with_partitions_unavailable_everywhere_stays_and_gives_notice
     assert all(f"{lost} of 16 catalog partitions" in notice for _, notice in history[-1])
 
 
-def test_readiness_with_cut_link_and_fixed_leaders_fails_only_at_its_ends():
+def test_broken_link_without_etcd_makes_only_its_two_nodes_unready():
     cluster = Cluster(Random(1), 3)
     cluster.etcd.is_up = False
     cluster.cuts = {frozenset(cluster.nodes[:2])}
@@ -76,7 +76,7 @@ def test_readiness_after_cold_start_without_etcd_fails_on_all_nodes():
     assert all("no catalog partition" in problem for problem, _ in observe(cluster)[-1])
 
 
-def test_availability_of_older_node_is_assumed():
+def test_node_without_the_availability_rpc_counts_as_available():
     cluster = Cluster(Random(1), 3)
     older = cluster.nodes[2]
     older.router = Router()

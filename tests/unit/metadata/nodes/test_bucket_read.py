@@ -22,7 +22,7 @@ VOTERS = ("a", "b", "c")
     ("confirmed_by_b", "expected"),
     [([0, 1], ["a unchecked", "b unchecked"]), ([1], ["a checked", "b unchecked"])],
 )
-def test_result_without_a_majority_is_read_again(confirmed_by_b, expected):
+def test_read_is_repeated_if_no_majority_confirms_the_leader(confirmed_by_b, expected):
     """In the second case, node b has promised partition 0 to a later leader."""
 
     def node(name, partition, confirmed):
@@ -37,7 +37,7 @@ def test_result_without_a_majority_is_read_again(confirmed_by_b, expected):
     assert asyncio.run(read.call({0: {}, 1: {}})) == expected
 
 
-def test_listing_takes_one_call_per_node_and_no_separate_check(tmp_path, monkeypatch):
+def test_listing_takes_one_rpc_per_node_including_the_quorum_check(tmp_path, monkeypatch):
     make_small(monkeypatch)
     bucket = bucket_record(spread=PARTITIONS)
     keys = [b"key-%02d" % number for number in range(30)]

@@ -100,7 +100,7 @@ def test_export_abandoned_by_client_is_closed(run, monkeypatch):
     run(scenario)
 
 
-def test_export_of_damaged_row_fails_and_marks_the_replica(run):
+def test_export_of_damaged_row_fails_and_marks_the_replica_unreadable(run):
     async def scenario(client, leader):
         with closing(apsw.Connection(str(leader.host.at(client.partition).path))) as connection:
             connection.set_busy_timeout(60_000)

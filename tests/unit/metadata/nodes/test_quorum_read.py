@@ -41,7 +41,7 @@ def proof_with(nodes, own=(5, "a")):
     return QuorumReadCheck(nodes.get, lambda voter: {3: own} if voter == "a" else None)
 
 
-def test_concurrent_checks_share_one_call_to_one_node():
+def test_concurrent_quorum_checks_share_one_rpc_to_one_node():
     """A call costs 100 us on each side, which is too much for every read."""
 
     async def scenario():
@@ -69,7 +69,7 @@ def test_slow_node_is_queried_last():
     asyncio.run(scenario())
 
 
-def test_promise_to_another_leader_does_not_confirm():
+def test_voter_that_follows_another_leader_does_not_confirm_the_old_one():
     """This applies to a later epoch, and to the same epoch with another leader."""
 
     async def scenario():

@@ -26,7 +26,7 @@ VOTERS = ("a", "b", "c")
         ("abc", "ab", False),  # the third one is behind
     ],
 )
-def test_replica_can_be_spared_only_with_up_to_date_majority_of_others(usable, complete, is_spare):
+def test_replica_may_be_removed_only_if_an_up_to_date_majority_remains(usable, complete, is_spare):
     """Emptying it otherwise would leave one copy of acknowledged writes, or none."""
     told = [
         ReplicationStatus(tuple(usable), {0: Holders(VOTERS, tuple(complete))}),
@@ -44,7 +44,9 @@ def test_replica_can_be_spared_only_with_up_to_date_majority_of_others(usable, c
         ("ab", "abc", False),  # its drive failed, and nothing was written since
     ],
 )
-def test_node_can_be_lost_only_if_all_others_are_up_to_date(usable, complete, survives):
+def test_partition_survives_a_node_loss_only_if_all_voters_are_up_to_date(
+    usable, complete, survives
+):
     """Operators shut nodes down on this advice, so an unusable voter must not count."""
     leader = {"a": ReplicationStatus(("a",), {0: Holders(VOTERS, tuple(complete))})}
     on_one_node = leader | {"b": ReplicationStatus(tuple(usable[1:]), {})}
@@ -53,7 +55,7 @@ def test_node_can_be_lost_only_if_all_others_are_up_to_date(usable, complete, su
     assert bool(surviving(spread, "abc")) is survives
 
 
-def test_node_cannot_be_lost_if_election_or_cut_link_depends_on_it():
+def test_node_loss_is_unsafe_without_an_election_quorum_or_with_a_broken_link():
     statuses = {node: ReplicationStatus((node,), {}) for node in "bc"}
     statuses["a"] = ReplicationStatus(("a",), {0: Holders(VOTERS, VOTERS)})
     assert surviving(statuses, "abc") == {0}
@@ -62,7 +64,7 @@ def test_node_cannot_be_lost_if_election_or_cut_link_depends_on_it():
     assert not surviving(statuses, "abc")
 
 
-def test_leaderless_partition_lets_no_replica_be_spared():
+def test_no_replica_may_be_removed_while_a_partition_has_no_leader():
     """Only the leader knows which replicas are up to date."""
     assert not can_spare("a", 2, [ReplicationStatus(VOTERS, {0: Holders(VOTERS, VOTERS)})])
 
