@@ -26,12 +26,12 @@ def state_columns(bucket: BucketPartition) -> tuple[int, str]:
 
 
 def deletion_in(is_open: int) -> int:
-    """Decode the `is_open` column: return the ID of the DeleteBucket attempt that holds the fence, or 0."""
+    """Return the ID of the DeleteBucket attempt that blocks writes to the bucket, or 0. `is_open` stores it negated."""
     return max(0, -is_open)
 
 
 @lru_cache(maxsize=64)
 def versioning_in(text: str) -> tuple[Versioning, int]:
-    """Decode the `versioning` column into the versioning state and its generation."""
+    """Decode the `versioning` column into the versioning state and the counter that orders its changes."""
     state, _, generation = text.partition("/")
     return Versioning(state), int(generation or 0)

@@ -46,7 +46,7 @@ def load_log(connection: apsw.Connection, number: int) -> ChangeLog | None:
 
 
 def active_logs(connection: apsw.Connection) -> list[LogPage]:
-    """Return the state, as an empty page, of each change log that is enabled or still has changes."""
+    """Return the state of each change log that is enabled or still has changes, as a `LogPage` without changes."""
     if format_of(connection) < CHANGES_FORMAT:
         return []
     rows: list[Any] = connection.execute(_LOGS).fetchall()
@@ -57,7 +57,7 @@ def active_logs(connection: apsw.Connection) -> list[LogPage]:
 def read_page(
     connection: apsw.Connection, number: int, location: Any, after: int, limit: int
 ) -> LogPage:
-    """Return the changes after a position, or from the oldest one if it was trimmed. `location` is (bucket ID, partition)."""
+    """Return change log entries after a position, or from the oldest retained one. `location` is (bucket ID, partition)."""
     with connection:  # read from one snapshot
         log = load_log(connection, number) or ChangeLog(LogState())
         state = log.state

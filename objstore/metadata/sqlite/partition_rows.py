@@ -72,7 +72,7 @@ class _Table(msgspec.Struct, frozen=True, array_like=True):
         return "inline_id" in self.columns
 
     def select(self, owner: str) -> str:
-        """Return the query for the snapshot columns, filtered by the column `owner`. Inline data replaces its ID."""
+        """Return the query for this table's snapshot rows, filtered by the column that `owner` names, with inline data."""
         columns = ", ".join(
             "i.digest, i.data" if name == "inline_id" else f't."{name}"' for name in self.copied
         )
@@ -191,7 +191,7 @@ class SnapshotStage:
         self._inline_ids = inline_ids
         self._buckets: dict[tuple[int, bytes], int] = {}
         self._copies: dict[int, CopyId] = {}
-        """The active transfer for each staging partition number."""
+        """The snapshot transfer in progress for each partition, by the temporary partition number that holds its rows."""
 
     def begin(self, partition: int, copy: CopyId) -> None:
         """Start a snapshot transfer. Rows staged by an earlier transfer are deleted, and its further slices are ignored."""
@@ -251,12 +251,12 @@ class SnapshotStage:
         return bool(found == applied)
 
     def cursor_of(self, partition: int) -> int:
-        """Return a partition's applied index, or 0 if the file has no rows of it."""
+        """Return the index of the last log entry applied to a partition, or 0 if the file has no rows of it."""
         found = self._execute("SELECT applied FROM partitions WHERE partition=?", (partition,)).get
         return int(found or 0)
 
     def leftovers(self) -> list[PartitionId]:
-        """Return the hidden partition numbers that still have staged or replaced rows."""
+        """Return the temporary partition numbers that still hold rows of an uninstalled snapshot or of a replaced state."""
         found: set[int] = set()
         for table in _present(self._connection, _NUMBERED):
             rows: list[Any] = self._execute(

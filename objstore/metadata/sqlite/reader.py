@@ -215,7 +215,7 @@ class CatalogReader:
     def scan_arrivals(
         self, buckets: Sequence[int], start: Position, upper: bytes, limit: int
     ) -> list[Row]:
-        """Like `scan_versions`, but with each version's arrival time in place of its size."""
+        """Return listing rows of all versions, with the time at which each arrived in this store in place of its size."""
         rows = self.scan_versions(buckets, start, upper, limit, sql.RECORD_COLUMNS)
         return [(*row[:3], _arrival(row[3]), *row[4:]) for row in rows]
 
@@ -253,7 +253,6 @@ class CatalogReader:
         return [PART_CODEC.decode(record) for (record,) in rows]
 
     def part(self, bucket: int, upload_id: UploadId, number: int) -> Part | None:
-        """Return one part with its inline data."""
         row = self._execute(sql.READ_PART, (bucket, upload_id, number)).get
         if row is None:
             return None
@@ -274,7 +273,7 @@ class CatalogReader:
         return [self._garbage(*row) for row in rows]
 
     def _garbage(self, sequence: int, since: int, is_part: int, record: bytes) -> Garbage:
-        """Decode a GC entry. A corrupt one gets an empty extent, so that it leaves the queue; the sweep finds its shards."""
+        """Decode a GC entry. A corrupt one gets an empty extent to let it leave the queue; the orphan sweep frees its data."""
         extent = garbage_extent(self._execute, is_part, record)
         return Garbage(sequence, Instant(since), extent or _NO_BLOCKS)
 
@@ -302,7 +301,7 @@ class CatalogReader:
     def due_buckets(
         self, lane: int, until: Instant
     ) -> dict[PartitionId, list[tuple[int, BucketId]]]:
-        """Return the number and ID of each open bucket partition with a lifecycle entry that is due, by partition."""
+        """Return the number and ID of each open bucket partition that has a lifecycle check scheduled by `until`."""
         found: dict[PartitionId, list[tuple[int, BucketId]]] = {}
         if format_of(self._connection) >= SETTINGS_FORMAT:
             rows: list[Any] = self._execute(sql.READ_DUE_BUCKETS, (lane, until)).fetchall()
@@ -311,7 +310,7 @@ class CatalogReader:
         return found
 
     def due(self, bucket: int, lane: int, until: Instant, limit: int) -> list[DueEntry]:
-        """Return a bucket partition's lifecycle entries that are due by `until`, earliest first."""
+        """Return the lifecycle checks of a bucket partition that are scheduled at or before `until`, earliest first."""
         rows = self._execute(sql.READ_DUE, (lane, bucket, until, limit))
         return [DueEntry._make(row) for row in rows]
 
@@ -325,7 +324,7 @@ class CatalogReader:
     def readable(
         self, partition: PartitionId, after: ReferencePosition | None, limit: int
     ) -> tuple[list[Reference], ReferencePosition | None]:
-        """Like `extents`, but also return the version or upload that refers to each extent."""
+        """Return a page of the extents of all versions and parts, each with the version or upload that refers to it."""
         return read_references(self._execute, partition, after, limit, with_garbage=False)
 
     def references(

@@ -1,4 +1,4 @@
-"""The reference walk: lists, in slices, all references to data on drives, which the sweep must keep (trap T9).
+"""The reference walk: lists, in slices, all references to data on drives, so that the orphan sweep keeps that data.
 
     for each bucket partition, by bucket ID:   objects and versions by key, then parts of open and finished uploads
     then the GC queue
@@ -40,7 +40,7 @@ _Execute = Callable[..., Any]
 
 
 class ReferencePosition(NamedTuple):
-    """The cursor of a reference walk. All references before it have been returned."""
+    """The position of a scan over all extent references of a partition. All references before it have been returned."""
 
     table: int = _VERSIONS
     bucket_id: bytes = b""
@@ -59,7 +59,7 @@ class Reference(NamedTuple):
 
 
 _Step = tuple[list[Reference], int, ReferencePosition | None]
-"""The references found, the number of rows read, and the next position."""
+"""One step of a scan for extent references: those found, the number of rows read, and the next position."""
 
 
 def read_references(

@@ -14,14 +14,14 @@ __all__ = ["Reserve"]
 
 CHECK_INTERVAL_S: Final = 0.5
 CHECK_INTERVAL_BYTES: Final = MIB
-"""Also measure free space after this many bytes, because a small filesystem can fill within one interval."""
+"""Free space is measured again after this many written bytes, because a small filesystem can fill between timed checks."""
 
 
 class Reserve:
     """Tracks whether the drive of an unreplicated catalog has reached its free-space reserve."""
 
     def __init__(self, directory: Path, reserve_bytes: int | None, wal: WalLimiter) -> None:
-        """`reserve_bytes` is None for the default of `objstore.storage.headroom`."""
+        """`reserve_bytes` is the free space to keep for deletes. None selects the default of `objstore.storage.headroom`."""
         self._directory = directory
         self._reserve_bytes = reserve_bytes
         self._wal = wal
@@ -30,7 +30,7 @@ class Reserve:
         self._is_reached = False
 
     def is_reached(self, weight_bytes: int) -> bool:
-        """Return whether the reserve is reached. Call this with the size of each command that needs space."""
+        """Return whether the drive's free space is down to its reserve. Pass the size of each command that needs space."""
         now = monotonic()
         self._unseen_bytes += weight_bytes
         if now >= self._check_at_s or self._unseen_bytes >= CHECK_INTERVAL_BYTES:

@@ -1,10 +1,10 @@
-"""Command deduplication: the results of one partition by operation ID, returned when a command is retried (trap T7).
+"""Command deduplication: stores each command's result by operation ID, so that a retry returns it and is not applied again.
 
-A row holds the packed results of one log entry. An in-memory index, rebuilt on the first use of the partition, maps operation
-IDs to entries. The last `RECENT_COUNT` results are retained, and older ones up to an age of `RETENTION_MS`. A call is retried for
-15 s; if its result were dropped meanwhile, it would run twice and could bring back old data. Age is measured between entry
-timestamps, so every replica drops the same results. `RETAINED_COUNT_MAX` bounds memory if the clock is set back; it is three
-times the highest count measured in that period.
+A row holds the packed results of one log entry. An in-memory index, rebuilt on the first use of a partition, maps operation IDs
+to entries. The last `RECENT_COUNT` results are retained, and older ones up to an age of `RETENTION_MS`. That covers the 15 s for
+which a call is retried: without its result, a command would run twice and could bring back old data. Age is measured between
+entry timestamps, so every replica drops the same results. `RETAINED_COUNT_MAX` bounds memory if the clock is set back. It is
+three times the most results that were measured within `RETENTION_MS`.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class OpResults:
         self._staged[op_id] = outcome
 
     def write(self, index: int, at: Instant) -> bytes:
-        """Store the staged results under a log index, prune expired ones, and return the encoded record."""
+        """Store the command results of one log entry as a row, prune expired results, and return the encoded row."""
         record = RESULTS_CODEC.encode(tuple(self._staged.items()))
         self._execute(sql.ADD_RESULTS, (self._partition, index, at, record))
         self._index(index, at, tuple(self._staged))

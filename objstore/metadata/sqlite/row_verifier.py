@@ -82,23 +82,23 @@ class Table(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def compared(self) -> list[str]:
-        """The columns that are equal in all replicas, and `inline_id`."""
+        """The columns to compare between replicas: all but the owner column and the partition's epoch, which may differ."""
         local = {self.primary_key[0], "epoch" if self.name == "partitions" else ""}
         return [name for name in self.columns if name not in local]
 
     def key_of(self, row: Mapping[str, Any]) -> tuple[Any, ...]:
-        """Return a key that ascends in scan order. The versions of a key are stored newest first."""
+        """Return a row's sort key in scan order. In the table `versions`, the rows of one object sort newest first."""
         if self.name == "versions":
             return row["key"], -row["sequence"]
         return tuple(row[name] for name in self.primary_key[1:])
 
     def at(self, key: tuple[Any, ...]) -> tuple[str, tuple[Any, ...]]:
-        """Return the condition that selects one row, and its values."""
+        """Return the SQL condition, and its parameters, that selects the row with this sort key."""
         condition = "".join(f' AND "{name}"=?' for name in self.primary_key[1:])
         return condition, (key[0], -key[1]) if self.name == "versions" else key
 
     def after(self, key: tuple[Any, ...]) -> Iterator[tuple[str, tuple[Any, ...]]]:
-        """Yield the conditions that select all later rows in order, and their values."""
+        """Yield the SQL conditions, and their parameters, that select the rows after this sort key in scan order."""
         names = ", ".join(f'"{name}"' for name in self.primary_key[1:])
         if self.name == "versions":
             order = " ORDER BY key, sequence DESC"
@@ -128,7 +128,7 @@ class Scope(NamedTuple):
 
     table: Table
     owner: int
-    """The bucket partition's number or the partition ID: the first column of the primary key."""
+    """The ID of the bucket partition or the partition that the rows belong to: the first column of their primary key."""
     bucket_id: bytes
 
 
@@ -167,7 +167,7 @@ class RowVerifier:
         return found
 
     def scan(self, scope: Scope, after: tuple[Any, ...] = ()) -> Iterator[ScannedRow]:
-        """Verify the rows after a key. Raises one of `READ_ERRORS` if the rest of the table cannot be read."""
+        """Verify a table's rows after a sort key. Raises one of `READ_ERRORS` if the rest of the table cannot be read."""
         last = after
         for condition, values in scope.table.after(after):
             for row in self.select(scope, condition, values):
@@ -278,7 +278,7 @@ def _is_content_of(record: ObjectVersion | Part, data: bytes) -> bool:
 def _key_after(
     table: Table, row: Mapping[str, Any], last: tuple[Any, ...]
 ) -> tuple[Any, ...] | None:
-    """Return the key of a row, or None unless it follows `last`."""
+    """Return a row's sort key, or None if it does not sort after `last`, which indicates damage."""
     try:
         key = table.key_of(row)
         is_later = not last or key > last
@@ -296,7 +296,7 @@ def intact_version(row: Mapping[str, Any]) -> ObjectVersion | None:
 
 
 def name_of(row: Mapping[str, Any]) -> tuple[bytes, str]:
-    """Return the key and the version ID of a row, as far as it has them. The record is preferred, because it has a checksum."""
+    """Return a row's object key and version ID, where readable. The checksummed record is preferred over the columns."""
     if version := intact_version(row):
         return version.key, version.version_id
     key = row.get("key")

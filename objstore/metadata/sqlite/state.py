@@ -90,7 +90,7 @@ class SqlState:
         self.load()
 
     def load(self) -> None:
-        """Load the partition's cursors from the database, and discard all uncommitted changes in memory."""
+        """Load the partition's applied index and counters from the database, and discard uncommitted changes in memory."""
         self._buckets.clear()
         self._dirty.clear()
         self._rows.clear()
@@ -102,7 +102,7 @@ class SqlState:
         self.fence = Instant(fence)
 
     def flush(self) -> None:
-        """Write buffered rows, changed bucket partitions and cursors. This is the last step before COMMIT."""
+        """Write the buffered rows, changed bucket partitions, applied index and counters. This is the last step before COMMIT."""
         self._rows.write()
         for bucket in self._dirty.values():
             usage = bucket.usage
@@ -176,7 +176,7 @@ class SqlState:
         return None if record is None else SETTINGS_CODEC.decode(record)
 
     def _has_format(self, version: int) -> bool:
-        """Return whether the file has the tables of a format. Another partition may add them at any time."""
+        """Return whether the file has the tables of a format version. Another partition may upgrade the file at any time."""
         if self._format < version:
             self._format = format_of(self._connection)
         return self._format >= version

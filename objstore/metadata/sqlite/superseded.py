@@ -48,7 +48,7 @@ class DamageHistory(NamedTuple):
     now: Instant = Instant(0)
 
     def is_superseded(self, connection: apsw.Connection, owner: Owner) -> bool:
-        """Return whether a damaged version is superseded. Uses only columns, because the records may be damaged."""
+        """Return whether the operator has already replaced, deleted or dismissed a damaged version. Reads only its columns."""
         with suppress(*READ_ERRORS):
             damaged: Any = connection.execute(_NONCURRENT, owner).get
             if damaged is None:
@@ -71,7 +71,7 @@ class DamageHistory(NamedTuple):
 
 
 def former_name(key: bytes, version_id: str) -> tuple[bytes, str]:
-    """Return the original key and version ID of a retired version. Those of other versions are returned unchanged."""
+    """Return the original object key and version ID of a version kept for point-in-time restore. Others are unchanged."""
     if key.startswith(RETIRED):
         with suppress(ValueError):
             return key.removeprefix(RETIRED), parse_retired_id(version_id)[1]

@@ -97,7 +97,7 @@ class WalLimiter:
         return self._pages * self._page_bytes - self._free_pages.reclaimable_bytes
 
     def maintain(self, has_writes: Callable[[], bool]) -> None:
-        """When idle: checkpoint, reclaim free pages until a write arrives, and restore the ballast. Raises `apsw.Error`."""
+        """When idle: checkpoint, reclaim free pages until a write arrives, and restore the ballast file. Raises `apsw.Error`."""
         self.restart()
         self.reclaim(has_writes)
         self._ballast.allocate_if_due()
@@ -129,7 +129,7 @@ class WalLimiter:
         return not self.is_empty and self._reset(apsw.SQLITE_CHECKPOINT_RESTART)
 
     def free_space(self) -> bool:
-        """On a full drive, checkpoint or release the ballast. Return whether a retry may succeed. Raises `apsw.Error`."""
+        """On a full drive, checkpoint or release the ballast file. Return whether a retry may succeed. Raises `apsw.Error`."""
         if self.restart():
             return True
         if not self._ballast.release():

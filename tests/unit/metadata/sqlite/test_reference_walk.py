@@ -183,7 +183,7 @@ def test_walk_continues_on_another_replica(file, tmp_path):
     assert set(found) == wanted
 
 
-def test_walk_without_garbage_finds_versions_that_become_current(file):
+def test_walk_of_live_data_finds_versions_that_become_current(file):
     """A rebuild must not miss them."""
     kit = file.kit(1, Versioning.ENABLED)
     wanted, markers = set(), []

@@ -47,7 +47,7 @@ def test_results_survive_a_restart(connection):
     assert OpResults(connection, PartitionId(4)).find(op(1)) is None
 
 
-def test_old_results_are_pruned_beyond_the_recent_count(connection, monkeypatch):
+def test_expired_results_are_pruned_except_for_the_most_recent_ones(connection, monkeypatch):
     """Age is measured between command times; the newest stay however old they are."""
     monkeypatch.setattr(results, "RECENT_COUNT", 4)
     table = OpResults(connection, PARTITION)
@@ -61,7 +61,7 @@ def test_old_results_are_pruned_beyond_the_recent_count(connection, monkeypatch)
     assert connection.execute('SELECT min("index") FROM results').get == 2
 
 
-def test_result_of_a_slow_upload_is_retained_for_the_full_period(connection, monkeypatch):
+def test_result_of_a_slow_upload_does_not_expire_early(connection, monkeypatch):
     """Its command has the time of its first byte. If it expired early, a retry would overwrite later writes."""
     monkeypatch.setattr(results, "RECENT_COUNT", 2)
     table = OpResults(connection, PARTITION)

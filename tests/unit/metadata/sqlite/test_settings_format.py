@@ -142,7 +142,7 @@ def test_snapshot_carries_every_table_and_replaces_every_row(connection, other, 
     assert filled_tables(other) == {"partitions", "results"}
 
 
-def test_snapshot_without_new_rows_does_not_extend_its_target(connection, other, kit):
+def test_snapshot_with_only_format_1_rows_does_not_upgrade_the_target_file(connection, other, kit):
     fill_format_1(connection, kit)
     before = digest_of(connection, PARTITION)
     schedule(connection, [entry(1)], partition=PARTITION + 1)
@@ -191,7 +191,7 @@ def test_tables_outside_the_reference_walk_hold_no_extents():
     assert TABLES.keys() == without_extents | walked | {"repair"}
 
 
-def test_due_query_shares_its_limit_among_bucket_partitions(connection, path):
+def test_lifecycle_schedule_query_shares_its_limit_among_bucket_partitions(connection, path):
     busy, quiet, later = (bucket_record(number).bucket_id for number in (1, 2, 3))
 
     async def due(until):
