@@ -1,7 +1,7 @@
 """Commands on a bucket partition: creation, deletion and versioning. Pure.
 
-A bucket in one partition is deleted by close and drop. A bucket that is spread over several partitions uses fences with a
-deletion ID, because its partitions have to agree (`objstore.service.spread_deletion`).
+A bucket in one partition is deleted by `CloseShard` and `DropShard`. A bucket that is spread over several partitions uses fences
+with a deletion ID, because its partitions have to agree (`objstore.service.spread_deletion`).
 """
 
 from __future__ import annotations
@@ -116,7 +116,7 @@ def fence_bucket(state: CatalogState, bucket: BucketPartition, command: FenceSha
 
 
 def unfence_bucket(state: CatalogState, bucket: BucketPartition, command: UnfenceShard) -> Done:
-    """Remove the fence of one DeleteBucket attempt. Another attempt's fence stays."""
+    """Lift the write block of one DeleteBucket attempt on a bucket partition. The block of another attempt stays."""
     if bucket.deletion == command.deletion:
         bucket.deletion = 0
         state.save_bucket(bucket)

@@ -100,7 +100,7 @@ def follow_settings(state: CatalogState, bucket: BucketPartition, settings: Buck
 
 
 def advance_log(state: CatalogState, command: AdvanceLog) -> Done:
-    """Save cursors, then remove the changes that no reader needs or that exceed the limits."""
+    """Save the consumers' positions in the change log, then remove changes that none needs or that exceed its limits."""
     bucket = state.bucket(command.bucket_id)
     if bucket is None or bucket.log is None:
         return Done()
@@ -121,7 +121,7 @@ def advance_log(state: CatalogState, command: AdvanceLog) -> Done:
 def _trim_point(
     state: CatalogState, bucket: BucketPartition, log: ChangeLog, command: AdvanceLog
 ) -> int:
-    """Return the number of the last change to remove."""
+    """Return the number of the last change log entry that can be trimmed."""
     stored = log.state
     last = min(log.end, stored.trimmed + TRIMMED_ROWS_MAX)
 

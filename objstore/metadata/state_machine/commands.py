@@ -1,14 +1,14 @@
 """Commands of the catalog's state machine, and their results. Pure data.
 
 A command carries every value that `apply` must not choose itself: the time, new IDs and the writer's identity. Every command
-has an operation ID, and a duplicate returns the first result (trap T7). All commands of one bucket partition go through one
+has an operation ID, and a duplicate returns the first result. All commands of one bucket partition go through one
 partition log, so their order is the commit order.
 
 A *bucket partition* (`Shard` in command names, which are a stored format) is the part of a bucket that one partition holds.
 Its record has the state that writes are validated against: whether the bucket exists (the fence of DeleteBucket), and its
 versioning state.
 
-In the docstrings below, `->` introduces a command's result and its specific errors.
+A command returns `Done` unless its docstring names another result.
 """
 
 from __future__ import annotations
@@ -98,35 +98,35 @@ class Command(msgspec.Struct, frozen=True, array_like=True, tag=True, kw_only=Tr
 
 
 class OpenShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Create the bucket's record in this partition. Idempotent. -> `Done`."""
+    """Create the bucket's record in this partition. Idempotent."""
 
 
 class CloseShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Close an empty bucket partition to writes, and abort its open uploads. -> `Done` | `BucketNotEmpty`."""
+    """Close an empty bucket partition to writes, and abort its open uploads. Can raise `BucketNotEmpty`."""
 
     spares_uploads: bool = False
     """Whether open multipart uploads make the bucket non-empty, instead of being aborted."""
 
 
 class ReopenShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Undo a `CloseShard` because another partition of the bucket was not empty. -> `Done`."""
+    """Undo a `CloseShard` because another partition of the bucket was not empty."""
 
 
 class DropShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Permanently remove a closed bucket partition. -> `Done`."""
+    """Permanently remove a closed bucket partition."""
 
 
 class SetVersioning(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Change the versioning state of a bucket partition. -> `Done`."""
+    """Change the versioning state of a bucket partition."""
 
     versioning: Versioning
 
 
 class FenceShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Fence an empty partition of a spread bucket for one DeleteBucket. -> `Done` | `BucketNotEmpty` | `OperationAborted`.
+    """Block writes to an empty bucket partition during DeleteBucket. Can raise `BucketNotEmpty` or `OperationAborted`.
 
     Reads and open uploads are unaffected. Commands that add content, and other deletions, are rejected with
-    `OperationAborted`, whose detail `deletion` names the holder.
+    `OperationAborted`, whose detail `deletion` names the attempt that holds this fence.
     """
 
     deletion: int
@@ -136,27 +136,27 @@ class FenceShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
 
 
 class UnfenceShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Remove the fence of one DeleteBucket attempt, if it holds the fence. -> `Done` | `NoSuchBucket`."""
+    """Lift the write block that this DeleteBucket attempt placed on a bucket partition. Can raise `NoSuchBucket`."""
 
     deletion: int
 
 
 class DropFencedShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Remove a fenced bucket partition and abort its open uploads. -> `Done` | `OperationAborted`."""
+    """Remove a bucket partition that `FenceShard` has blocked, and abort its uploads. Can raise `OperationAborted`."""
 
     deletion: int | None
-    """The ID of the DeleteBucket attempt that must hold the fence; None for any."""
+    """The ID of the DeleteBucket attempt that must have blocked writes to the partition; None for any attempt."""
 
 
 class AdvanceVersioning(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Set the versioning state of a partition of a spread bucket, unless it has a later one. -> `Done`."""
+    """Set the versioning state in one partition of a multi-partition bucket, unless it has a later one."""
 
     versioning: Versioning
     generation: int
 
 
 class ApplySettings(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Store a revision of the bucket's settings. -> `Done` | `OperationAborted`.
+    """Store a revision of the bucket's settings. Can raise `OperationAborted`.
 
     The rejection has the detail `settings_revision`: the partition has other settings with the same or a higher revision.
     """
@@ -165,7 +165,7 @@ class ApplySettings(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
 
 
 class PutVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Write an object (PutObject, CopyObject). -> `Written`.
+    """Write an object (PutObject, CopyObject). Returns `Written`.
 
     `version.version_id` is a new ID. It is replaced by `null` unless versioning is enabled in the bucket partition.
     """
@@ -174,14 +174,14 @@ class PutVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     conditions: Conditions = Conditions()
     quota: Quota | None = None
     trusted_at: Instant | None = None
-    """Upper bound of the trusted time, at which a default retention period starts. Only set for a bucket with object lock."""
+    """The latest possible current time, at which a default retention period starts. Only set for a bucket with object lock."""
     actor: Actor | None = None
 
 
 class MergeVersion(PutVersion, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Store a version or delete marker from another store, keeping its ID and date. Idempotent. -> `Written`.
+    """Store a version or delete marker from another store, keeping its ID and date. Idempotent. Returns `Written`.
 
-    It has no conditions, and `trusted_at` is the lower bound of the trusted time, as in `DeleteVersion`.
+    It has no preconditions. Its `trusted_at` is the earliest possible current time, against which retention is checked.
     """
 
     is_update: bool = False
@@ -190,7 +190,7 @@ class MergeVersion(PutVersion, frozen=True, array_like=True, tag=True, kw_only=T
 
 
 class DeleteKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """DeleteObject without a version ID (s3 rules 4.14, 4.15.3, 4.15.4). -> `Deleted`."""
+    """DeleteObject without a version ID (s3 rules 4.14, 4.15.3, 4.15.4). Returns `Deleted`."""
 
     key: ObjectKey
     marker: ObjectVersion
@@ -200,20 +200,20 @@ class DeleteKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
 
 
 class DeleteVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Permanently delete one version. -> `Deleted`, with `found=False` if it does not exist."""
+    """Permanently delete one version. Returns `Deleted`, with `found=False` if it does not exist."""
 
     key: ObjectKey
     version_id: VersionId
     etag: str | None = None
     """The ETag that the version must have, for a conditional DeleteObjects."""
     trusted_at: Instant | None = None
-    """Lower bound of the trusted time. If it is None, no retention period counts as expired."""
+    """The earliest possible current time, against which retention is checked. If None, no retention period has expired."""
     bypass_governance: bool = False
     actor: Actor | None = None
 
 
 class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Replace the tags or the ACL of a version (None for the current one). -> `Written`.
+    """Replace the tags or the ACL of a version (None for the current one). Returns `Written`.
 
     Used until the cluster's feature level allows `UpdateAttributes`. An ACL change also carries the version's present tags,
     for releases that do not know `acl`.
@@ -227,11 +227,11 @@ class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
 
     @property
     def actor(self) -> None:
-        """Always None: a store with a change log uses `UpdateAttributes` instead."""
+        """Always None: this command does not record who sent it. Buckets with a change log use `UpdateAttributes`."""
 
 
 class UpdateAttributes(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Replace attributes of a version (None for the current one). -> `Written`.
+    """Replace attributes of a version (None for the current one). Returns `Written`.
 
     Each field after `version_id` is named after a field of `ObjectAttributes`. None leaves that attribute unchanged.
     """
@@ -245,19 +245,19 @@ class UpdateAttributes(Command, frozen=True, array_like=True, tag=True, kw_only=
 
 
 class SetRetention(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Replace or remove the retention of a version. -> `Written` | `ObjectLocked`."""
+    """Replace or remove the retention of a version. Returns `Written` or raises `ObjectLocked`."""
 
     key: ObjectKey
     version_id: VersionId
     retention: Retention | None
     trusted_at: Instant | None = None
-    """Lower bound of the trusted time. If it is None, no retention period counts as expired."""
+    """The earliest possible current time, against which retention is checked. If None, no retention period has expired."""
     bypass_governance: bool = False
     actor: Actor | None = None
 
 
 class SetLegalHold(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Place or remove the legal hold of a version. -> `Written`."""
+    """Place or remove the legal hold of a version. Returns `Written`."""
 
     key: ObjectKey
     version_id: VersionId
@@ -266,7 +266,7 @@ class SetLegalHold(Command, frozen=True, array_like=True, tag=True, kw_only=True
 
 
 class RewrapKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Replace the encryption record of a version (None for the current one) or an upload. -> `Done` | `OperationAborted`.
+    """Replace the encryption record of a version (None for the current one) or an upload. Can raise `OperationAborted`.
 
     It is rejected unless the stored wrapped key is `expected`. A replay changes nothing.
     """
@@ -281,13 +281,13 @@ class RewrapKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
 
 
 class CreateUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Open a multipart upload. -> `Done`."""
+    """Open a multipart upload."""
 
     upload: Upload
 
 
 class PutPart(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Add or replace a part of a multipart upload. A replaced part's data is queued for GC. -> `Done` | `NoSuchUpload`."""
+    """Add or replace a part of a multipart upload. A replaced part's data is queued for GC. Can raise `NoSuchUpload`."""
 
     key: ObjectKey
     upload_id: UploadId
@@ -304,7 +304,7 @@ class CompletePart(msgspec.Struct, frozen=True, array_like=True):
 
 
 class CompleteUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Complete a multipart upload (s3 rules 4.11.4 to 4.11.9, 3.5). -> `CompletedUpload`.
+    """Complete a multipart upload (s3 rules 4.11.4 to 4.11.9, 3.5). Returns `CompletedUpload`.
 
     For seven days, a retry with the same upload ID and part list returns the first result.
     """
@@ -319,27 +319,27 @@ class CompleteUpload(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
     object_size: int | None = None
     quota: Quota | None = None
     trusted_at: Instant | None = None
-    """Upper bound of the trusted time, at which a default retention period starts."""
+    """The latest possible current time, at which a default retention period starts."""
     provenance: Provenance | None = None
     """Set for an imported or replicated upload, which is then merged into the key's history like a `MergeVersion`."""
     actor: Actor | None = None
 
 
 class AbortUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Abort a multipart upload and free its parts. -> `Done` | `NoSuchUpload`."""
+    """Abort a multipart upload and free its parts. Can raise `NoSuchUpload`."""
 
     key: ObjectKey
     upload_id: UploadId
 
 
 class ForgetGarbage(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Remove entries from the GC queue after their shards were moved to the trash. -> `Done`."""
+    """Remove entries from the GC queue after their shards were moved to the trash."""
 
     sequences: tuple[int, ...]
 
 
 class MoveShards(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Record the locations of an extent's shards after a repair or migration. -> `Done`, even if the extent was deleted.
+    """Record the locations of an extent's shards after a repair or migration. Returns `Done`, even if the extent was deleted.
 
     The extent belongs to a version of the key, or to a part if `upload_id` is given. `misplaced` replaces the extent's list
     of shards that are not on their primary drives.
@@ -352,13 +352,13 @@ class MoveShards(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     part: int
     misplaced: tuple[Misplaced, ...]
     placed_by: int = 0
-    """The ring version that the extent must still have, or else the command fails with `OperationAborted`; 0 for any."""
+    """The data ring version that the extent must still have, or else the command fails with `OperationAborted`; 0 for any."""
     ring_version: int = 0
-    """The extent's new ring version, to which `misplaced` is relative; 0 to keep the current one."""
+    """The data ring version that the extent's shard locations now refer to; 0 to keep the current version."""
 
 
 class ReplaceExtent(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Replace an extent with a rewritten copy of the same data, such as one with another redundancy scheme. -> `Done`.
+    """Replace an extent with a rewritten copy of the same data, such as one with another redundancy scheme.
 
     The extent is identified as in `MoveShards`. The old one is queued for GC; if it no longer exists, the new one is.
     """
@@ -372,19 +372,19 @@ class ReplaceExtent(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
 
 
 class RaiseFence(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Raise the sweep's write fence: reject data whose ID has an older timestamp from now on (trap T9). -> `Done`."""
+    """Reject writes of data created before `stamp` from now on, so that the orphan sweep can delete it."""
 
     stamp: Instant
 
 
 class ApplyLifecycle(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Run the lifecycle action that is currently due for the version or upload of a `DueEntry`. -> `LifecycleApplied`."""
+    """Run the lifecycle action that is now due for one object version or upload, if any. Returns `LifecycleApplied`."""
 
     key: ObjectKey
     entry_kind: int
     entry_id: str
     now: Instant
-    """Trusted time, which does not follow a forward jump of the clock."""
+    """The current time from the trusted clock, which does not follow forward jumps of the system clock."""
     marker_id: VersionId
     """A new version ID, in case the action adds a delete marker."""
     has_failed_rewrite: bool = False
@@ -392,7 +392,7 @@ class ApplyLifecycle(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
 
 
 class TransitionVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Switch a version to rewritten data and a new storage class, if that transition is still due. -> `LifecycleApplied`."""
+    """Switch a version to rewritten data and a new storage class, if that transition is still due. Returns `LifecycleApplied`."""
 
     key: ObjectKey
     version_id: VersionId
@@ -404,13 +404,13 @@ class TransitionVersion(Command, frozen=True, array_like=True, tag=True, kw_only
 
 
 class WalkBucket(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Add the next batch of rows to the due index after the bucket's lifecycle rules changed. -> `Done`."""
+    """Schedule lifecycle checks for the next batch of a bucket's versions and uploads, after a rule change."""
 
     now: Instant
 
 
 class PostponeDue(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Postpone a lifecycle entry whose action failed, so that it does not block the others. -> `Done`."""
+    """Postpone a scheduled lifecycle check whose action failed, so that it does not block the others."""
 
     key: ObjectKey
     entry_kind: int
@@ -420,7 +420,7 @@ class PostponeDue(Command, frozen=True, array_like=True, tag=True, kw_only=True)
 
 
 class AbortIdleUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Abort an upload, unless it was created or received a part after `idle_since`. -> `LifecycleApplied`."""
+    """Abort an upload, unless it was created or received a part after `idle_since`. Returns `LifecycleApplied`."""
 
     key: ObjectKey
     upload_id: UploadId
@@ -428,22 +428,22 @@ class AbortIdleUpload(Command, frozen=True, array_like=True, tag=True, kw_only=T
 
 
 class AdvanceLog(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Save cursors of a bucket partition's change log, and trim it. A cursor never moves back. -> `Done`."""
+    """Save the consumers' positions in a change log, and trim the log. A position never moves back."""
 
     cursors: dict[str, Cursor]
     now: Instant
     """The trusted time, against which the age of changes is measured."""
     age_s: int
     bytes_max: int
-    """Changes beyond this size or `age_s` are removed even if a consumer still needs them."""
+    """The size limit of the change log. Older changes beyond it are removed even if a consumer still needs them."""
 
 
 class MarkReplication(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Record results of bucket replication that the destination's cursor does not show. -> `Done`."""
+    """Record per-version outcomes of bucket replication to one destination, such as failures."""
 
     destination: str
     versions: tuple[tuple[ObjectKey, VersionId, bool | None], ...]
-    """Key, version ID and outcome of each version: True if it failed, False if not, None if it will not be sent."""
+    """Object key, version ID and replication outcome: True if it failed, False if not, None if it will not be sent."""
 
 
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=True):

@@ -1,4 +1,4 @@
-"""The due index: when lifecycle must next evaluate each version and upload of a bucket that has rules. Pure.
+"""The due index: the schedule of when lifecycle rules must next be evaluated for each version and upload. Pure.
 
 An entry is only a hint, and nothing else in the state depends on it. It is never later than the first action that the rules
 require, but it may be earlier or refer to something deleted. `objstore.metadata.state_machine.lifecycle` therefore decides
@@ -53,12 +53,12 @@ UPLOAD: Final = 1
 WALK: Final = 2
 METADATA_LANE: Final = 0
 REWRITE_LANE: Final = 1
-"""The queue for transitions that copy data. A separate job serves it, so that they never delay expiration."""
+"""The lifecycle queue for transitions that copy data. A separate job serves it, so that they never delay expiration."""
 
 REDUCED: Final = "REDUCED_REDUNDANCY"
 _NO_TIME: Final = Instant(0)
 WALK_START: Final = DueEntry(ObjectKey(b""), WALK, "", METADATA_LANE, _NO_TIME, sequence=2**62)
-"""The entry that starts a rebuild of the index. Its high sequence sorts each step after the entries that are already due."""
+"""The entry that starts a rebuild of a bucket's lifecycle schedule. Its high sequence lets overdue actions run first."""
 
 
 def update_due_index(
@@ -68,7 +68,7 @@ def update_due_index(
     command: Any,
     result: CommandResult,
 ) -> None:
-    """Update the due index after a successful command. `before` are the bucket settings from before the command."""
+    """Update the lifecycle schedule after a successful command. `before` has the bucket settings from before the command."""
     lifecycle = _lifecycle(bucket.settings)
     if bucket.settings is not before:
         if lifecycle != _lifecycle(before) or window_ms(bucket.settings) < window_ms(before):
@@ -99,14 +99,14 @@ def needs_rewrite(row: VersionRow, storage_class: str) -> bool:
 
 
 class KeySchedule:
-    """Evaluates the lifecycle rules for one key, and maintains the key's entries in the due index."""
+    """Evaluates the lifecycle rules for one object key, and schedules the next check of its versions and uploads."""
 
     __slots__ = ("_bucket", "_key", "_now", "_state", "rules")
 
     def __init__(
         self, state: CatalogState, bucket: BucketPartition, key: ObjectKey, now: Instant = _NO_TIME
     ) -> None:
-        """`now` is the trusted time. Client commands have none, so they schedule the earliest action."""
+        """`now` is the trusted current time. Without it, as for client commands, the earliest lifecycle action is scheduled."""
         self._state = state
         self._bucket = bucket
         self._key = key
@@ -157,7 +157,7 @@ class KeySchedule:
         return None if row is None else self.rules.upload(row.upload)
 
     def schedule_changed(self, version_id: VersionId) -> None:
-        """Update the key's due entries after a version was added, changed or removed."""
+        """Reschedule the lifecycle checks of an object key after one of its versions was added, changed or removed."""
         state, bucket = self._state, self._bucket
         current = state.current(bucket, self._key)
         rows = [current, self.find(version_id)]
@@ -184,7 +184,7 @@ class KeySchedule:
         self._store(entry, due)
 
     def postpone_version(self, row: VersionRow) -> None:
-        """Evaluate a version again in 5 minutes, or sooner if a test setup has shortened the day."""
+        """Schedule a version's next lifecycle check in 5 minutes, or sooner if tests have shortened the lifecycle day."""
         lifecycle = _lifecycle(self._bucket.settings)
         at = Instant(self._now + max(500, 0 if lifecycle is None else lifecycle.day_ms // 288))
         entry = DueEntry(self._key, VERSION, row.version_id, METADATA_LANE, at, row.sequence)

@@ -158,7 +158,7 @@ def abort_idle_upload(
 
 
 def postpone_due(state: CatalogState, command: PostponeDue) -> Done:
-    """Move an entry of the due index to a later time, without reading the record that it names."""
+    """Move a scheduled lifecycle check to a later time, without reading the version or upload that it is for."""
     bucket = state.bucket(command.bucket_id)
     entry = (
         None

@@ -1,4 +1,4 @@
-"""The walk that rebuilds the due index of a bucket partition after its lifecycle rules changed. Pure.
+"""The walk that rebuilds a bucket partition's lifecycle schedule (the due index) after a rule change. Pure.
 
 The walk is itself an entry of the index, and holds its position there. It therefore continues after a restart or a leader change,
 and a further rule change restarts it. Writes during the walk schedule themselves under the new rules.
@@ -26,7 +26,7 @@ WALK_ROWS: Final = 200
 
 
 class _Position(msgspec.Struct, frozen=True, array_like=True):
-    """The last row that the walk has visited. An empty key is the start of a table."""
+    """The last row that a rebuild of the lifecycle schedule has visited. An empty object key is the start of a table."""
 
     table: int = 0
     key: bytes = b""
@@ -35,11 +35,11 @@ class _Position(msgspec.Struct, frozen=True, array_like=True):
 
 
 _Step = Callable[[CatalogState, BucketPartition, _Position, Instant], _Position | None]
-"""Visits one slice of a table, and returns the new position, or None at the end of the table."""
+"""Schedules lifecycle checks for one batch of a table's rows. Returns the new position, or None at the table's end."""
 
 
 def walk_bucket(state: CatalogState, command: WalkBucket) -> Done:
-    """Advance the rebuild of the due index by one batch, if a rebuild is in progress."""
+    """Advance the rebuild of a bucket's lifecycle schedule by one batch of rows, if a rebuild is in progress."""
     bucket = state.bucket(command.bucket_id)
     entry = None if bucket is None else state.due(bucket, *WALK_START[:3])
     if bucket is None or entry is None:

@@ -1,4 +1,4 @@
-"""Commands of background jobs: record moved shards and replaced extents, trim the GC queue, raise the sweep's fence. Pure."""
+"""Commands of background jobs: record moved shards and replaced extents, trim the GC queue, prepare the orphan sweep. Pure."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def forget_garbage(state: CatalogState, command: ForgetGarbage) -> Done:
 
 
 def raise_fence(state: CatalogState, command: RaiseFence) -> Done:
-    """Raise the write fence, so that data with an older ID is rejected from now on (trap T9)."""
+    """Reject writes of data created before the command's timestamp from now on, because the orphan sweep may delete it."""
     if command.stamp > state.fence:
         state.raise_fence(command.stamp)
     return DONE

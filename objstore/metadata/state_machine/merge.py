@@ -159,7 +159,7 @@ def _record(
     *,
     is_current: bool,
 ) -> None:
-    """Append to the change log. A replica's change is always marked as such, so that it is never replicated back."""
+    """Append a merged version to the change log. One received by replication is marked, so that it is not sent back."""
     if bucket.log is None:
         return
     if (command.version.origin or NO_ORIGIN).is_replica:
@@ -216,7 +216,7 @@ def _insert(
 def _admitted(
     state: CatalogState, bucket: BucketPartition, command: MergeVersion, replaced: VersionRow | None
 ) -> ObjectVersion:
-    """Run the checks for a new object, and return it with the bucket's default retention."""
+    """Check a merged version as a new object (encryption, quota, data age), and give it the bucket's default retention."""
     version = command.version
     if version.is_delete_marker:
         return version
@@ -249,7 +249,7 @@ def _add(state: CatalogState, bucket: BucketPartition, row: VersionRow, *, is_la
 def _neighbors(
     state: CatalogState, bucket: BucketPartition, version: ObjectVersion
 ) -> tuple[VersionRow | None, VersionRow | None]:
-    """Return the next newer and the next older row, relative to the version's position in the key's history."""
+    """Return the rows of the same object key that are just newer and just older than a version. Either may be None."""
     position = version.last_modified, version.version_id
     current = state.current(bucket, version.key)
     if current is not None and (current.last_modified, current.version_id) <= position:
@@ -283,7 +283,7 @@ def _sequence(state: CatalogState, newer: VersionRow | None, older: VersionRow |
 def _respaced(
     state: CatalogState, bucket: BucketPartition, key: ObjectKey
 ) -> list[tuple[VersionRow, VersionRow]]:
-    """Return the rows that must move down to leave a gap below every version, each with its replacement, oldest first."""
+    """Renumber an object's versions to leave a gap in the sequence below each. Return (old row, new row), oldest first."""
     current = state.current(bucket, key)
     above = None if current is None else current.sequence
     moves = []
@@ -302,7 +302,7 @@ def _reschedule(
     moves: Sequence[tuple[VersionRow, VersionRow]],
     older: VersionRow | None,
 ) -> None:
-    """Update the due entries that `update_due_index` misses: renumbered rows, and the row that has a new successor."""
+    """Reschedule lifecycle checks after a merge: for renumbered versions, and the one just older than the merged version."""
     schedule = KeySchedule(state, bucket, version.key)
     if schedule.rules is not None:
         for row in (*(after for _, after in moves), older):

@@ -51,7 +51,7 @@ def check_removable(
 def with_default_retention(
     bucket: BucketPartition, version: ObjectVersion, start: Instant
 ) -> ObjectVersion:
-    """Give a new version the bucket's default unless it has a retention. A legal hold does not replace the default."""
+    """Give a new version the bucket's default retention unless it has its own. A legal hold does not replace the default."""
     if version.lock is not None:
         check_lockable(bucket)
     configuration = None if bucket.settings is None else bucket.settings.lock

@@ -330,7 +330,7 @@ def _update(
     command: SetTags | UpdateAttributes | SetRetention | SetLegalHold,
     changes: Mapping[str, object],
 ) -> Written:
-    """Change fields of a version. Its ETag and modification time stay the same (s3 rule 3.6.3)."""
+    """Change attributes of an object version, leaving its ETag and modification time unchanged."""
     row, is_current = _find(state, bucket, command.key, command.version_id)
     stored = version_of(row)
     version = with_stamps(bucket, stored, replace(stored, **changes), command.at)
@@ -360,7 +360,7 @@ def _cause_of(command: SetTags | UpdateAttributes | SetRetention | SetLegalHold)
 
 
 def check_fence(state: CatalogState, extent: Extent) -> None:
-    """Reject an extent whose data ID is older than the write fence, because the sweep may have deleted it (trap T9)."""
+    """Reject an extent that was created before the partition's write fence, because the orphan sweep may have deleted it."""
     if stamp_of(extent.data_id) < state.fence:
         raise OperationAborted("the data is older than the garbage collection fence")
 
@@ -412,7 +412,7 @@ def _replaced_null(
 
 
 def _after(latest: VersionRow | None, at: Instant) -> Instant:
-    """Return a new version's Last-Modified time, which is always later than that of the key's latest version (trap T12)."""
+    """Return a new version's Last-Modified time: later than that of the key's latest version, even if the clock went back."""
     return at if latest is None or latest.last_modified < at else Instant(latest.last_modified + 1)
 
 

@@ -37,7 +37,7 @@ def with_stamps(
 
 
 def with_destinations(bucket: BucketPartition, version: ObjectVersion) -> ObjectVersion:
-    """Make a version pending for the destinations whose rules cover it. The log's next change must be that of the version."""
+    """Mark a version as pending for the replication destinations that cover it. Its change must be the next one logged."""
     settings, log = bucket.settings, bucket.log
     if settings is None or settings.replication is None or log is None:
         return version

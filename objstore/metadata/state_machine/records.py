@@ -127,7 +127,7 @@ class ChangeRow(NamedTuple):
 
 
 class DueEntry(NamedTuple):
-    """An entry of the due index: when lifecycle must next evaluate a version or an upload, or continue rebuilding the index.
+    """An entry of the lifecycle schedule: when to next evaluate a version or an upload, or continue rebuilding the schedule.
 
     An entry is only a hint: the resulting command evaluates the real rows again.
     """
@@ -136,11 +136,11 @@ class DueEntry(NamedTuple):
     kind: int
     id: str
     lane: int
-    """The queue that the entry is in: metadata-only actions, or data rewrites. Each is read separately."""
+    """The lifecycle work queue of the entry: metadata-only actions, or data rewrites. Each queue is read separately."""
     at: Instant
     sequence: int = 0
     position: bytes = b""
-    """The cursor of an index rebuild."""
+    """For the entry that tracks a rebuild of the lifecycle schedule: the last row visited. Otherwise empty."""
 
 
 class RepairItem(NamedTuple):

@@ -85,7 +85,7 @@ def release_data(
 def _release_unowned_parts(
     state: CatalogState, bucket: BucketPartition, row: VersionRow, at: Instant
 ) -> None:
-    """Free the completed uploads of the row's size that no other version refers to.
+    """Free the parts of a damaged version, by finding the completed uploads of its size that no other version refers to.
 
     If another record of that size is damaged too, the parts could be its own. They are then freed with the last such record.
     """

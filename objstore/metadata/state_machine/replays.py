@@ -35,8 +35,8 @@ def replayed_result(
 ) -> CommandResult | None:
     """Return the result of a command whose effect is already stored, or None if it has to be applied.
 
-    The release fadf873 applies such a command again, and replicas whose results differ stop serving. In a cluster, replays are
-    therefore recognized only in bucket partitions whose own state proves that all nodes support feature level 2.
+    An older release (fadf873) applies such a command again, and replicas whose results differ stop serving. In a cluster, replays
+    are therefore recognized only in bucket partitions whose own state proves that all nodes support feature level 2.
     """
     if is_cluster_entry and not bucket.generation and bucket.settings is None:
         return None

@@ -4,8 +4,8 @@
 A retired row keeps its inline bytes, its extent and its parts, and remains their only owner. It has an entry in the due
 index, so the lifecycle job releases it when the window has passed in trusted time. Retired rows do not count as usage.
 
-The totals row also has the time since which the partition has retained every removed version. A restore relies on that time,
-because it changes in the same command that releases a version. Pure.
+A special row counts them, and has the time since which the partition has retained every removed version. A restore relies on that
+time, because it changes in the same command that releases a version. Pure.
 """
 
 from __future__ import annotations
@@ -46,9 +46,9 @@ __all__ = [
 ]
 
 _KIND: Final = 3
-"""The stored `DueEntry.kind` of a retired row."""
+"""The `DueEntry.kind` that schedules the release of a version kept for point-in-time restore."""
 _LANE: Final = 0
-"""The due index queue that the lifecycle job reads (`METADATA_LANE`)."""
+"""The lifecycle work queue for actions that change only metadata. It equals `METADATA_LANE`."""
 _SCAN_ROWS: Final = 200
 _RELEASED_MAX: Final = 1000
 _BEFORE_ALL: Final = -(2**62)
@@ -61,7 +61,7 @@ class _Totals(NamedTuple):
 
 
 def arrival_after(latest: VersionRow | None, at: Instant) -> Instant | None:
-    """Return the arrival time to record for a local write that follows a future-dated merged version; otherwise None."""
+    """Return the arrival time to record for a write over a future-dated imported or replicated version; otherwise None."""
     if latest is None or latest.last_modified < at:
         return None
     try:
@@ -86,7 +86,7 @@ def follow_window(
 
 
 def drop_totals(state: CatalogState, bucket: BucketPartition) -> None:
-    """Remove the row that counts retired versions, when a bucket partition is dropped."""
+    """Remove the row that counts the versions kept for point-in-time restore, when a bucket partition is dropped."""
     if window_ms(bucket.settings):
         _save_totals(state, bucket, _Totals())
 
@@ -115,7 +115,7 @@ def retire(state: CatalogState, bucket: BucketPartition, row: VersionRow, at: In
 
 
 def schedule_retired(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:
-    """Schedule the release of a retired row for the end of the current restore window."""
+    """Schedule the release of a version that is kept for point-in-time restore, for the end of the restore window."""
     if row.key != TOTALS_KEY:
         entry = DueEntry(ObjectKey(row.key), _KIND, row.version_id, _LANE, _end(bucket, row))
         state.put_due(bucket, entry)
@@ -124,7 +124,7 @@ def schedule_retired(state: CatalogState, bucket: BucketPartition, row: VersionR
 def expire_retired(
     state: CatalogState, bucket: BucketPartition, key: ObjectKey, entry_id: str, now: Instant
 ) -> None:
-    """Release a retired row if its restore window has passed at the trusted time `now`. Otherwise reschedule it."""
+    """Release a version kept for point-in-time restore if the restore window has passed at `now`, or else reschedule it."""
     row = state.noncurrent(bucket, key, VersionId(entry_id))
     if row is None:
         state.remove_due(bucket, key, _KIND, entry_id)
@@ -135,7 +135,7 @@ def expire_retired(
 
 
 def release_all(state: CatalogState, bucket: BucketPartition, at: Instant) -> None:
-    """Release all retired versions before a bucket is deleted. Raises `BucketNotEmpty`, before any write, if it cannot."""
+    """Release all versions kept for point-in-time restore before a bucket is deleted, or else raise `BucketNotEmpty`."""
     count = 0 if bucket.settings is None else _totals(state, bucket).versions
     if not count:
         return
@@ -155,9 +155,9 @@ def retired_owner(
     data_ids: Sequence[DataId],
     named: VersionRow | None,
 ) -> VersionRow | None:
-    """Return the retired row that owns one of the data IDs, unless the row `named` does.
+    """Return the version kept for point-in-time restore that owns one of the data IDs, unless the row `named` does.
 
-    A repair or migration refers to the version that it read, which may have been retired since.
+    A repair or migration refers to the version that it read, which may have been deleted or overwritten since.
     """
 
     def is_owner(row: VersionRow) -> bool:
@@ -180,7 +180,7 @@ def _retired_rows(state: CatalogState, bucket: BucketPartition, key: bytes) -> I
 
 
 def window_ms(settings: BucketSettings | None) -> int:
-    """Return the length of the restore window, or 0 without one."""
+    """Return the length of a bucket's point-in-time restore window, or 0 if it has none."""
     window = None if settings is None else settings.restore_window
     return 0 if window is None else window.seconds * MS_PER_SECOND
 
@@ -213,7 +213,7 @@ def _totals(state: CatalogState, bucket: BucketPartition) -> _Totals:
 
 
 def _save_totals(state: CatalogState, bucket: BucketPartition, totals: _Totals) -> None:
-    """Store the totals of retired versions as a delete marker, so that a version listing returns those of every partition."""
+    """Store the count and size of the versions kept for restore. The row is a delete marker, so version listings return it."""
     count, size, since = totals
     etag = totals_text(count, size)
     marker = ObjectVersion(

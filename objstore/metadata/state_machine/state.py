@@ -58,7 +58,7 @@ class UsageCounters(Struct):
 
 
 class ChangeLog(Struct):
-    """The change log of a bucket partition. Its newest row gives `end` and `total_bytes`, so an append writes nothing else."""
+    """The state of a bucket partition's change log. `end` and `total_bytes` are not stored, but read from its newest row."""
 
     state: LogState
     end: int = 0
@@ -74,11 +74,11 @@ class BucketPartition(Struct):
     versioning: Versioning = Versioning.UNSET
     usage: UsageCounters = field(default_factory=UsageCounters)
     deletion: int = 0
-    """The ID of the DeleteBucket attempt that has fenced this partition of a spread bucket; 0 for none."""
+    """The ID of the DeleteBucket attempt that currently blocks writes to this bucket partition; 0 for none."""
     generation: int = 0
     """A counter that orders the versioning changes of a bucket that is spread over several partitions."""
     settings: BucketSettings | None = None
-    """None until the bucket's first `ApplySettings`."""
+    """The partition's copy of the bucket settings. None until the first `ApplySettings` command."""
     log: ChangeLog | None = None
     """None until the change log is first enabled."""
     is_replicated: bool = False
@@ -98,7 +98,7 @@ class CatalogState(Protocol):
 
     @property
     def fence(self) -> Instant:
-        """The write fence: data IDs with an older timestamp are rejected (trap T9)."""
+        """The write fence: writes of data created before this time are rejected, because the orphan sweep may delete it."""
         ...
 
     def raise_fence(self, stamp: Instant) -> None: ...
@@ -120,7 +120,7 @@ class CatalogState(Protocol):
         ...
 
     def drop_bucket(self, bucket: BucketPartition) -> None:
-        """Remove an empty bucket partition with its settings, its due index entries and its records of completed uploads."""
+        """Remove an empty bucket partition with its settings, its lifecycle schedule and its records of completed uploads."""
         ...
 
     def save_settings(self, bucket: BucketPartition) -> None:
@@ -138,7 +138,7 @@ class CatalogState(Protocol):
     def first_change(
         self, bucket: BucketPartition, *, since: Instant, above_bytes: int, last: int
     ) -> int | None:
-        """Return the lowest number up to `last` whose time is at least `since` and whose `total_bytes` exceed `above_bytes`."""
+        """Return the number of the first change, up to `last`, with a time from `since` on and `total_bytes` > `above_bytes`."""
         ...
 
     def remove_changes(self, bucket: BucketPartition, through: int) -> ChangeRow:
@@ -192,7 +192,7 @@ class CatalogState(Protocol):
     def scan_noncurrent(
         self, bucket: BucketPartition, after: tuple[bytes, int] | None, limit: int
     ) -> Sequence[VersionRow]:
-        """Return the noncurrent rows after a (key, sequence), or from the start. Keys descend, and sequences ascend."""
+        """Return the rows of `versions` after an (object key, sequence number) pair. Keys descend, and sequences ascend."""
         ...
 
     def versions_of_size(self, bucket: BucketPartition, size: int) -> Iterable[VersionRow]:

@@ -32,7 +32,7 @@ class FirstSetTags(msgspec.Struct, frozen=True, array_like=True, tag="SetTags"):
     tags: tuple[tuple[str, str], ...]
 
 
-def test_ungated_commands_are_all_known_to_the_first_release() -> None:
+def test_commands_that_need_no_feature_level_are_known_to_the_first_release() -> None:
     """An earlier release would treat the log as corrupt, so a downgrade would lose its objects."""
     names = {command.__name__ for command in get_args(AnyCommand)}
     names = {name for name in names if feature_of(name) is None}

@@ -35,7 +35,7 @@ def versioned():
         (AdvanceVersioning, {"versioning": ENABLED, "generation": 1}),
     ],
 )
-def test_cluster_recognizes_a_replay_only_after_a_level_2_command(proof, fields):
+def test_cluster_detects_replayed_writes_only_after_a_command_of_feature_level_2(proof, fields):
     """Until then the result must be that of the release, which writes a second version."""
     kit, state = versioned()
     early, late = kit.put(b"early", b"x"), kit.put(b"late", b"x")
@@ -73,7 +73,7 @@ def test_ordinary_overwrite_reads_no_noncurrent_version(monkeypatch):
         apply(state, structs.replace(command, at=command.at + 10 * number))
 
 
-def test_replayed_replace_extent_keeps_the_data_and_the_sequence_numbers_of_the_release():
+def test_replayed_replace_extent_keeps_its_data_and_numbers_writes_like_older_releases():
     kit, state = versioned()
     put = kit.put_extent(b"key", 100)
     old = put.version.body.extent

@@ -47,7 +47,7 @@ def overwrite(state, kit):
     return {"key": b"k", "version_id": "null", "upload_id": None, "data_id": data_id, "part": 0}
 
 
-def test_repair_updates_the_retired_version(state, kit, monkeypatch):
+def test_shard_repair_updates_a_version_kept_for_point_in_time_restore(state, kit, monkeypatch):
     monkeypatch.setattr(retired, "_SCAN_ROWS", 2)
     apply(state, kit.make(MoveShards, **overwrite(state, kit), misplaced=()))
     is_degraded = [bool(one.body.extent.misplaced) for one in retired_versions(state, kit)]
@@ -70,6 +70,6 @@ def test_writes_within_one_millisecond_leave_no_gap_in_the_history(state, kit):
     assert ends[:-1] == [version.last_modified for version in versions[1:]]
 
 
-def test_sequence_condition_requires_the_restore_feature(kit):
+def test_write_with_if_sequence_requires_the_point_in_time_restore_feature(kit):
     assert required_feature(kit.put(b"k", if_sequence=1)) == POINT_IN_TIME_RESTORE
     assert required_feature(kit.delete(b"k", if_sequence=1)) == POINT_IN_TIME_RESTORE
