@@ -65,12 +65,11 @@ class Checkpointer:
         return False
 
     def start(self) -> None:
-        """Start checkpointing in the background."""
         self._is_paused = False
         self._run()
 
     def reset(self) -> None:
-        """Forget the progress, after the WAL has restarted or the writer has tried to checkpoint the remainder."""
+        """Reset the checkpoint progress, after the WAL has restarted or the writer has run its own blocking checkpoint."""
         self.is_finished = False
         self._pages_done = 0
 

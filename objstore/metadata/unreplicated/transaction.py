@@ -180,7 +180,7 @@ class Transactor:
         self._unwritten.append((applier, commands))
 
     def _open(self, partition: PartitionId, position: int) -> Applier:
-        """Load a partition and begin a new epoch in it, whose first log position is a leader's empty entry."""
+        """Load a partition and begin a new epoch in it. That uses one log index, like the empty entry of a new leader."""
         try:
             applier = Applier(self._connection, partition, self._inline_ids)
         except ObjstoreError as error:

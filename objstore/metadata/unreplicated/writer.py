@@ -11,7 +11,7 @@ Guarantees
     * A single command is committed at once. Commands that arrive during a commit, or under load shortly after it
       (`CommitBatching`), share the next commit and its one fsync. The results of a batch return to the event loop in one call.
     * A commit is neither acknowledged nor visible before it is durable, because SQLite syncs it before readers see it.
-    * The queue is bounded in commands and bytes; beyond that it raises `SlowDown` (trap T17).
+    * The queue is bounded in commands and bytes; beyond that it raises `SlowDown`.
     * When SQLite reports a drive error, the outcome is unknown. All waiting and later callers get `DriveUnavailable`, `on_fatal`
       is called once, and the file is not touched again. Only WAL recovery at restart decides the outcome. A full drive is
       different: commands that need space get `StorageFull`, deletes are retried alone, and the store keeps running.
@@ -131,7 +131,7 @@ class CatalogWriter:
     def start(self, *, is_dedicated: bool = False) -> None:
         """Start the writer thread. Results are delivered to the running event loop.
 
-        A dedicated event loop serves no S3 requests. It rarely holds the GIL, so the thread also writes the rows of a batch.
+        `is_dedicated` means that the loop serves no S3 requests and rarely holds the GIL. The thread then also writes the rows.
         """
         self._is_dedicated = is_dedicated
         self._loop = asyncio.get_running_loop()
@@ -188,7 +188,7 @@ class CatalogWriter:
     # --- on the event loop
 
     def _start_next(self) -> None:
-        """Start the next repair or batch, or become idle if there is none."""
+        """Start the next queued row repair or batch of commands, or become idle if there is none."""
         if self._failure is not None:
             self._shut_down(self._failure)
             return
@@ -214,7 +214,6 @@ class CatalogWriter:
             self._jobs.put(partial(self._commit, batch, results))
 
     def _take_batch(self) -> list[_Queued]:
-        """Remove the next batch from the queue."""
         queue = self._queue
         batch: list[_Queued] = []
         weight = 0
@@ -399,4 +398,4 @@ class CatalogWriter:
 
 
 def _ignore(_failure: Exception) -> None:
-    """Replace `on_fatal` after its only call."""
+    """A no-op that replaces the `on_fatal` callback once that has been called."""

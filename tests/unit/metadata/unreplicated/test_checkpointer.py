@@ -37,7 +37,7 @@ def play(path, wal, scenario):
     return failures
 
 
-def test_checkpoint_during_writes_leaves_only_a_small_remainder(path, connection, wal):
+def test_background_checkpoint_during_writes_leaves_few_wal_pages(path, connection, wal):
     """Commits must not wait 0.1 s for a whole checkpoint, but the WAL must still restart."""
 
     async def scenario(checkpointer):
@@ -74,7 +74,7 @@ def test_checkpoint_blocked_by_reader_stops(path, connection, wal):
     assert play(path, wal, scenario) == []
 
 
-def test_checkpoint_without_connection_is_left_to_the_writer(path, wal):
+def test_checkpoint_is_left_to_the_writer_if_the_file_cannot_be_opened(path, wal):
     """Clients may have used all file descriptors, which must not stop the server."""
 
     async def scenario(checkpointer):
