@@ -1,6 +1,6 @@
 """The replicated catalog of a worker process: it reads the leader's file directly and sends commands to the main process.
 
-The shared page identifies that file, and `serving_board` explains why one check before the read is enough. A file is opened on
+Shared memory identifies that file, and `serving_board` explains why one check before the read is enough. A file is opened on
 first use, and closed when it fails or serves no partition. `ReplicatedCatalog` waits while a partition has no leader.
 """
 
@@ -62,7 +62,7 @@ class WorkerReplicas:
         self._opening = asyncio.Lock()
 
     async def open(self) -> None:
-        """Open the files that the main process currently offers, and close the others."""
+        """Open the catalog files that the main process currently serves partitions from, and close all others."""
         async with self._opening:
             files = {file.number: file for file in await FILES.call(self._main, None)}
             for number in [number for number in self._open if number not in files]:
@@ -72,7 +72,6 @@ class WorkerReplicas:
                     await self._add(file)
 
     def close(self) -> None:
-        """Close all files."""
         for number in list(self._open):
             self._drop(number)
 
@@ -140,7 +139,7 @@ class WorkerReplicas:
 
 
 def _open(file: ServedFile) -> CatalogReader:
-    """Open the same files that the main process has open. Raises `DriveUnavailable` if the path now leads to others."""
+    """Open a reader of a catalog file. Raises `DriveUnavailable` unless it is the file that the main process has open."""
     path = Path(file.path)
     before = identity_of(path)
     reader = CatalogReader(path)

@@ -42,9 +42,9 @@ __all__ = [
 Suspect: TypeAlias = Callable[[ReplicaStore, Sequence[PartitionId], Exception], Awaitable[bool]]
 
 SERVING_WORD: Final = 16
-"""The index of the word for partition 0 in the shared page."""
+"""The index in shared memory of the first of the words that name each partition's serving store."""
 _FULL_WORD: Final = SERVING_WORD + PARTITIONS_COUNT
-"""The first of the words that have one bit for each partition whose drives are full."""
+"""The index in shared memory of the bitmap that marks the partitions whose drives are full."""
 _WORD_BITS: Final = 64
 
 
@@ -67,13 +67,13 @@ class ServedFile(msgspec.Struct, frozen=True, array_like=True):
 
 
 FILES: Final = Method[None, list[ServedFile]]("replicas.files", 10.0)
-"""Returns the files that a worker may read."""
+"""The RPC with which a worker process gets the catalog files that it may read."""
 SUSPECT: Final = Method[Suspicion, bool]("replicas.suspect", 10.0)
-"""Reports a failed read. Returns whether a retry can succeed."""
+"""The RPC with which a worker process reports a failed catalog read. It returns whether a retry can succeed."""
 
 
 class WritableWords(Protocol):
-    """The main process's writable view of the shared page."""
+    """The main process's writable view of the memory page that it shares with its workers."""
 
     def __setitem__(self, index: int, value: int) -> None: ...
 

@@ -35,7 +35,7 @@ class _Proposal(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _ReceivedProposal(_Proposal, frozen=True):
-    """The decoder needs the union of all commands instead of their base class."""
+    """A worker's command as the main process decodes it. `command` is typed as the union of all commands for the decoder."""
 
     command: AnyCommand
 

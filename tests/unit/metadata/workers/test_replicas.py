@@ -140,7 +140,7 @@ def test_read_after_leader_change_uses_the_new_file(tmp_path) -> None:
     asyncio.run(scenario())
 
 
-def test_replaced_file_is_not_opened(tmp_path) -> None:
+def test_worker_does_not_open_a_catalog_file_that_was_replaced_on_disk(tmp_path) -> None:
     """After a wipe the path may lead to a new file, or to one without its WAL. Both lack acknowledged writes."""
 
     async def scenario():
