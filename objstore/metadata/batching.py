@@ -19,7 +19,7 @@ __all__ = ["CommitBatching"]
 
 WAIT_MAX_S: Final = 0.008
 IN_FLIGHT_MAX_S: Final = 0.025
-"""How long a commit in flight delays the next one. It may be waiting for the quorum of another partition."""
+"""The longest time that a commit in flight delays the next one. It may be waiting for another partition's quorum."""
 EXPECTED_MAX: Final = 32
 """A batch of this size never waits for more commands."""
 
@@ -36,11 +36,11 @@ class CommitBatching:
         self._is_scheduled = False
 
     def is_due(self, queued: int) -> bool:
-        """Return whether this many commands are committed without waiting for more."""
+        """Return whether a batch of this many queued commands should be committed now, without waiting for more."""
         return queued >= self._expected or monotonic() >= self._until_s
 
     def schedule(self, queued: int) -> None:
-        """Commit at the end of this event loop iteration if the batch is due, and otherwise at the end of the window."""
+        """Commit at the end of this event loop iteration if the batch is due, or else when the wait for more commands ends."""
         if self._is_scheduled:
             return
         if self.is_due(queued):
@@ -57,7 +57,7 @@ class CommitBatching:
         self._until_s = self._started_s + IN_FLIGHT_MAX_S
 
     def note_committed(self, committed: int, queued: int) -> None:
-        """Open the window after a commit. The caller must `schedule` the commands that are queued."""
+        """Record the end of a commit, and start a short wait for more commands. The caller must `schedule` queued ones."""
         self._cancel_timer()
         now = monotonic()
         # Expect only 5/6 of the clients: the slowest would delay the rest, and the server would idle during the commit.

@@ -96,7 +96,7 @@ class Catalog(Protocol):
     """The interface to the metadata of all buckets: versions, uploads, parts and the GC queue."""
 
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
-        """Propose a command to the partition that holds the key and wait for its result."""
+        """Propose a command to the partition that holds an object key, and wait for the command's result."""
         ...
 
     async def submit_all(self, bucket: BucketRecord, make: type[Command], **fields: object) -> None:
@@ -114,7 +114,7 @@ class Catalog(Protocol):
         *,
         with_data: bool = True,
     ) -> VersionState:
-        """Return the current or the named version. Without `with_data`, its inline bytes may be left out."""
+        """Look up an object's current version, or the one with this ID. Without `with_data`, inline bytes may be omitted."""
         ...
 
     async def list_current(
@@ -169,13 +169,9 @@ class Catalog(Protocol):
         """Return the parts with these numbers, with their extents and inline bytes. Raises `InvalidPart` if one is missing."""
         ...
 
-    async def versioning(self, bucket: BucketRecord) -> Versioning:
-        """Return the bucket's versioning state."""
-        ...
+    async def versioning(self, bucket: BucketRecord) -> Versioning: ...
 
-    async def usage(self, bucket: BucketRecord) -> Usage:
-        """Return the bucket's exact usage counters."""
-        ...
+    async def usage(self, bucket: BucketRecord) -> Usage: ...
 
     async def partition_states(self, bucket: BucketRecord) -> Sequence[PartitionState]:
         """Return the state of every partition of a spread bucket, in any order. Older releases do not support this read."""
@@ -188,7 +184,7 @@ class Catalog(Protocol):
     async def garbage(
         self, *, before_ms: int, limit: int, after: Mapping[PartitionId, int] = ...
     ) -> Sequence[tuple[PartitionId, Garbage]]:
-        """Return the GC queue entries older than `before_ms` with their partitions, oldest first.
+        """Return the garbage collection queue entries older than `before_ms` with their partitions, oldest first.
 
         `after` maps a partition to the sequence number after which to resume. Other partitions are read from the start.
         """
@@ -197,19 +193,19 @@ class Catalog(Protocol):
     async def repairs(
         self, *, limit: int, after: Mapping[PartitionId, RepairPosition] = ...
     ) -> Sequence[tuple[PartitionId, RepairItem]]:
-        """Return the repair queue entries with their partitions, oldest first. `after` works as in `garbage`."""
+        """Return the repair queue entries with their partitions, oldest first. `after` has each partition's resume position."""
         ...
 
     async def changes(
         self, bucket: BucketRecord, after: Mapping[PartitionId, int], limit: int
     ) -> Sequence[LogPage]:
-        """Return a page of the change log of each partition in `after`, with up to `limit` changes after its position."""
+        """Return a page of a bucket's change log for each partition in `after`, which maps it to the last change read."""
         ...
 
     async def local_changes(
         self, bucket_id: BucketId, partition: PartitionId, after: int, limit: int
     ) -> LogPage:
-        """Return a page of a change log that this node leads. It may lack the newest changes if the leader has just changed."""
+        """Return a page of the change log of a partition that this node leads. It can be stale after a leader change."""
         ...
 
     async def local_versions(
@@ -230,19 +226,17 @@ class Catalog(Protocol):
         after: tuple[bytes, int] | None,
         limit: int,
     ) -> Sequence[tuple[ObjectKey, VersionId, int]]:
-        """List (key, version ID, sequence) in a partition that this node leads, starting after a key and sequence."""
+        """List (object key, version ID, sequence number) of a bucket's versions in a partition that this node leads."""
         ...
 
     async def change_logs(self) -> Sequence[LogPage]:
-        """Return the state, as a page without changes, of each change log that this node leads and that is enabled or not
-        empty.
-        """
+        """Return the state of each change log that is enabled or not empty, in the partitions that this node leads."""
         ...
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
-        """Return the entries of a lane of the lifecycle schedule that are due at or before a time.
+        """Return the lifecycle checks that are scheduled at or before `until` in one work queue (`lane`).
 
-        This covers the partitions that this node leads. Each bucket partition with due entries returns its earliest ones, up to
+        This covers the partitions that this node leads. Each bucket partition with such checks returns its earliest ones, up to
         an equal share of `limit` and at least one.
         """
         ...
@@ -250,13 +244,13 @@ class Catalog(Protocol):
     async def extents(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
     ) -> tuple[Sequence[Extent], ReferencePosition | None]:
-        """Return a slice of the extents that clients can read in a partition, and the next position, or None at the end."""
+        """Return a batch of the extents of a partition's objects and uploads, and the next scan position (None at the end)."""
         ...
 
     async def readable(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
     ) -> tuple[Sequence[Reference], ReferencePosition | None]:
-        """Like `extents`, but return each extent with the record that refers to it."""
+        """Return a batch of the extents of a partition's objects and uploads, each with the record that refers to it."""
         ...
 
     async def references(

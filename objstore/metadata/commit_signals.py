@@ -18,7 +18,7 @@ __all__ = ["Submitted", "listeners_of", "signal_commits"]
 
 
 class Submitted(Protocol):
-    """A command and the partition that it was submitted to."""
+    """A catalog command and the partition that it was submitted to."""
 
     @property
     def partition(self) -> PartitionId: ...

@@ -44,7 +44,7 @@ Row: TypeAlias = tuple[Any, ...]
 
 
 class Position(NamedTuple):
-    """The start of a scan: the first row of `key`, or with `sub` the first row of that key after `sub`."""
+    """The start of a listing scan: an object key and, optionally, the last version or upload of it that was read (`sub`)."""
 
     key: bytes
     sub: Any = None
@@ -67,7 +67,7 @@ class Page(Struct):
     last: Row | bytes | None = None
 
     def count(self) -> int:
-        """Return how many entries the page holds; a common prefix is one (s3 rule 5.1.3)."""
+        """Return the number of entries in the listing page. A common prefix counts as one."""
         return len(self.rows) + len(self.common_prefixes)
 
 
@@ -82,7 +82,7 @@ def successor(prefix: bytes) -> bytes:
 
 
 def start_after(key: bytes, *, prefix: bytes, delimiter: bytes, sub: object = None) -> Position:
-    """Return the start of the page after a marker. With `sub`, the page can begin with further rows of the marker's key."""
+    """Return the scan position after a listing marker. `sub` is the marker's version or upload within its object key."""
     if not key or key < prefix:
         return Position(prefix)
     common = _common_prefix(key, prefix, delimiter)
@@ -93,7 +93,7 @@ def start_after(key: bytes, *, prefix: bytes, delimiter: bytes, sub: object = No
 
 
 def walk(cursor: Cursor, start: Position, *, prefix: bytes, delimiter: bytes, limit: int) -> Steps:
-    """Build one page of at most `limit` entries."""
+    """Build one listing page of at most `limit` entries from a cursor's rows."""
     page = Page()
     upper = successor(prefix) if prefix else KEY_END
     if limit <= 0 or start.key >= upper:
@@ -162,7 +162,7 @@ def _walk_grouped(cursor: Cursor, start: Position, upper: bytes, grouping: _Grou
 
 
 def _after(row: Row) -> Position:
-    """Return the position after a row. The last column orders the rows of one key."""
+    """Return the scan position after a listing row. The row's last column orders the rows of one object key."""
     return Position(row[0], row[-1])
 
 

@@ -90,7 +90,7 @@ class SqlCatalog:
         *,
         among: Collection[PartitionId] | None = None,
     ) -> None:
-        """`among` restricts listings and usage to some partitions of the bucket."""
+        """`among` restricts listings and usage queries to the given partitions of a bucket."""
         self._among = among
         self._stores = FixedStores(stores) if isinstance(stores, Sequence) else stores
 
@@ -149,7 +149,7 @@ class SqlCatalog:
         limit: int,
         with_arrivals: bool = False,
     ) -> VersionsPage:
-        """If the marker's version was deleted, the page starts at the newest version of its key, so that none is skipped."""
+        """List versions. If the marker's version was deleted, restart at its key's newest version, so that none is skipped."""
 
         async def read(
             partitions: Sequence[PartitionId], after: tuple[bytes, VersionId | None], limit: int
@@ -224,7 +224,7 @@ class SqlCatalog:
         after: object,
         limit: int,
     ) -> P:
-        """Merge the pages of the files that serve the bucket."""
+        """List a bucket in each catalog file that holds some of its partitions, and merge the pages."""
         groups = self._by_file(bucket)
 
         async def fetch(requests: Sequence[PageRequest]) -> Sequence[P]:
@@ -412,14 +412,14 @@ class SqlCatalog:
             raise _no_bucket(bucket) from error
 
     def _reader(self, group: Sequence[PartitionId]) -> CatalogReader:
-        """Return the reader of a group from `_by_file`. Raises `DriveUnavailable` if a leader has moved since."""
+        """Return the reader of the one file that serves these partitions. Raises `DriveUnavailable` if a leader has moved."""
         reader, *others = {self._stores.at(partition).reader for partition in group}
         if others:
             raise DriveUnavailable("a partition has moved to another drive")
         return reader
 
     def _by_file(self, bucket: BucketRecord) -> list[list[PartitionId]]:
-        """Return the partitions to read, in groups that one statement on one file can list."""
+        """Return the bucket's partitions in groups, each of which one SQL statement on one catalog file can list."""
         files: dict[CatalogReader, list[PartitionId]] = {}
         for partition in self._among or partitions_of(bucket.bucket_id, bucket.spread):
             files.setdefault(self._stores.at(partition).reader, []).append(partition)
@@ -440,7 +440,7 @@ async def submit_to_each(
     make: type[Command],
     fields: Mapping[str, Any],
 ) -> None:
-    """Implement `Catalog.submit_all`. Each partition's operation ID is derived from `fields["op_id"]`, so a retry repeats it."""
+    """Submit a command to each partition of a bucket. Operation IDs derive from `fields["op_id"]`, so a retry reuses them."""
     pending = []
     for partition in partitions_of(bucket.bucket_id, bucket.spread):
         op_id = OpId(xxhash.xxh3_128_digest(fields["op_id"] + partition.to_bytes(2, "big")))
@@ -470,7 +470,7 @@ async def _page(steps: Steps) -> Page:
 
 
 def _version_rows(rows: Sequence[Row], inside: bytes | None) -> list[Any]:
-    """Shape rows as `VersionRow`; the first row of a key is the latest, unless the page began inside that key."""
+    """Convert scanned rows to `VersionRow`s. A key's first row is its latest version, unless the page began `inside` it."""
     shaped = []
     previous = inside
     for row in rows:
@@ -481,7 +481,6 @@ def _version_rows(rows: Sequence[Row], inside: bytes | None) -> list[Any]:
 
 
 def sum_usages(usages: Iterable[Usage]) -> Usage:
-    """Add up usage counters."""
     totals = [0] * 6
     for usage in usages:
         for index, value in enumerate(

@@ -32,11 +32,11 @@ __all__ = [
 P = TypeVar("P")
 
 _Marker = tuple[bytes, Any]
-"""A key or common prefix, and the version or upload ID within the key, if any."""
+"""A position in a listing: an object key or common prefix, and optionally a version ID or upload ID."""
 
 
 class PageRequest(NamedTuple):
-    """A request for a page to the source with this index."""
+    """A request for a listing page from one source (a node or a catalog file), which is identified by its index."""
 
     source: int
     after: Any
@@ -47,7 +47,7 @@ class _Entries(NamedTuple):
     rows: Sequence[Any]
     common_prefixes: Sequence[bytes]
     end: _Marker | None
-    """The last entry, if more follow."""
+    """The marker of the last entry if the listing page is truncated, otherwise None."""
 
 
 @dataclass(frozen=True)
@@ -60,7 +60,7 @@ class PageKind(Generic[P]):
     key_of: Callable[[Any], bytes]
     id_of: Callable[[Any], Any]
     resume_at: Callable[[_Marker], Any]
-    """Returns the `after` that continues a truncated page exactly, or None if the source must start over."""
+    """Converts a truncated page's last marker to the next request's `after`, or to None if the page must be read again."""
 
 
 CURRENT_PAGES: Final = PageKind[ListPage](
@@ -104,7 +104,7 @@ async def merged_page(
     after: object,
     limit: int,
 ) -> P:
-    """Return the page that a single source would return. `weights` has the number of partitions of each source."""
+    """Merge the listings of several nodes or files into one page. `weights` has the number of partitions of each source."""
     if len(weights) == 1:
         return (await fetch([PageRequest(0, after, limit)]))[0]
     total = sum(weights)
@@ -147,7 +147,7 @@ def _share(limit: int, fraction: float) -> int:
 def _follow_ups(
     kind: PageKind[P], parts: Sequence[_Entries], keys: Sequence[bytes], after: object, limit: int
 ) -> list[PageRequest]:
-    """Return requests to the sources that were truncated before the end of the page."""
+    """Return further requests to the sources whose listings ended too early to complete the merged page."""
     requests = []
     for source, part in enumerate(parts):
         if part.end is not None and (missing := limit - bisect_right(keys, part.end[0])) > 0:

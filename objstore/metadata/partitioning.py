@@ -35,7 +35,7 @@ def partition_of(bucket_id: BucketId, spread: int, key: ObjectKey) -> PartitionI
 
 
 def partitions_of(bucket_id: BucketId, spread: int) -> tuple[PartitionId, ...]:
-    """Return all partitions of a bucket, in order of slot."""
+    """Return all partitions that hold keys of a bucket, in the order in which key hashes select them."""
     check(
         0 < spread <= PARTITIONS_COUNT and spread & (spread - 1) == 0,
         "the spread of a bucket is a power of two",

@@ -33,9 +33,9 @@ class Route(Enum):
     BUCKET = auto()
     """All partitions of the bucket."""
     FIRST = auto()
-    """The first partition of the bucket."""
+    """The read goes to the bucket's first partition only."""
     CURSORS = auto()
-    """The partitions that have a change log cursor in the argument `after`."""
+    """The read goes to the partitions that are keys of its argument `after`, which holds their change log positions."""
     WALK = auto()
     """One partition, which is scanned in slices. The read returns a slice and the position of the next one."""
     LOCAL = auto()
@@ -44,7 +44,7 @@ class Route(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """A row of the routing table."""
+    """A row of the routing table: a catalog read method, the partitions that it needs, and how to merge its results."""
 
     name: str
     route: Route
@@ -78,7 +78,7 @@ def _routed(
     *,
     is_large: bool = False,
 ) -> Callable[Concatenate[RoutedCatalog, P], Coroutine[Any, Any, T]]:
-    """Return a method that passes its arguments by name to `_dispatch`."""
+    """Build a read method of `RoutedCatalog`, which passes its arguments by name to `_dispatch`."""
     read = Read(method.__name__, route, merge, is_large)
     _, *parameters = inspect.signature(method).parameters.values()
     names = [each.name for each in parameters]

@@ -44,7 +44,7 @@ class Stores(Protocol):
         ...
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
-        """Return each partition that has state, with the reader of its file."""
+        """Return each partition that has rows, with the reader of its catalog file."""
         ...
 
 
@@ -75,7 +75,7 @@ class CatalogStore:
         kept_bytes: int = 0,
         reserve_bytes: int | None = 0,
     ) -> None:
-        """Open the file. `CatalogWriter` explains the options."""
+        """Open the catalog file. `CatalogWriter` documents the options."""
         self.writer = CatalogWriter(
             path, on_fatal=on_fatal, kept_bytes=kept_bytes, reserve_bytes=reserve_bytes
         )

@@ -42,7 +42,7 @@ def test_batch_waits_for_most_clients_of_the_previous_one(clock):
 
 
 @pytest.mark.parametrize(("took_s", "window_s"), [(0.001, 0.004), (1.0, WAIT_MAX_S)])
-def test_window_follows_the_commit_time_and_is_bounded(clock, took_s, window_s):
+def test_batching_delay_scales_with_commit_duration_and_is_bounded(clock, took_s, window_s):
     policy = after_commit(clock, 16, took_s=took_s)
     clock.now += window_s * 0.9
     assert not policy.is_due(1)
@@ -58,7 +58,7 @@ def test_hung_commit_delays_the_next_one_for_a_bounded_time(clock):
     assert policy.is_due(1)
 
 
-def test_incomplete_batch_is_committed_when_the_window_ends(clock):
+def test_incomplete_batch_is_committed_after_the_batching_delay(clock):
     async def scenario():
         committed = asyncio.Event()
         after_commit(clock, 16, commit=committed.set).schedule(1)

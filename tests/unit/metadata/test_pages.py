@@ -87,7 +87,9 @@ async def from_nodes(store, name, rounds, *, after, limit, **query):
 
 @pytest.mark.parametrize("name", LISTINGS)
 @pytest.mark.parametrize("delimiter", [b"", b"/"])
-def test_spread_pages_equal_unspread_pages(path, name, delimiter):
+def test_listing_of_a_multi_partition_bucket_equals_that_of_a_single_partition(
+    path, name, delimiter
+):
     _, start, end_of = LISTINGS[name]
 
     async def story():
@@ -110,7 +112,7 @@ def test_spread_pages_equal_unspread_pages(path, name, delimiter):
     asyncio.run(story())
 
 
-def test_page_requests_exceed_each_sources_share_only_slightly(path):
+def test_merged_listing_requests_few_more_rows_than_the_page_needs(path):
     async def story():
         rounds = []
         async with CatalogStore(path, on_fatal=lambda _error: None) as store:
