@@ -1,7 +1,7 @@
-"""Applying committed log entries to the catalog tables, within the transaction of a `ReplicaMachine` round.
+"""Applying committed log entries to the catalog tables, within a transaction of `ReplicaMachine`.
 
-A command that fails because of its own content, or because it needs a sealed record, gets `InvariantError` on every replica. Any
-other damaged row is a fault of this file only: that replica stops, and the others continue.
+A command that fails because of its own content, or because it needs a record marked as lost, gets `InvariantError` on every
+replica. Any other damaged row is a fault of this file only: that replica stops, and the others continue.
 """
 
 from __future__ import annotations
@@ -55,14 +55,14 @@ class EntryApplier:
         self._log = log
         self._inline_ids = inline_ids
         self.results: list[tuple[object, Answer]] = []
-        """The ticket and result of each applied command that this store proposed."""
+        """The result of each applied command that this store proposed, with the ticket that identifies its caller."""
         self.hashes: list[tuple[PartitionReplica, int, bytes]] = []
         """The state hashes to compare with other replicas, each with its log index."""
         self.poisoned: set[CommandPosition] = set()
-        """Commands that raised `PoisonError` in an earlier attempt of this round. They are rejected without being run."""
+        """The commands that failed deterministically in an earlier attempt of this transaction. They are now skipped."""
 
     def apply(self, replica: PartitionReplica) -> None:
-        """Apply a replica's backlog. After `PoisonError` or `DamagedError`, the caller must roll the transaction back."""
+        """Apply a replica's committed entries. After `PoisonError` or `DamagedError`, the caller must roll back."""
         entries = replica.behind
         try:
             applier = replica.applier = replica.applier or Applier(

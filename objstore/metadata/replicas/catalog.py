@@ -53,7 +53,7 @@ class Replicas(Stores, Protocol):
     """Tracks the serving replica of each partition: the local coordinator, or a view of it in a worker process."""
 
     def is_serving(self, partition: PartitionId) -> bool:
-        """Return whether the partition has a serving leader, so that `at` succeeds."""
+        """Return whether a partition has a leader that is ready to serve requests."""
         ...
 
     def refusal(self, partition: PartitionId) -> StorageFull | None:
@@ -89,7 +89,7 @@ class _TrackedStores:
         self._replicas = replicas
         self._lane = lane
         self.scanned: tuple[PartitionId, ...] = ()
-        """The partition that the last scan visited."""
+        """The partition that a scan over all partitions visited last. A read error is attributed to it."""
 
     def at(self, partition: PartitionId) -> Store:
         store = self._replicas.at(partition)
@@ -141,7 +141,7 @@ class ReplicatedCatalog(RoutedCatalog):
         return self._read(read.partitions(arguments), call)
 
     async def change_logs(self) -> Sequence[LogPage]:
-        """Most stores have no change log, so each file is checked once before all partitions are visited."""
+        """Return the active change logs. Most files have none, so that is checked per file before partitions are visited."""
 
         async def read() -> Sequence[LogPage]:
             if not any(reader.has_change_logs() for reader in self._tracked.files()):
@@ -151,7 +151,7 @@ class ReplicatedCatalog(RoutedCatalog):
         return await self._read((), read)
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
-        """Most polls find nothing, so each file is checked once before all partitions are visited."""
+        """Return the lifecycle checks that are due. Usually there are none, so that is checked per file first."""
 
         async def read() -> Sequence[DueItem]:
             if not any(reader.due_buckets(lane, until) for reader in self._tracked.files()):
@@ -231,7 +231,7 @@ class ReplicatedCatalog(RoutedCatalog):
 def rejection_error(error: Unavailable, *, after: Exception | None) -> Unavailable:
     """Return the error for an attempt that was rejected for overload or lack of space.
 
-    If an earlier attempt failed, it may still commit. The outcome is then unknown, and the caller must keep its data (trap T7).
+    If an earlier attempt failed, it may still commit. The outcome is then unknown, and the caller must keep its data.
     """
     return error if after is None else DriveUnavailable("the outcome is unknown")
 

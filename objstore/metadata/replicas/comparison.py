@@ -36,7 +36,7 @@ class ReplicaReading(NamedTuple):
     rows: bytes
     """Digest of all rows."""
     damage: str = ""
-    """A description of the first damaged row. Empty if there is none, or the damage is superseded."""
+    """A description of the first damaged row that the operator has not dealt with yet. Empty if there is none."""
     end: LogEnd | None = None
     """The end of the replica's log. None in an unreplicated catalog."""
 

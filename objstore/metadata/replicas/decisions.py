@@ -88,7 +88,7 @@ def next_steps(
     usable: Collection[ReplicaId],
     kept: Collection[ReplicaId],
 ) -> MembershipSteps:
-    """Return the next membership steps. A leader outside the target is replaced only after all target members are voters.
+    """Plan the next membership changes. A leader that is not a target member is replaced once all target members are voters.
 
     `kept` has the replicas that are in use or may return. All other voters count as permanently lost.
     """

@@ -21,7 +21,7 @@ __all__ = ["SAMPLE_GAP_S", "ReplicaProgress", "can_do_without", "holds_everythin
 RESPONSE_S: Final = 1.0
 """A store that takes longer than this to respond is not relied on."""
 SAMPLE_GAP_S: Final = 0.05
-"""The delay between two progress samples. A healthy follower has by then stored all that was committed at the first."""
+"""The delay between two samples of replication progress. It lets a healthy follower store what was committed before."""
 RETRY_S: Final = 0.1
 
 
@@ -34,7 +34,7 @@ class ReplicaProgress(NamedTuple):
 
 
 def holds_everything(before: ReplicaProgress, now: ReplicaProgress, *, without: ReplicaId) -> bool:
-    """Return whether the voters other than `without` form a majority that has all entries committed at the earlier sample."""
+    """Return whether a majority of the voters, not counting `without`, `now` has all entries that were committed `before`."""
     holders = [
         voter
         for voter, index in now.durable.items()

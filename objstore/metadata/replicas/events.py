@@ -43,7 +43,7 @@ __all__ = [
 
 
 class Proposal(msgspec.Struct, frozen=True):
-    """A client command for a partition. `ticket` is returned with its result."""
+    """A client command for a partition. `ticket` identifies the caller, and is returned with the result."""
 
     partition: PartitionId
     command: Command
@@ -73,7 +73,7 @@ class LeaderChanged(msgspec.Struct, frozen=True):
 
 
 class Reconcile(msgspec.Struct, frozen=True):
-    """If this replica leads, propose the next membership change toward the target members, `wanted`."""
+    """A request to a partition's leader to propose the next membership change toward the target members, `wanted`."""
 
     partition: PartitionId
     wanted: tuple[ReplicaId, ...]
@@ -105,7 +105,7 @@ class Force(msgspec.Struct, frozen=True):
 
 
 class Resume(msgspec.Struct, frozen=True):
-    """A row of a partition was repaired or sealed. If its replica has stopped, open it again, as a restart would."""
+    """A request to reopen a replica that stopped at a damaged row, after the row was repaired or marked as lost."""
 
     partition: PartitionId
 
@@ -138,7 +138,7 @@ class SnapshotRead(msgspec.Struct, frozen=True):
 
 
 class InspectLogs(msgspec.Struct, frozen=True):
-    """Call `inspect` with this file's partition logs, between two rounds. It must not keep references to them."""
+    """A request to call `inspect` with a file's partition logs between transactions. It must not keep references to them."""
 
     inspect: Callable[[Mapping[PartitionId, PartitionLog]], None]
 

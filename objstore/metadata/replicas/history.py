@@ -1,6 +1,6 @@
 """Log retention on disk, so that offline replicas can catch up.
 
-The in-memory log keeps few entries. The file normally keeps entries only until the log has advanced. While a replica of the
+The in-memory log keeps few entries. The file normally drops entries soon after the in-memory log does. While a replica of the
 partition is offline, it keeps them until that replica returns or the retention limit is reached. The replica then needs only the
 entries that it missed instead of a full snapshot.
 """
@@ -31,7 +31,7 @@ class LogHistory:
         self._replica = replica
         self._log = log
         self._surplus: dict[PartitionId, tuple[PartitionReplica, int, int]] = {}
-        """The logs with retained entries: the replica, the index up to which it could be compacted, and the retained bytes."""
+        """For each partition that retains log entries: its replica, the index up to which it could compact, and their size."""
 
     def compact(self, replica: PartitionReplica) -> None:
         """Compact a replica's log in the open transaction, unless its entries are retained for an offline replica."""
@@ -54,11 +54,11 @@ class LogHistory:
 
     @property
     def has_surplus(self) -> bool:
-        """Whether any retained entries are no longer needed."""
+        """Whether any log entries that were retained for offline replicas are no longer needed."""
         return self._next() is not None
 
     def shorten(self) -> None:
-        """Delete one batch of entries that are no longer needed, in the open transaction."""
+        """Delete one batch of the retained log entries that no offline replica needs any more, in the open transaction."""
         partition = self._next()
         if partition is not None:
             self._shorten(partition)

@@ -60,7 +60,7 @@ SUSPECT_S: Final = 10.0
 FULL_S: Final = 0.8
 """A store counts as full if its writes fail for this long after it has released its reserved space."""
 CONDEMNED_S: Final = 15.0
-"""How long the scrub's request to replace a store stays valid. The scrub renews it while other replicas can take over."""
+"""How long the scrub's request to replace a damaged store stays valid. The scrub renews it while others can take over."""
 
 _log = structlog.get_logger("objstore.replicas")
 
@@ -90,7 +90,7 @@ class ReplicaHost:
         self._trust = ReplicaTrust()
         self._retention = OfflineReplicas()
         self._ready_transfers: dict[PartitionId, ReplicaId] = {}
-        """Leadership transfers whose target has caught up and can now be assigned."""
+        """The leadership transfers whose target replica has caught up, so that it can be assigned as leader."""
         self._hanging: set[ReplicaStore] = set()
         self._scheduling_lag = SchedulingLag()
         self._low = LowDrives()
@@ -114,7 +114,7 @@ class ReplicaHost:
         self._wake.set()
 
     def _announce(self, store: ReplicaStore) -> None:
-        """Notify the leaders of a returning store's partitions, so that they bring it up to date."""
+        """Notify the leaders of a store's partitions that it is back online, so that they bring it up to date."""
         for partition, membership in self._voters.items():
             leader = self._stores.get(self._assignments[partition].leader)
             if leader is not None and leader is not store and store.replica in membership.members:
@@ -138,7 +138,6 @@ class ReplicaHost:
             store.retain_for(retained_for if store.replica not in self._low else frozenset())
 
     def want(self, wanted: Mapping[PartitionId, Sequence[ReplicaId]]) -> None:
-        """Set the target members of each partition."""
         self._members.want(wanted)
         self._wake.set()
 
@@ -177,10 +176,7 @@ class ReplicaHost:
         return has_alternative
 
     def condemn(self, replica: ReplicaId) -> None:
-        """Request the replacement of a damaged store.
-
-        Until then it votes but does not lead, so its rows are not copied to other replicas.
-        """
+        """Request the replacement of a damaged store. Until then it votes but does not lead, so its rows are never copied."""
         self._condemned_until[replica] = monotonic() + CONDEMNED_S
         self._wake.set()
 
@@ -229,7 +225,7 @@ class ReplicaHost:
         show: Callable[[PartitionId, ReplicaStore | None], None],
         show_full: Callable[[Collection[PartitionId]], None],
     ) -> None:
-        """Publish the serving stores and the full partitions, now and at each change, before anything acts on the change."""
+        """Register callbacks for each partition's serving store and for the full partitions. They run now and at each change."""
         self._publish, self._publish_full = show, show_full
         show_full(self._stuck)
         for partition, store in self._serving.items():
@@ -251,7 +247,7 @@ class ReplicaHost:
         return None
 
     def unreadable_in(self, replica: ReplicaId) -> list[PartitionId]:
-        """Return the partitions in which reads found damage in a store that still holds them."""
+        """Return the partitions in which reads found damage in this store, and of which the store is still a member."""
         found = self._trust.unreadable_of(replica, monotonic())
         return [partition for partition, _ in found if replica in self._voters[partition].members]
 
@@ -264,7 +260,7 @@ class ReplicaHost:
         }
 
     def note_repaired(self, store: ReplicaStore, partition: PartitionId) -> None:
-        """Trust a replica again after the scrub has rewritten one of its rows. Further damage is found again."""
+        """Let a replica vote and lead again after the scrub has repaired one of its rows. Other damage will be detected again."""
         self._trust.note_repaired(store.replica, partition)
         store.copies.note_repaired(partition)
         store.post(Resume(partition))
@@ -303,7 +299,7 @@ class ReplicaHost:
         return partition in self._serving
 
     def refusal(self, partition: PartitionId) -> StorageFull | None:
-        """Record that the hung read of a store has returned."""
+        """Return `StorageFull` if a partition rejects all writes because its drives are full, otherwise None."""
         is_stuck = partition in self._stuck
         return StorageFull("the catalog's drives are full") if is_stuck else None
 
@@ -395,7 +391,7 @@ class ReplicaHost:
         self._members.hear(report.partition, report.membership)
 
     def _on_reconfigured(self, _store: ReplicaStore, report: Reconfigured) -> None:
-        """Ignore a follower's membership change: on a standalone node, every leader is local and reports it authoritatively."""
+        """Ignore a follower's membership change: on a standalone node, every leader is local and reports it itself."""
 
     def _on_damaged(self, store: ReplicaStore, report: Damaged) -> None:
         _log.error(

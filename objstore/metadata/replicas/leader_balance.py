@@ -58,7 +58,7 @@ class LeaderBalance:
         }
 
     def is_due(self, now: float) -> bool:
-        """Return whether it is time to call `moves` again."""
+        """Return whether it is time to plan leadership transfers again."""
         return now >= self._next_at
 
     def moves(

@@ -45,7 +45,7 @@ __all__ = ["LocalCoordinator"]
 
 TICK_S: Final = 0.1
 FULL_GRACE_S: Final = 0.2
-"""How long leaders are left in place after a drive becomes full, because the others may fail on the same write.
+"""How long leaders are left in place after a drive becomes full, because the other drives may be about to fill too.
 
 A failover cannot finish without free space on a majority, and would leave the partition unreadable.
 """
@@ -77,7 +77,7 @@ class LocalCoordinator(ReplicaHost):
     # --- leader assignment
 
     async def open(self) -> None:
-        """Assign new leaders to all partitions. Every start does this."""
+        """Assign new leaders to all partitions. This runs at every startup."""
         await self._table.load()
         usable = {store.replica for store in self.stores if store.is_usable}
         for replica in {v for member in self._voters.values() for v in member.voters}:
@@ -158,10 +158,7 @@ class LocalCoordinator(ReplicaHost):
         self._unassigned = frozenset()
 
     async def _assign(self, leaders: Mapping[PartitionId, ReplicaId]) -> None:
-        """Assign leaders: stop serving, commit the new epochs, then notify the stores.
-
-        Linearizable reads depend on this order.
-        """
+        """Assign leaders: stop serving, commit the new epochs, then notify the stores. Linearizable reads need this order."""
         async with self._assigning:
             served = {p: self._serving[p] for p in leaders if p in self._serving}
             self._stop_serving(leaders)
@@ -182,7 +179,7 @@ class LocalCoordinator(ReplicaHost):
                         store.post(LeaderChanged(partition, name.epoch, name.leader))
 
     def _resume_serving(self, served: Mapping[PartitionId, ReplicaStore]) -> None:
-        """Resume serving after a failed assignment. No store learned of a new epoch, so the old leaders are still valid."""
+        """Let the old leaders serve again after a new assignment could not be stored. No replica has seen the new epochs."""
         for partition, store in served.items():
             is_leader = self._used_epochs.get(partition, 0) < self._assignments[partition].epoch
             is_healthy = store.failure is None and self._trust.votes(store.replica, partition)

@@ -5,7 +5,7 @@
     replica_log   the entries after the compaction point
 
 The tables are created when a file first holds replicas; an unreplicated catalog has none. A replica whose partition has no row
-has no state and makes no promises (trap T2).
+has no state and makes no promises.
 """
 
 from __future__ import annotations
@@ -77,12 +77,12 @@ SLICE_ENTRIES: Final = 8_192
 
 
 class LogEnd(NamedTuple):
-    """The last entry of a replica's log. The replica with the highest (epoch, entry) is the most up to date (rule 2)."""
+    """The last entry of a replica's log. The replica with the highest (epoch, entry) is the most up to date."""
 
     epoch: int
     entry: int
     membership: Membership
-    """The membership in effect at that entry (rule 7). The replica may not have applied it yet."""
+    """The partition's membership as of the last log entry. The replica may not have applied it yet."""
 
 
 def log_ends(connection: apsw.Connection) -> dict[PartitionId, LogEnd]:
@@ -95,7 +95,7 @@ def log_ends(connection: apsw.Connection) -> dict[PartitionId, LogEnd]:
 
 
 def is_one_statement(readies: Sequence[Ready]) -> bool:
-    """Return whether persisting these Readies takes one SQL statement: a single append, which is a follower's usual case."""
+    """Return whether the pending writes of these logs take one SQL statement: a single append, as is usual for a follower."""
     writing = [ready for ready in readies if ready.must_persist]
     return len(writing) == 1 and writing[0].may_send_appends_early and len(writing[0].entries) == 1
 

@@ -22,7 +22,7 @@ class LowDrives:
         """The times of the first and the latest consecutive probe that found each drive at its reserve."""
 
     def note(self, replica: ReplicaId, now: float, *, lacks_room: bool) -> None:
-        """Record the result of a probe."""
+        """Record whether a free-space probe found a store's drive at its reserve."""
         if not lacks_room:
             self._spans.pop(replica, None)
         else:
@@ -34,7 +34,7 @@ class LowDrives:
 
     @property
     def replicas(self) -> frozenset[ReplicaId]:
-        """The stores that were at their reserve in the latest probe."""
+        """The stores whose drives were down to their free-space reserve at the latest probe."""
         return frozenset(self._spans)
 
     def simultaneous(self) -> Iterator[frozenset[ReplicaId]]:

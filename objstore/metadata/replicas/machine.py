@@ -82,7 +82,7 @@ __all__ = ["ReplicaMachine"]
 
 BEHIND_BYTES_MAX: Final = 8 * 1024 * 1024
 BEHIND_PARTITIONS: Final = 64
-"""Limits on the apply backlog of a whole file. They bound memory use and the duration of a failover."""
+"""Limits on the committed but unapplied entries of a whole file. They bound memory use and the duration of a failover."""
 
 
 class ReplicaMachine:
@@ -115,9 +115,9 @@ class ReplicaMachine:
         self._lagging: dict[PartitionId, PartitionReplica] = {}
         self._behind_bytes = 0
         self._applying: dict[PartitionId, PartitionReplica] = {}
-        """The replicas whose backlog the next transaction applies."""
+        """The replicas whose committed entries the next transaction applies."""
         self._backlog_scale = 1.0 + crc32(replica.encode()) % 64 / 64
-        """Staggers the followers' backlog limits, so that they do not all apply at once and delay the leader's quorum."""
+        """A per-store factor on how many entries followers leave unapplied, so that they do not all stall the quorum at once."""
         self.clock: Clock | None = None
         """The clock that stamps proposed entries in a cluster, where the gateways' clocks differ."""
         self._handlers: dict[type[object], Callable[..., None]] = {
@@ -139,11 +139,11 @@ class ReplicaMachine:
     # --- inputs
 
     def take(self, event: Event, now: Instant) -> None:
-        """Process an event. Its effects take place in the following rounds."""
+        """Process an event. Its writes and messages follow in later calls of `work`."""
         self._handlers[type(event)](event, now)
 
     def next_deadline(self) -> Instant | None:
-        """Return when `handle_timers` is due."""
+        """Return the time at which the next retransmission timer of a partition log expires."""
         return min(self._deadlines.values(), default=None)
 
     def handle_timers(self, now: Instant) -> None:
@@ -158,7 +158,7 @@ class ReplicaMachine:
         return {partition: replica.log for partition, replica in self._replicas.items()}
 
     def snapshot_point(self, partition: PartitionId) -> Snapshot | None:
-        """Return the snapshot metadata for a partition's applied state, or None if `catch_up` must apply its backlog first."""
+        """Return the snapshot metadata of a partition's state, or None while it has committed entries left to apply."""
         replica = self._replicas.get(partition)
         return None if replica is None or replica.behind else replica.log.snapshot_point()
 
@@ -175,7 +175,7 @@ class ReplicaMachine:
     # --- one round
 
     def work(self, now: Instant) -> bool:
-        """Run one round: propose, persist, apply and send. Return False if there was nothing to do.
+        """Run one round, which is one transaction: propose, persist, apply and send. Return False if there was nothing to do.
 
         Raises `apsw.FullError` if the drive is full. Nothing was written then, and the next call retries the same round. After
         any other `apsw.Error` the outcome is unknown, and the file must not be used again.
@@ -191,7 +191,7 @@ class ReplicaMachine:
         return True
 
     def catch_up(self, partition: PartitionId | None = None) -> None:
-        """Make the next round apply the backlog of a partition, or of any one partition that has a backlog."""
+        """Make the next transaction apply all committed entries of a partition; by default, of any one that is behind."""
         if partition is None:
             partition = next(iter(self._lagging), None)
         if partition in self._lagging:
@@ -242,10 +242,7 @@ class ReplicaMachine:
                             self._outlet.send(partition, message)
 
     def _choose_to_apply(self) -> None:
-        """Select the replicas that apply in this round.
-
-        Leaders and snapshot sources always do, followers once their backlog is large.
-        """
+        """Select the replicas that apply entries now: leaders, snapshot sources, and followers with a large backlog."""
         if self._behind_bytes > BEHIND_BYTES_MAX or len(self._lagging) > BEHIND_PARTITIONS:
             self._applying.update(self._lagging)
             return
@@ -258,7 +255,7 @@ class ReplicaMachine:
                 self._applying[replica.partition] = replica
 
     def _commit(self) -> None:
-        """Write the round in one transaction. If a command or a replica fails, exclude it and retry."""
+        """Persist and apply the pending work of all logs in one transaction. Exclude a failing command or replica, and retry."""
         while True:
             self._applier.results, self._applier.hashes = [], []
             try:
@@ -385,7 +382,7 @@ class ReplicaMachine:
             self._outlet.report(SteppedDown(replica.partition, log.epoch))
 
     def _on_reads(self, replica: PartitionReplica, ready: Ready) -> None:
-        """Report `Serving` once a new leader has applied its read index, and so every acknowledged write (rules 3 and 6)."""
+        """Report `Serving` once a new leader has applied every write that earlier leaders acknowledged."""
         for read in ready.reads:
             if isinstance(read.context, int):
                 replica.opening = (Epoch(read.context), read.index)
@@ -395,7 +392,7 @@ class ReplicaMachine:
             self._outlet.report(Serving(replica.partition, epoch, replica.log.membership))
 
     def _drop_pending(self, replica: PartitionReplica) -> None:
-        """Fail the pending proposals with an unknown outcome, because the next leader may still commit them (trap T7)."""
+        """Fail the pending proposals with an unknown outcome, because the next leader may still commit them."""
         for pending in replica.pending.values():
             for ticket in pending.tickets:
                 self._outlet.answer(ticket, DriveUnavailable("the outcome is unknown"))

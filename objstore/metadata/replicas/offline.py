@@ -9,9 +9,9 @@ from objstore.consensus import ReplicaId
 __all__ = ["OfflineReplicas"]
 
 RETAIN_S: Final = 3_600.0
-"""How long entries are retained for an offline replica. After that it needs a full snapshot."""
+"""How long log entries are retained for an offline replica. After that it needs a full snapshot."""
 CATCH_UP_S: Final = 600.0
-"""How long entries are still retained after a replica has returned."""
+"""How long log entries are still retained for a replica after it is back online, so that it can catch up."""
 
 
 class OfflineReplicas:

@@ -56,10 +56,10 @@ class _Stamped(msgspec.Struct, frozen=True, array_like=True):
 _STAMPED: Final = RecordCodec(_Stamped, version=2)
 BEHIND_ENTRIES: Final = 64
 BEHIND_BYTES: Final = 1024 * 1024
-"""A follower applies a partition's backlog when it reaches either limit, scaled by a per-store factor from 1 to 2."""
+"""A follower applies its committed entries once they reach this size, multiplied by a per-store factor from 1 to 2."""
 COMPACT_EVERY: Final = 16
 COMPACT_BYTES: Final = 4 * 1024 * 1024
-"""The on-disk log is compacted after this many in-memory compactions, or after this many bytes were appended."""
+"""The on-disk log is compacted at the latest after this many bytes were appended to it."""
 RETAINED_BYTES: Final = 64 * 1024
 """The applied entries that each log keeps in memory for lagging followers. With 256 logs, that is 16 MiB per file."""
 SNAPSHOT_MS: Final = 15_000
@@ -129,7 +129,7 @@ def commands_in(entries: Sequence[Entry]) -> list[Command]:
 
 
 class Pending(NamedTuple):
-    """A proposed entry that is not applied yet, with the tickets of the callers that wait for it."""
+    """A proposed log entry that is not applied yet, with the tickets that identify the callers waiting for it."""
 
     epoch: Epoch
     tickets: list[object]
@@ -142,7 +142,7 @@ class PartitionReplica:
     partition: PartitionId
     log: PartitionLog
     membership: Membership
-    """The membership that was last reported to the host."""
+    """The partition's membership as last reported to the `ReplicaHost`."""
     applier: Applier | None = None
     pending: dict[int, Pending] = field(default_factory=dict)
     opening: tuple[Epoch, int] | None = None
@@ -156,7 +156,7 @@ class PartitionReplica:
     added_bytes: int = 0
 
     def note(self, ready: Ready) -> None:
-        """Record the parts of a `Ready` that can be deferred: committed entries and log compaction."""
+        """Record the committed entries and the compaction point from the log's output (`Ready`), to process them later."""
         if ready.snapshot is not None:
             self.behind.clear()
             self.behind_bytes = self.compact_to = self.compactions = 0
@@ -170,7 +170,7 @@ class PartitionReplica:
             self.added_bytes += sum(payload_size(entry.payload) for entry in ready.entries)
 
     def note_applied(self) -> None:
-        """Clear the backlog after it has been applied and its results delivered."""
+        """Clear the list of committed entries after they have been applied and their results delivered."""
         for entry in self.behind:
             self.pending.pop(entry.index, None)
         self.behind = []
@@ -179,7 +179,7 @@ class PartitionReplica:
             self.compact_to = self.compactions = self.added_bytes = 0
 
     def is_far_behind(self, scale: float) -> bool:
-        """Return whether the backlog is large enough to be applied now. `scale` multiplies the limits."""
+        """Return whether enough committed entries have accumulated to apply them now. `scale` multiplies the limits."""
         return (
             len(self.behind) >= BEHIND_ENTRIES * scale or self.behind_bytes >= BEHIND_BYTES * scale
         )

@@ -17,7 +17,7 @@ from objstore.model.names import PartitionId
 __all__ = ["PartitionMembers"]
 
 _FROM_LEADER: Final = (2**63, 0)
-"""The log position given to a leader's report. It outranks every log found on a drive."""
+"""A log position above all real ones, so that a membership reported by a leader overrides those found on drives."""
 
 
 class PartitionMembers:
@@ -29,13 +29,12 @@ class PartitionMembers:
         self.wanted: dict[PartitionId, tuple[ReplicaId, ...]] = {}
         """The target members of each partition. Change them through `want`."""
         self._ends: dict[PartitionId, tuple[int, int]] = {}
-        """The end of the log from which each current membership was taken."""
+        """For each partition, the last position of the replica log from which its current membership was taken."""
         self._are_aligned = False
         """Caches that all partitions match their targets, because `unaligned` is called ten times per second."""
         self.want(wanted)
 
     def want(self, wanted: Mapping[PartitionId, Sequence[ReplicaId]]) -> None:
-        """Set the target members of each partition."""
         self.wanted = {partition: tuple(replicas) for partition, replicas in wanted.items()}
         self._are_aligned = False
 

@@ -70,7 +70,7 @@ class ReadThread(Generic[S]):
         self._on_end = on_end
         self._queue: SimpleQueue[_Item | None] = SimpleQueue()
         self._collected: list[_Item] = []
-        """The calls of this event loop iteration."""
+        """The lookups requested in this event loop iteration, which are passed to the thread together."""
         self._results: deque[_Result] = deque()
         self._wakeups: SimpleQueue[None] = SimpleQueue()
         self._is_blocking = False
@@ -78,7 +78,7 @@ class ReadThread(Generic[S]):
         self._loop: asyncio.AbstractEventLoop | None = None
         self._is_watched = False
         self._due = 0.0
-        """The time at which the next `_watch` call is due."""
+        """The time of the next check for a hung lookup."""
         self._scheduling_lag = SchedulingLag()
 
     def run(self, call: Callable[[], Awaitable[T]]) -> asyncio.Future[T]:
@@ -116,7 +116,7 @@ class ReadThread(Generic[S]):
         self._collected.clear()
 
     def _dispatch(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Pass the collected calls to the thread, and wait briefly unless it is still busy with earlier ones."""
+        """Pass this loop iteration's lookups to the thread, and wait briefly for them unless it is busy with earlier ones."""
         self._is_blocking = self._state.since is None and self._queue.empty()
         self._enqueue()
         if self._is_blocking:

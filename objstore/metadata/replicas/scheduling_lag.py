@@ -17,7 +17,7 @@ __all__ = ["SchedulingLag"]
 WAITS_PER_OPERATION: Final = 5
 """How often one drive operation may wait to be scheduled: for a CPU, for the GIL, and behind other waiting threads."""
 HALF_LIFE_S: Final = 5.0
-"""The half-life of an observed lag."""
+"""The time in which an observed scheduling lag decays to half its value."""
 
 
 class SchedulingLag:
@@ -28,7 +28,7 @@ class SchedulingLag:
         self._seen_at = 0.0
 
     def allowance_s(self, now: float) -> float:
-        """Return the extra time that a drive operation is allowed under the current lag."""
+        """Return the extra time that a drive operation is allowed because of the current scheduling lag."""
         return WAITS_PER_OPERATION * self._decayed_s(now)
 
     def note(self, late_s: float, now: float) -> None:

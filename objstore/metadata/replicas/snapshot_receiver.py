@@ -16,7 +16,7 @@ from objstore.model.names import PartitionId
 __all__ = ["STAGE_S", "LocalReceiver", "SnapshotReceiver", "StagingStore"]
 
 STAGE_S: Final = 30.0
-"""The timeout for a receiver to write one slice."""
+"""The timeout for a snapshot receiver to write one batch of rows."""
 
 
 class SnapshotReceiver(Protocol):
@@ -27,7 +27,7 @@ class SnapshotReceiver(Protocol):
         ...
 
     def digest(self, partition: PartitionId) -> bytes:
-        """Return the digest of the slices that were staged for a partition."""
+        """Return the digest of the snapshot rows that were received for a partition."""
         ...
 
 

@@ -36,10 +36,10 @@ __all__ = ["SnapshotSender"]
 
 TRANSFERS_MAX: Final = 2
 DAMAGE_RETRY_S: Final = 1.0
-"""The pause after a repeated failure to read a partition. The leader retries a failed transfer immediately."""
+"""The pause after a snapshot transfer fails on damage again. Without it, the leader would retry in a tight loop."""
 
 _NUMBERS: Final = count()
-"""Transfer numbers are unique per process, so that a reopened store never reuses those of its predecessor."""
+"""The counter of snapshot transfers. It is per process, so that a reopened store never reuses a number."""
 
 
 class _SourceError(Exception):
@@ -68,16 +68,16 @@ class SnapshotSender:
         self._waiting: deque[tuple[PartitionId, ReplicaId]] = deque()
         self._running: set[tuple[PartitionId, ReplicaId]] = set()
         self._damaged: dict[PartitionId, ThreadEvent] = {}
-        """Partitions that could not be read. The event is set when a row is repaired."""
+        """The partitions in which a snapshot transfer found damage, each with an event that is set when a row is repaired."""
         self.copied_rows = 0
-        """Rows sent so far (for metrics)."""
+        """The number of snapshot rows sent so far, for metrics."""
 
     def close(self) -> None:
         """Cancel the transfers that have not started."""
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     def note_repaired(self, partition: PartitionId) -> None:
-        """Discard the damage that a running transfer finds, because its snapshot is older than the repair."""
+        """Record a row repair in a partition. A snapshot transfer that began earlier then does not report the old damage."""
         if (repaired := self._damaged.pop(partition, None)) is not None:
             repaired.set()
 
@@ -153,7 +153,7 @@ class SnapshotSender:
 def _stage(
     store: SnapshotReceiver, partition: PartitionId, copy: CopyId, piece: Slice | None
 ) -> None:
-    """Send one slice and wait until it is written. Having only one in flight bounds memory use."""
+    """Send one batch of snapshot rows and wait until it is written. Having only one in flight bounds memory use."""
     if not store.stage(partition, copy, piece):
         raise DriveUnavailable("a newer snapshot transfer replaced this one")
 

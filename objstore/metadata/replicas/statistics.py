@@ -26,7 +26,7 @@ class ReplicaStatistics(NamedTuple):
     writable: int
     """The number of partitions with a serving leader and a quorum in service. Free space is not considered."""
     unaligned: int = 0
-    """The number of partitions whose membership differs from the ring."""
+    """The number of partitions whose replicas differ from those that the metadata ring assigns."""
     snapshot_rows: int = 0
 
 

@@ -5,7 +5,7 @@ queues of other stores, and the command results to the event loop.
 
 Guarantees
     * A command is acknowledged only after it is durable on a majority and applied here.
-    * The queue is bounded in commands and bytes. Beyond that, `submit` raises `SlowDown` (trap T17).
+    * The queue is bounded in commands and bytes. Beyond that, `submit` raises `SlowDown`.
     * After a drive error the file is not touched again, all waiting callers get `DriveUnavailable` (outcome unknown), and
       `on_failure` is called once. A full drive is not such an error: the round waits and is retried, and meanwhile the store
       serves no requests (`is_full`).
@@ -66,7 +66,7 @@ BATCH_BYTES_MAX: Final = 8 * MIB
 QUEUE_COMMANDS_MAX: Final = 8_192
 QUEUE_BYTES_MAX: Final = 64 * MIB
 EVENTS_MAX: Final = 2_048
-"""The limit on events in one round."""
+"""The maximum number of queued events that the writer thread processes in one transaction."""
 IDLE_S: Final = 0.02
 """A follower applies its backlog of committed entries after being idle for this long."""
 FULL_RETRY_S: Final = 0.5
@@ -120,7 +120,7 @@ class ReplicaStore:
         self.copies = SnapshotSender(path, replica, transport, self.post)
         self._queue: SimpleQueue[Event | None] = SimpleQueue()
         self._batch_lock = threading.Lock()
-        """Held while a batch is queued and while the queue is drained, so that a thread switch cannot split a batch."""
+        """Held while a batch of commands is queued and while the queue is drained, so that the writer never sees half a batch."""
         self._waiting: dict[_Future, tuple[Proposal, float]] = {}
         """The commands without a result, each with the time of its submission; oldest first."""
         self._queued_bytes = 0
@@ -164,7 +164,6 @@ class ReplicaStore:
 
     @property
     def queued(self) -> int:
-        """The number of events in the queue."""
         return self._queue.qsize()
 
     @property
@@ -303,7 +302,6 @@ class ReplicaStore:
         return await self.inspect_logs(lambda _logs: change(self._connection))
 
     def post(self, event: Event) -> None:
-        """Queue an event. Safe to call from any thread."""
         self._queue.put(event)
 
     def fail_waiting(self, *, since: float = inf) -> None:
@@ -346,7 +344,7 @@ class ReplicaStore:
     # --- Outlet, called on the writer thread
 
     def send(self, partition: PartitionId, message: Message) -> None:
-        """Buffer a message. The messages of one round are sent to each target as one batch."""
+        """Buffer a consensus message. The messages of one transaction are sent to each target replica as one batch."""
         self._outgoing.setdefault(message.target, []).append((partition, message))
 
     def answer(self, ticket: object, answer: Answer) -> None:
@@ -403,7 +401,7 @@ class ReplicaStore:
             self.busy_since = None
 
     def _apply_backlog(self) -> None:
-        """Apply the backlog before closing, to speed up the next start. On a full drive, the next start applies it instead."""
+        """Apply all committed entries before closing, to speed up the next start. On a full drive, that start applies them."""
         with contextlib.suppress(apsw.FullError):
             while self._machine.is_behind:
                 self._machine.catch_up()

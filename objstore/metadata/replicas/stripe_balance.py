@@ -22,7 +22,7 @@ from objstore.model.names import NodeId, PartitionId
 __all__ = ["stripe_swaps"]
 
 TOLERANCE: Final = 1.2
-"""In one stripe, a node may lead this multiple of its average, and always at least one partition more than the average."""
+"""A node may lead this multiple of its fair share of a bucket's partitions, and always one partition more than it."""
 SWAPS_MAX: Final = 4
 
 
@@ -32,7 +32,7 @@ def stripe_swaps(
     fit: Collection[ReplicaId],
     node_of: Mapping[ReplicaId, NodeId],
 ) -> dict[PartitionId, ReplicaId]:
-    """Return the next leadership transfers among the `fit` replicas. Empty if no node leads too much of any stripe."""
+    """Return leadership swaps among the `fit` replicas that spread the leaders of each bucket evenly over the nodes."""
     movable = {p: leader for p, leader in leaders.items() if leader in fit and leader in node_of}
     counts = Counter((node_of[leader], p % STRIPES) for p, leader in movable.items())
     limits = {
@@ -41,7 +41,7 @@ def stripe_swaps(
     }
 
     def gain(partition: PartitionId, target: ReplicaId) -> int:
-        """Half the amount by which a transfer lowers the sum of squares."""
+        """Return how much a leadership transfer evens out the leader counts of two nodes. Positive means better balance."""
         stripe = partition % STRIPES
         return counts[node_of[movable[partition]], stripe] - counts[node_of[target], stripe] - 1
 

@@ -24,7 +24,7 @@ __all__ = ["ReplicaTrust", "is_damage", "is_failure", "is_unreadable"]
 
 UNRECOVERABLE_S: Final = 600.0
 SETTLED_S: Final = 3.0
-"""The time that a failed lookup needs to try every replica, with a leader change between attempts."""
+"""How long an unreadable replica is kept before its replacement, so that a failed lookup can first try all others."""
 _DAMAGE: Final = (Corrupt, apsw.CorruptError, apsw.NotADBError)
 _FAILURE: Final = (apsw.IOError, apsw.ReadOnlyError, apsw.CantOpenError, OSError)
 
@@ -107,7 +107,7 @@ class ReplicaTrust:
     def eligible(
         self, partition: PartitionId, voters: Collection[ReplicaId], *groups: Collection[ReplicaId]
     ) -> set[ReplicaId]:
-        """Return the voters that may lead: the readable ones of the first group that has any, or else the unreadable ones."""
+        """Return the voters that may lead, from the first of `groups` that has any. Unreadable replicas are the last resort."""
         able = {voter for voter in voters if self.votes(voter, partition)}
         readable = {voter for voter in able if (voter, partition) not in self._unreadable}
         for candidates in (readable, able):

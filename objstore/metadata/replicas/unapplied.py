@@ -59,7 +59,7 @@ class UnappliedWrites:
         self._replaces: dict[DataId, DataId] = {}
 
     def add(self, commands: Sequence[Command], versioned: Collection[BucketId]) -> None:
-        """Record the commands of one partition in log order; `versioned` buckets have versioning enabled before the first."""
+        """Record one partition's unapplied commands in log order. `versioned` has the buckets that start with versioning on."""
         enabled = dict.fromkeys(versioned, True)
         uploads: dict[str, list[DataId]] = {}
         for command in commands:
@@ -96,7 +96,7 @@ class UnappliedWrites:
             self._replaces[extent.data_id] = old
 
     def with_applied(self, applied: Iterable[Extent]) -> Iterator[Extent]:
-        """Yield the added and the applied extents, each followed by the placements that unapplied moves give it."""
+        """Yield the extents of unapplied writes and the `applied` ones, each also with its locations after pending moves."""
         for extents in (self._added, applied):
             for extent in extents:
                 yield extent
@@ -106,7 +106,7 @@ class UnappliedWrites:
                     yield replace(extent, misplaced=move.misplaced, ring_version=version)
 
     def resolve(self, lost: Collection[DataId]) -> tuple[list[Owner], set[DataId]]:
-        """Return the unapplied writes that need the lost data, and the IDs to look for in the applied state."""
+        """Return the objects whose unapplied writes need the `lost` data, and the data IDs to look for in the catalog tables."""
         ids = {*lost, *(old for new, old in self._replaces.items() if new in lost)}
         return [owner for data_id, owner in self._owners.items() if data_id in ids], ids
 

@@ -33,7 +33,7 @@ GOOD = ReplicaReading(7, b"hash", b"rows")
         (None, Agreement.MISSING, "c"),
     ],
 )
-def test_replica_is_classified_against_the_other_two(other, agreement, text):
+def test_comparison_reports_how_a_replica_differs_from_two_healthy_ones(other, agreement, text):
     """Equal state hashes do not imply equal rows, because damage bypasses the log."""
     readings = {A: {P: GOOD}, B: {P: GOOD}, C: {} if other is None else {P: other}}
     assert list(compare_replicas({P: frozenset((A, B, C))}, readings)) == [(P, agreement, text)]

@@ -37,7 +37,7 @@ def test_new_leader_is_replaced_only_after_its_timeout():
     assert missing_leaders(named, is_late=lambda partition: partition == 0) == {0: "c"}
 
 
-def test_full_leader_stays_if_a_majority_is_full():
+def test_leader_on_a_full_drive_stays_if_most_drives_are_full():
     """No leader could write, and the current one can still serve reads."""
     full = picture({0: "a"}, usable="c")
     assert missing_leaders(full, is_late=lambda _partition: False, full="ab") == {}

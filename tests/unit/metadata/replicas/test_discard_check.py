@@ -33,7 +33,9 @@ RETRY_TIMEOUT_S = 600.0
     ],
     ids=["all", "one is behind", "the one behind", "on the way", "two of five"],
 )
-def test_other_voters_must_hold_all_committed_entries(durable, without, is_enough) -> None:
+def test_discard_check_requires_other_voters_to_hold_all_committed_entries(
+    durable, without, is_enough
+) -> None:
     """They must form a majority of all voters. Index 7 was committed at the first sample."""
     before, now = ReplicaProgress(7, {}), ReplicaProgress(9, durable)
     assert holds_everything(before, now, without=without) is is_enough
@@ -69,7 +71,7 @@ def test_returning_store_does_not_count_until_it_has_caught_up(tmp_path, monkeyp
     asyncio.run(scenario())
 
 
-def test_check_waits_for_a_recently_stalled_store(tmp_path, monkeypatch) -> None:
+def test_discard_check_waits_for_a_recently_stalled_store(tmp_path, monkeypatch) -> None:
     """No store is discarded while another one is still suspect."""
     monkeypatch.setattr(replica_host, "SUSPECT_S", 1.0)
 
@@ -89,7 +91,7 @@ def test_check_waits_for_a_recently_stalled_store(tmp_path, monkeypatch) -> None
     asyncio.run(scenario())
 
 
-def test_check_succeeds_with_writes_in_flight(tmp_path) -> None:
+def test_discard_check_succeeds_with_writes_in_flight(tmp_path) -> None:
 
     async def scenario():
         async with open_group(tmp_path) as group:

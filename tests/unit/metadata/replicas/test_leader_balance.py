@@ -39,7 +39,7 @@ def without(name):
     return {number: rest[number % 2] for number in VOTERS}
 
 
-def test_returning_drive_gets_its_share_with_the_fewest_transfers():
+def test_returning_drive_gets_its_share_of_leaders_with_the_fewest_transfers():
     leaders, _, count = settle(LeaderBalance(), without("c"))
     assert Counter(leaders.values()) == {"a": 20, "b": 20, "c": 20}
     assert count == 20
@@ -67,7 +67,7 @@ def test_flapping_drive_waits_twice_as_long_after_each_failure():
     assert 1 <= moved <= 5
 
 
-def test_old_failures_stop_counting():
+def test_old_drive_failures_no_longer_delay_leader_balancing():
     balance = LeaderBalance()
     for now, well in ((0.0, NAMES), (10.0, ("a", "b")), (11.0, NAMES)):
         balance.observe(well, now)

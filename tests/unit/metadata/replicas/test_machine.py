@@ -113,7 +113,9 @@ def test_snapshot_message_that_does_not_match_the_staged_rows_is_dropped(
     assert machine.replicas()[PARTITION].last_index == 3
 
 
-def test_replica_stops_if_its_file_is_ahead_of_a_snapshot(machine, effects, connection):
+def test_replica_stops_if_a_snapshot_is_older_than_the_state_in_its_file(
+    machine, effects, connection
+):
     """The applied index in the file is authoritative, even against the in-memory log."""
     stage(connection, 5)
     connection.execute("UPDATE partitions SET applied=9 WHERE partition=?", (PARTITION,))
@@ -179,7 +181,7 @@ def test_newer_snapshot_transfer_replaces_the_older_one(machine, effects, connec
     assert connection.execute("SELECT count(*) FROM objects").get == 2
 
 
-def test_cleanup_of_leftover_rows_spares_a_new_transfer(machine, effects, connection):
+def test_cleanup_of_old_snapshot_rows_keeps_those_of_a_new_transfer(machine, effects, connection):
     Copy(machine, A, 0).send(shard(1), objects(b"left"))
     again = ReplicaMachine(connection, B, effects)
     assert again.has_cleanup

@@ -186,7 +186,7 @@ def test_leader_clamps_command_times_to_its_own_clock():
         assert [command.at for command in commands] == [now, behind.at]
 
 
-def test_entries_of_both_formats_are_decoded():
+def test_log_entries_with_and_without_a_leader_timestamp_are_decoded():
     kit = CommandKit(BucketId(b"b" * 16), at=7)
     (command,) = commands = (kit.make(OpenShard),)
     assert read_entry(Entry(1, 1, bytes.fromhex(ONE))) == (commands, command.at)

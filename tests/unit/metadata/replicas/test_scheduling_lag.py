@@ -8,7 +8,7 @@ import time
 from objstore.metadata.replicas.scheduling_lag import WAITS_PER_OPERATION, SchedulingLag
 
 
-def test_observed_lag_extends_the_allowance_and_decays():
+def test_scheduling_lag_extends_the_drive_timeout_and_decays():
     lateness = SchedulingLag()
     assert lateness.allowance_s(0.0) == 0.0
     lateness.note(2.0, 100.0)

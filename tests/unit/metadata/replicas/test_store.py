@@ -350,7 +350,7 @@ def test_writes_fail_immediately_if_no_new_leader_can_be_assigned(tmp_path, monk
     run(tmp_path, scenario)
 
 
-def test_round_on_a_full_drive_releases_the_ballast(tmp_path, drive):
+def test_commit_on_a_full_drive_releases_the_ballast_file(tmp_path, drive):
     """The store reserves that space again when it becomes available."""
 
     async def scenario(group, client):

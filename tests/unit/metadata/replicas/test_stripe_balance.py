@@ -74,13 +74,13 @@ class Cluster:
         return self.worst_share(lambda p: [self.leaders[p]], nodes)
 
 
-def test_every_bucket_lies_on_one_stripe():
+def test_partitions_of_a_bucket_are_equal_modulo_the_stripe_count():
     assert {frozenset(range(s, PARTITIONS_COUNT, STRIPES)) for s in range(STRIPES)} == BUCKETS
 
 
 @pytest.mark.parametrize("drives", [1, 2, 4])
 @pytest.mark.parametrize("sizes", [(6,), (3, 4, 5, 6), (3, 6), (7, 6)])
-def test_six_nodes_share_every_bucket(drives, sizes):
+def test_replicas_and_leaders_of_every_bucket_are_balanced_over_six_nodes(drives, sizes):
     cluster = Cluster(drives)
     for nodes in sizes:
         cluster.resize(nodes)

@@ -59,7 +59,7 @@ def test_store_is_not_replaced_before_all_other_replicas_were_tried():
     assert [partition for partition, _ in trust.unreadable_of(A, 10.0 + SETTLED_S)] == [P]
 
 
-def test_only_responding_replica_stays_marked_unreadable():
+def test_sole_reachable_replica_leads_despite_damage_until_another_returns():
     """It serves what it can until another replica returns and takes over."""
     trust = ReplicaTrust()
     assert not doubt(trust, A, others=())
@@ -67,7 +67,7 @@ def test_only_responding_replica_stays_marked_unreadable():
     assert trust.eligible(P, ALL, {A, C}) == {C}
 
 
-def test_stopped_replica_does_not_count_as_an_alternative():
+def test_unreadable_replica_keeps_leading_if_the_others_have_stopped():
     trust = ReplicaTrust()
     trust.note_damaged(B, P)
     trust.note_damaged(C, P)
@@ -76,7 +76,7 @@ def test_stopped_replica_does_not_count_as_an_alternative():
     assert list(trust.damaged_of(B)) == [P]
 
 
-def test_replacement_store_starts_without_marks():
+def test_replacement_store_is_not_marked_unreadable():
     trust = ReplicaTrust()
     doubt(trust, A)
     trust.forget(A)

@@ -21,7 +21,7 @@ TARGET = {
 }
 
 
-def test_a_move_adds_the_new_placement_and_keeps_the_old_one():
+def test_unapplied_shard_move_references_both_old_and_new_locations():
     """The entry may or may not be committed, so a backup needs the shards in both places."""
     misplaced = (Misplaced(0, 1, "handoff"),)
     writes = UnappliedWrites()
@@ -30,7 +30,7 @@ def test_a_move_adds_the_new_placement_and_keeps_the_old_one():
     assert list(writes.with_applied([OLD])) == [OLD, moved]
 
 
-def test_a_replacement_is_reported_under_the_owner_of_the_extent_it_replaces():
+def test_lost_replacement_extent_is_attributed_to_the_object_of_the_original():
     """No row names the new extent yet."""
     new = replace(OLD, data_id=b"n" * 24)
     writes = UnappliedWrites()
