@@ -9,6 +9,8 @@ import socket
 import subprocess
 import tempfile
 import uuid
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -48,18 +50,40 @@ def _untraced_subprocesses():
     os.environ.pop("COVERAGE_PROCESS_START", None)
 
 
-DISK_TESTS = ("tests/unit/storage/", "tests/unit/sqlite/", "tests/conformance/test_drive_contract")
-"""Tests of direct I/O, the page cache and syncing. A filesystem in memory would make them take other code paths."""
+DISK_TESTS = (
+    # Direct I/O, the page cache and syncing take other code paths in memory.
+    "tests/unit/storage/",
+    "tests/unit/sqlite/",
+    "tests/conformance/test_drive_contract.py",
+    # These compare the output of commands, which warn about a store in memory.
+    "tests/unit/cli/admin/",
+    "tests/unit/cli/test_scrub.py",
+)
+
+
+@contextmanager
+def on_disk(directory: Path) -> Iterator[Path]:
+    """Yield a temporary directory, or a substitute on a disk if `make test` has put it in memory."""
+    if directory.is_relative_to(TMPFS):
+        with tempfile.TemporaryDirectory(prefix="objstore-test-", dir="/var/tmp") as substitute:
+            yield Path(substitute)
+    else:
+        yield directory
 
 
 @pytest.fixture
 def tmp_path(tmp_path, request):
-    """pytest's temporary directory, except that `DISK_TESTS` get one on a disk when `make test` puts the others in memory."""
-    if request.node.nodeid.startswith(DISK_TESTS) and tmp_path.is_relative_to(TMPFS):
-        with tempfile.TemporaryDirectory(prefix="objstore-test-", dir="/var/tmp") as directory:
-            yield Path(directory)
-    else:
-        yield tmp_path
+    """pytest's temporary directory, which is always on a disk for `DISK_TESTS`."""
+    needs_disk = request.node.nodeid.startswith(DISK_TESTS)
+    with on_disk(tmp_path) if needs_disk else nullcontext(tmp_path) as directory:
+        yield directory
+
+
+@pytest.fixture(scope="module")
+def module_disk_path(tmp_path_factory):
+    """A temporary directory on a disk for all tests of a module."""
+    with on_disk(tmp_path_factory.mktemp("module")) as directory:
+        yield directory
 
 
 @pytest.fixture(scope="session")

@@ -114,12 +114,12 @@ class Scripted(System):
 
 
 @pytest.fixture(scope="module")
-def formatted(tmp_path_factory):
+def formatted(module_disk_path):
     """One formatted directory for all tests of the module."""
     from objstore.model.instant import Instant
     from objstore.storage import DriveIdentity
 
-    directory = tmp_path_factory.mktemp("drive") / "d"
+    directory = module_disk_path / "d"
     format_drive(directory, DriveIdentity("c", DriveId("d"), Instant(1)))
     return directory
 
