@@ -45,7 +45,7 @@ class MembershipSteps:
 
 
 def missing_leaders(
-    picture: ReplicaView,
+    view: ReplicaView,
     *,
     is_late: Callable[[PartitionId], bool],
     full: Collection[ReplicaId] = (),
@@ -56,10 +56,10 @@ def missing_leaders(
     """
     load: dict[ReplicaId, int] = {}
     missing = []
-    for partition, membership in sorted(picture.members.items()):
-        leader, voters = picture.leader_of(partition), membership.voters
-        is_serving = partition in picture.serving
-        is_eligible = leader in picture.eligible(partition, voters)
+    for partition, membership in sorted(view.members.items()):
+        leader, voters = view.leader_of(partition), membership.voters
+        is_serving = partition in view.serving
+        is_eligible = leader in view.eligible(partition, voters)
         may_stay = leader in full and len({*full} & {*voters}) * 2 > len(voters)
         if (is_eligible and (is_serving or not is_late(partition))) or (may_stay and is_serving):
             load[leader] = load.get(leader, 0) + 1
@@ -67,13 +67,13 @@ def missing_leaders(
             missing.append(partition)
     chosen = {}
     for partition in missing:
-        voters = picture.members[partition].voters
+        voters = view.members[partition].voters
         found = choose_leader(
             voters,
             load,
-            usable=picture.eligible(partition, voters),
-            wanted=picture.wanted.get(partition, ()),
-            avoid=picture.leader_of(partition),
+            usable=view.eligible(partition, voters),
+            wanted=view.wanted.get(partition, ()),
+            avoid=view.leader_of(partition),
         )
         if found is not None:
             chosen[partition] = found
@@ -82,7 +82,7 @@ def missing_leaders(
 
 
 def next_steps(
-    picture: ReplicaView,
+    view: ReplicaView,
     unaligned: Sequence[PartitionId],
     *,
     usable: Collection[ReplicaId],
@@ -94,10 +94,10 @@ def next_steps(
     """
     steps = MembershipSteps()
     for partition in unaligned:
-        wanted, leader = picture.wanted[partition], picture.leader_of(partition)
-        if partition not in picture.serving or not all(replica in usable for replica in wanted):
+        wanted, leader = view.wanted[partition], view.leader_of(partition)
+        if partition not in view.serving or not all(replica in usable for replica in wanted):
             continue
-        voters = picture.members[partition].voters
+        voters = view.members[partition].voters
         better = [replica for replica in wanted if replica in voters]
         if leader not in wanted and len(better) == len(wanted):
             steps.moves[partition] = better[partition % len(better)]

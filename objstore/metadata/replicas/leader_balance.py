@@ -42,9 +42,8 @@ class LeaderBalance:
     def observe(self, healthy: Collection[ReplicaId], now: float) -> None:
         """Record which replicas are currently healthy."""
         for replica in [known for known in self._healthy_since if known not in healthy]:
-            left = self._failures_of(replica, now)
-            del self._healthy_since[replica]
-            self._failures[replica] = left + 1
+            forgiven = (now - self._healthy_since.pop(replica)) / FORGIVEN_S
+            self._failures[replica] = max(0.0, self._failures.get(replica, 0.0) - forgiven) + 1
         for replica in healthy:
             self._healthy_since.setdefault(replica, now)
 
@@ -74,10 +73,6 @@ class LeaderBalance:
         found = balancing_moves(leaders, voters_of, fit, gap_max=gap_max, moves_max=MOVES_MAX)
         self._is_moving = bool(found)
         return found
-
-    def _failures_of(self, replica: ReplicaId, now: float) -> float:
-        healthy_s = now - self._healthy_since[replica]
-        return max(0.0, self._failures.get(replica, 0.0) - healthy_s / FORGIVEN_S)
 
 
 def balancing_moves(

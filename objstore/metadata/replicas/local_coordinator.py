@@ -83,7 +83,7 @@ class LocalCoordinator(ReplicaHost):
         for replica in {v for member in self._voters.values() for v in member.voters}:
             if replica not in self._stores:
                 self._retention.leave(replica, monotonic())
-        view = self._picture(lambda _partition, voters: usable.intersection(voters))
+        view = self._view(lambda _partition, voters: usable.intersection(voters))
         leaderless = replace(view, leader_of=lambda _partition: NO_REPLICA)
         await self._assign(missing_leaders(leaderless, is_late=lambda _partition: True))
 
@@ -123,7 +123,7 @@ class LocalCoordinator(ReplicaHost):
         if is_settled and not self._trust.has_unreadable:
             return {}
         return missing_leaders(
-            self._picture(lambda p, voters: self._trust.eligible(p, voters, usable, responding)),
+            self._view(lambda p, voters: self._trust.eligible(p, voters, usable, responding)),
             is_late=lambda p: (
                 p not in self._assigned_at
                 or now - self._assigned_at[p] > self._takeover_s.get(p, 0.0)
@@ -136,7 +136,7 @@ class LocalCoordinator(ReplicaHost):
         if self.is_serving(report.partition):
             self._takeover_s.pop(report.partition, None)
 
-    def _picture(
+    def _view(
         self,
         eligible: Callable[[PartitionId, Collection[ReplicaId]], Collection[ReplicaId]],
     ) -> ReplicaView:
@@ -196,8 +196,8 @@ class LocalCoordinator(ReplicaHost):
             return
         usable = self._usable()
         kept = self.away.union(*self._members.wanted.values())
-        picture = self._picture(lambda _partition, voters: voters)
-        steps = next_steps(picture, unaligned, usable=usable, kept=kept)
+        view = self._view(lambda _partition, voters: voters)
+        steps = next_steps(view, unaligned, usable=usable, kept=kept)
         for partition, gone in steps.aligning.items():
             leader = self._stores[self._assignments[partition].leader]
             leader.post(Reconcile(partition, self._members.wanted[partition], gone))

@@ -80,6 +80,7 @@ from objstore.sqlite.file import FullErrorTranslator
 
 __all__ = ["ReplicaMachine"]
 
+_DIVERGED: Final = "its state differs from that of another replica"
 BEHIND_BYTES_MAX: Final = 8 * 1024 * 1024
 BEHIND_PARTITIONS: Final = 64
 """Limits on the committed but unapplied entries of a whole file. They bound memory use and the duration of a failover."""
@@ -321,9 +322,7 @@ class ReplicaMachine:
         self._compare_hashes()
         for replica, _ in readies:
             if replica.log.is_diverged:
-                self._stop_replica(
-                    replica.partition, "its state differs from that of another replica"
-                )
+                self._stop_replica(replica.partition, _DIVERGED)
 
     def _record_ready(self, replica: PartitionReplica, ready: Ready) -> None:
         before_bytes = replica.behind_bytes
@@ -365,9 +364,7 @@ class ReplicaMachine:
         for replica, index, digest in hashes:
             replica.log.report_state_hash(index, digest)
             if replica.log.is_diverged:
-                self._stop_replica(
-                    replica.partition, "its state differs from that of another replica"
-                )
+                self._stop_replica(replica.partition, _DIVERGED)
             else:
                 self._mark_dirty(replica)
 

@@ -23,13 +23,13 @@ def test_too_few_drives_are_a_placement_error():
         next_ring(None, MEMBERS, partitions=8, width=4)
 
 
-def test_a_migrated_ring_is_validated():
+def test_migrated_ring_is_validated():
     wrong = Ring(1, 8, 2, MEMBERS, pack_table([(0, 0)] * 8))
     with pytest.raises(InvalidRing, match="drive d0 occupies 2 slots"):
         migrated_metadata_ring(wrong, "", "n0")
 
 
-def test_a_node_that_left_the_metadata_ring_does_not_return_while_it_is_out():
+def test_node_that_left_the_metadata_ring_does_not_return_while_it_is_out():
     """Node a is gone for good. When b is removed too, the ring must not fall back to all recorded nodes."""
     four = tuple(Member(f"d-{node}", node, "zone") for node in "abcd")
     ring = ring_of_nodes(ring_of_nodes(None, four, nodes_min=3), four, nodes_min=3, out={"a"})
@@ -37,7 +37,7 @@ def test_a_node_that_left_the_metadata_ring_does_not_return_while_it_is_out():
     assert ring_of_nodes(ring, four, nodes_min=3, out={"a", "b"}) is None
 
 
-def test_a_drained_node_keeps_its_replicas_instead_of_a_lost_one():
+def test_drained_node_keeps_its_replicas_instead_of_a_lost_one():
     four = tuple(Member(f"d-{node}", node, "zone") for node in "abcd")
     before = ring_of_nodes(None, four, nodes_min=3)
     ring = ring_of_nodes(before, four, nodes_min=3, out={"a", "b"}, drained={"b"})

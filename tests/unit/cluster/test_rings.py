@@ -63,7 +63,7 @@ def test_concurrent_publishers_agree_on_each_ring_version(tmp_path):
         ("abcd", "zzzz", (1, 1, 1, 3), [(0, 1), (2, 3)] * 2, "drive d3 holds 2 slots, share 4.00"),
     ],
 )
-def test_an_invalid_ring_is_never_stored(tmp_path, nodes, zones, weights, rows, cause):
+def test_invalid_ring_is_never_stored(tmp_path, nodes, zones, weights, rows, cause):
     members = tuple(Member(f"d{at}", nodes[at], zones[at], weights[at]) for at in range(4))
 
     async def decide(_newest):

@@ -8,7 +8,7 @@ from contextlib import closing
 import apsw
 import pytest
 
-from objstore.cluster.control import sqlite_store, writer
+from objstore.cluster.control import reader, sqlite_store, writer
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import VALUE_BYTES_MAX
@@ -94,5 +94,18 @@ def test_checkpoint_with_an_io_error_takes_the_store_out_of_service(tmp_path, mo
             assert store.generation == 0
             with pytest.raises(DriveUnavailable):
                 await store.get("fills-the-wal")
+
+    asyncio.run(scenario())
+
+
+def test_watch_delivers_a_backlog_longer_than_one_batch(tmp_path, monkeypatch):
+    monkeypatch.setattr(reader, "WATCH_ROWS_MAX", 2)
+
+    async def scenario():
+        async with SqliteControlStore.open(tmp_path / "control.sqlite") as store:
+            revisions = [await store.put("a", b"1") for _ in range(5)]
+            watch = store.watch("a", after_revision=0)
+            async with asyncio.timeout(30):
+                assert [(await anext(watch)).revision for _ in revisions] == revisions
 
     asyncio.run(scenario())

@@ -37,7 +37,7 @@ ZEROED = "panic: invalid page type: 0: 0\n\ngoroutine 1:\na\nb\nc\nd\ne"
         ("last line", -9, "last line", True),
     ],
 )
-def test_the_cause_is_found_among_stack_traces(log, code, cause, is_external):
+def test_exit_cause_is_found_among_stack_traces(log, code, cause, is_external):
     diagnosis = ExitDiagnosis()
     for line in log.encode().split(b"\n"):
         diagnosis.feed(line)
@@ -63,7 +63,7 @@ def test_data_is_rebuilt_after_three_unexplained_exits_and_only_once():
     assert fail(3)
 
 
-def test_a_busy_port_and_an_unusable_disk_are_host_problems(tmp_path, monkeypatch):
+def test_busy_port_and_an_unusable_disk_are_host_problems(tmp_path, monkeypatch):
     monkeypatch.setattr(exit_diagnosis, "FREE_BYTES_MIN", 1)
     assert not host_problem(tmp_path, "127.0.0.1", [0])
     with socket.create_server(("127.0.0.1", 0)) as other:

@@ -172,7 +172,7 @@ def test_unreached_node_is_reported_with_a_cause() -> None:
     asyncio.run(scenario())
 
 
-def test_a_crash_of_the_peer_tasks_stops_the_node() -> None:
+def test_crash_of_the_peer_tasks_stops_the_node() -> None:
     async def crash():
         raise RuntimeError
 
