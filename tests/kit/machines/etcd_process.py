@@ -42,7 +42,8 @@ def find_etcd() -> Path | None:
     if named:
         return Path(named)
     found = [shutil.which("etcd"), str(_CHECKOUT / ".tools" / "bin" / "etcd")]
-    return next((Path(each) for each in found if each and _is_fit(each)), None)
+    installed = (each for each in found if each and Path(each).exists())
+    return next(map(Path, filter(_is_fit, installed)), None)
 
 
 @cache
