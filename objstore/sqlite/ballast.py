@@ -29,7 +29,7 @@ BALLAST_BYTES: Final = 8 * MIB
 
 SUFFIX: Final = "-room"
 SMALL_DRIVE_SHARE: Final = 32
-"""The ballast takes at most 1/32 of the drive."""
+"""The ballast file takes at most 1/32 of the drive's capacity."""
 RETRY_INTERVAL_S: Final = 5.0
 
 
@@ -37,7 +37,7 @@ class BallastFile:
     """The ballast file of one database. No method raises: a failing drive shows up as an error of the database."""
 
     def __init__(self, database: Path, size_bytes: int) -> None:
-        """Open the file and allocate its space. A size of 0 disables the ballast."""
+        """Open the ballast file and preallocate its space. A size of 0 disables it."""
         self._file = -1
         self._size_bytes = size_bytes
         self._attempted_at = -RETRY_INTERVAL_S
@@ -57,13 +57,13 @@ class BallastFile:
 
     @property
     def wait_s(self) -> float | None:
-        """Seconds until the next allocation attempt; None if the space is allocated or the file is not open."""
+        """Seconds until the next attempt to preallocate the ballast file; None if it is already allocated or is not open."""
         if self.is_allocated or self._file < 0:
             return None
         return max(0.0, self._attempted_at + RETRY_INTERVAL_S - monotonic())
 
     def allocate_if_due(self) -> None:
-        """Allocate the space if the retry interval has passed and twice its size is free."""
+        """Preallocate the ballast file if the retry interval has passed and the drive has twice the file's size free."""
         if self.wait_s != 0.0:
             return
         self._attempted_at = monotonic()
@@ -77,7 +77,7 @@ class BallastFile:
             self._deallocate()
 
     def release(self) -> bool:
-        """Free the space and sync, so that other files can use it. Return whether it was allocated."""
+        """Give the ballast file's space back to the filesystem, durably. Return whether the file had any allocated."""
         was_allocated, self.is_allocated = self.is_allocated, False
         if was_allocated:
             self._attempted_at = monotonic()
@@ -99,7 +99,7 @@ class BallastFile:
 
 
 def open_with_ballast(ballast: BallastFile, open_database: Callable[[], T]) -> T:
-    """Open a database. If the drive is full, release the ballast and try once more."""
+    """Open a database. If the drive is full, free the space that its ballast file reserves and try once more."""
     try:
         return open_database()
     except apsw.FullError:

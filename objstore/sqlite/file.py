@@ -56,7 +56,7 @@ _OPENED: Final[set[Path]] = set()
 
 
 def check_library(version: str | None = None) -> None:
-    """Raise `InvariantError` unless the linked SQLite is free of the WAL-reset bug."""
+    """Raise `InvariantError` if the linked SQLite version can lose commits when a checkpoint races with a WAL reset."""
     text = apsw.sqlite_lib_version() if version is None else version
     numbers = tuple(int(number) for number in text.split(".")[:3])
     is_back_port = any(numbers[:2] == fixed[:2] and numbers >= fixed for fixed in _BACK_PORTS)

@@ -45,7 +45,7 @@ class FileFormat(Struct, frozen=True):
     steps: Mapping[int, Step] = field(default_factory=dict)
     """Migrations, by the format version that they upgrade from."""
     extensions: Mapping[int, Callable[[], str]] = field(default_factory=dict)
-    """Returns the statements that create the tables of each format above `version`."""
+    """Optional formats above `version`, which only add tables. Maps each format number to a function that returns its SQL."""
 
     @property
     def newest(self) -> int:
@@ -81,7 +81,7 @@ def format_of(connection: apsw.Connection) -> int:
 
 
 def extend(connection: apsw.Connection, target: FileFormat, version: int) -> None:
-    """Apply the missing extensions up to a format. They are committed or rolled back with the caller's open transaction."""
+    """Upgrade a database to an optional format that only adds tables, within the caller's open transaction."""
     check(connection.in_transaction, "a format is extended outside a transaction")
     for missing in range(format_of(connection) + 1, version + 1):
         _run(connection, target.extensions[missing]())

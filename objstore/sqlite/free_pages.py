@@ -53,7 +53,7 @@ class FreePages:
         # Reuse SQLite's descriptor: closing a second one would drop SQLite's locks.
         self._descriptor = descriptors[0] if len(descriptors) == 1 else -1
         self._seen: set[int] = set()
-        """Freelist trunk pages that the current scan has processed."""
+        """The trunk pages of SQLite's freelist that the current scan has already processed."""
         self._unreclaimable_bytes = 0
         self.reclaimable_bytes = 0
         """Space still allocated to free pages at the last measurement."""
@@ -61,7 +61,10 @@ class FreePages:
         """Whether a scan is needed because pages may have been freed."""
 
     def reclaim(self, has_writes: Callable[[], bool]) -> None:
-        """Punch holes until done or until `has_writes` returns true. The WAL must be fully checkpointed. Raises `apsw.Error`."""
+        """Deallocate the database's free pages by punching holes, until done or until `has_writes` returns true.
+
+        The WAL must be fully checkpointed. Raises `apsw.Error`.
+        """
         if self._descriptor < 0:
             return
         try:
