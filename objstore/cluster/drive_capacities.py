@@ -50,7 +50,7 @@ async def read_capacities(control: ControlStore) -> dict[DriveId, int]:
 
 
 async def read_drive_counts(control: ControlStore) -> dict[str, int]:
-    """Return, by slot, the number of drives that share each drive's filesystem."""
+    """Return how many drives share each drive's filesystem, keyed by the drive's name in the data placement ring."""
     return {slot: record.drives_count for slot, record in (await _read(control)).items()}
 
 

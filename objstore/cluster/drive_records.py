@@ -25,7 +25,7 @@ __all__ = [
 DRIVES: Final = "drives/"
 """Key prefix of the drive records. The drive ID follows it."""
 RUNS: Final = "runs"
-"""Key of the `Runs` record."""
+"""Key of the `Runs` record, which counts server starts."""
 
 
 class DriveRecord(msgspec.Struct, frozen=True):
@@ -37,7 +37,7 @@ class DriveRecord(msgspec.Struct, frozen=True):
     """The drive's name in the data rings, if that differs from its ID. A replacement drive inherits the slot."""
     device: int = 0
     inode: int = 0
-    """With `device`, identifies the data directory as it was when last opened."""
+    """The inode number of the data directory when it was last opened. Together with `device`, it identifies the directory."""
     is_doubted: bool = False
     node: NodeId = NodeId("")
     """The node that serves the drive. Empty in records written before clusters were supported."""
@@ -48,7 +48,7 @@ class Runs(msgspec.Struct, frozen=True):
 
     last: int = 0
     of_drives: dict[DriveId, int] = {}
-    """The last run in which each drive was in service."""
+    """For each drive, the sequence number of the last server start in which it was in service."""
 
 
 async def nodes_of(

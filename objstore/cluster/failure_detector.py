@@ -52,11 +52,11 @@ class Health(IntEnum):
 
     ALIVE = 0
     SUSPECT = 1
-    """Requests should prefer other peers."""
+    """The peer may have failed, so requests should prefer other peers."""
     DOWN = 2
-    """The partitions that it leads should get new leaders."""
+    """The peer is considered failed, so the partitions that it leads should get new leaders."""
     OUT = 3
-    """Its data should be rebuilt on other nodes."""
+    """The peer has been down for so long that its data should be rebuilt on other nodes."""
 
 
 class Reason(IntEnum):
@@ -75,24 +75,21 @@ class DetectorSettings:
     """The expected interval between heartbeats."""
     suspect_ms: int = 1_500
     down_ms: int = 3_000
-    """With fewer than about four heartbeat intervals, isolated packet losses cause leader changes."""
+    """The silence after which a peer is DOWN. Below about four heartbeat intervals, isolated packet losses change leaders."""
     out_ms: int = 15 * 60 * 1_000
-    """Must exceed the reboot time of a machine, or its data is rebuilt needlessly."""
+    """The silence after which a peer is OUT and its data is rebuilt. It must exceed the time that a machine needs to reboot."""
     stretch_max: float = 2.0
     """For a peer with irregular heartbeats, `suspect_ms` and `down_ms` are extended by at most this factor."""
     phi_suspect: float = 8.0
     phi_down: float = 30.0
-    """The phi threshold for DOWN.
-
-    It is this high because lost heartbeats give longer gaps than a normal distribution predicts.
-    """
+    """The suspicion level (phi) at which a peer is DOWN. It is high because lost heartbeats cause unusually long gaps."""
     refused_down_ms: int = 500
     """A peer that refuses connections for this long is DOWN, because its process has exited."""
     lag_max_ms: int = 500
-    """If the local event loop lags by more than this, its observations are unreliable and a grace period starts."""
+    """If the local event loop lags by more than this, heartbeat timing is unreliable and no peer is downgraded for `grace_ms`."""
     grace_ms: int = 1_000
     weight: float = 0.1
-    """The weight of the newest sample in the moving averages."""
+    """The weight of the newest sample in the exponential moving averages of a peer's heartbeat interval and round-trip time."""
 
     def __post_init__(self) -> None:
         check(0 < self.heartbeat_ms < self.suspect_ms, "suspect_ms must exceed heartbeat_ms")
@@ -210,7 +207,7 @@ class FailureDetector:
         known.last_refused_at = self._now
 
     def loop_lag(self, now: Instant, lag_ms: float) -> None:
-        """Record the scheduling lag of the local event loop. A long lag starts a grace period."""
+        """Record the scheduling lag of the local event loop. After a long lag, no peer is downgraded for `grace_ms`."""
         self._advance(now)
         if lag_ms > self._settings.lag_max_ms:
             self._grace_until = Instant(self._now + self._settings.grace_ms)

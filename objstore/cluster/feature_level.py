@@ -43,7 +43,7 @@ __all__ = [
 
 LEVEL_KEY: Final = "level"
 NEW_CLUSTER_KEY: Final = "cluster/never-upgraded"
-"""A marker item that bootstrap writes into a new, empty cluster. The first node that is upgraded deletes it."""
+"""Key that marks a cluster as never having run an older release. Bootstrap writes it; the first upgraded node deletes it."""
 
 _log = structlog.get_logger("objstore.cluster")
 
@@ -55,7 +55,7 @@ class OutdatedNode(msgspec.Struct, frozen=True):
     address: str
     level: int
     is_removed: bool
-    """A removed node does not prevent the level from being raised."""
+    """Whether an operator has removed the node. If so, it does not prevent raising the feature level."""
 
 
 class LevelStatus(msgspec.Struct, frozen=True):
@@ -67,7 +67,7 @@ class LevelStatus(msgspec.Struct, frozen=True):
 
 
 class Finalized(msgspec.Struct, frozen=True):
-    """The store's level after and before `cluster finalize`."""
+    """The result of `cluster finalize`: the store's feature level after and before the command."""
 
     level: int
     previous: int
@@ -78,7 +78,7 @@ FINALIZE: Final = Method[None, Finalized]("cluster.finalize", 30.0)
 
 
 def check_level(item: Item | None) -> None:
-    """Raise `StartupError` if the level item is above what this release supports."""
+    """Raise `StartupError` if the store's recorded feature level is higher than this release supports."""
     level = _level_in(item)
     if level > SUPPORTED_LEVEL:
         raise StartupError(
@@ -89,7 +89,7 @@ def check_level(item: Item | None) -> None:
 
 
 async def join_level(control: ControlStore, node_id: NodeId) -> None:
-    """Record the level that this node supports. Call before serving. Raises `StartupError` if the store's is higher."""
+    """Record the feature level that this node supports, before it serves. Raises `StartupError` if the store's is higher."""
     known = (await list_nodes(control)).get(node_id)
     is_changed = known is None or known.level != SUPPORTED_LEVEL
     if is_changed:
@@ -115,19 +115,19 @@ class FeatureGate:
     def __init__(self, control: ControlStore) -> None:
         self._control = control
         self.known_level = BASE_LEVEL
-        """The highest level that `require` has confirmed. The level never falls, so it is not read again."""
+        """The highest feature level that the store is known to have. Levels never fall, so checks up to this one need no read."""
 
     async def level(self) -> int:
         """Return the store's current level."""
         return _level_in(await self._control.get(LEVEL_KEY))
 
     async def is_enabled(self, value: msgspec.Struct) -> bool:
-        """Return whether a command or record can be written without raising the level."""
+        """Return whether the store's feature level already permits writing a given command or record."""
         feature = required_feature(value)
         return feature is None or feature.level <= await self.level()
 
     async def admit(self, value: msgspec.Struct) -> None:
-        """Call `require` for the feature that a command or record uses, if any."""
+        """Raise the store's feature level if writing this command or record needs a higher one. See `require`."""
         feature = required_feature(value)
         if feature is not None:
             await self.require(feature)
@@ -192,7 +192,7 @@ class FeatureGate:
         return not has_older_node and await self._control.get(NEW_CLUSTER_KEY) is not None
 
     async def status(self) -> LevelStatus:
-        """Return what `cluster status` shows."""
+        """Return the store's feature level and the nodes that run older releases, for `cluster status`."""
         level = await self.level()
         return LevelStatus(level, SUPPORTED_LEVEL, await self._outdated(level, SUPPORTED_LEVEL))
 

@@ -56,9 +56,10 @@ def next_ring(
     keeps_slots: bool = True,
     is_striped: bool = False,
 ) -> Ring | None:
-    """Return the next ring version, or None if `newest` already has these members and this width.
+    """Return the next ring version, or None if `newest` already has these members and `width` slots per partition.
 
-    Without `keeps_slots`, the table is computed from scratch. `is_striped` also balances the partitions of each spread bucket.
+    Without `keeps_slots`, partitions are assigned from scratch. `is_striped` also balances the partitions of each bucket that
+    spans several.
     """
     if newest is not None and (newest.members, newest.width) == (members, width):
         return None
@@ -74,12 +75,12 @@ def next_ring(
 
 
 class DataMembers(NamedTuple):
-    """The members of the next data ring."""
+    """The drives that make up the next version of the data placement ring."""
 
     members: tuple[Member, ...]
     has_several_nodes: bool
     retired: frozenset[DriveId]
-    """The members that belong to removed nodes and hold no data any more."""
+    """Drives of removed nodes that no longer hold any data."""
 
 
 async def data_members(

@@ -19,10 +19,10 @@ __all__ = ["STRIPES", "assign_striped"]
 
 STRIPES: Final = 8
 TOLERANCE: Final = 1.35
-"""In any one stripe, a node may hold up to this multiple of its average replica count per stripe."""
+"""A node may hold at most this multiple of its average number of replicas in any one stripe (every eighth partition)."""
 ORDERS_MAX: Final = 8
 REPLICAS_MIN: Final = 64
-"""Nodes with fewer replicas than this are ignored, because such small counts cannot be balanced."""
+"""The balance check ignores nodes with fewer catalog replicas than this, because so few cannot be spread evenly."""
 
 
 def assign_striped(
@@ -33,7 +33,10 @@ def assign_striped(
     width: int,
     version: int,
 ) -> Ring:
-    """Like `assign`, but try several partition orders. Return the first ring within `TOLERANCE`, or else the most balanced."""
+    """Like `assign`, but also balance each stripe (every eighth partition) over the nodes, by trying several partition orders.
+
+    Return the first ring within `TOLERANCE`, or else the most balanced one.
+    """
     rings = []
     for salt in range(ORDERS_MAX):
         order = list(range(partitions_count))
@@ -55,7 +58,7 @@ def _reordered(ring: Ring, order: Sequence[int]) -> Ring:
 
 
 def _imbalance(ring: Ring) -> float:
-    """Return the largest ratio of a node's replicas in one stripe to its average per stripe."""
+    """Return the largest ratio of a node's replica count in one stripe (every eighth partition) to its average per stripe."""
     slots = [
         (ring.members[member].node, partition % STRIPES)
         for partition, row in enumerate(ring.rows())

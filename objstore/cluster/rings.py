@@ -34,7 +34,7 @@ DATA_RINGS: Final = "rings/data/"
 METADATA_RINGS: Final = "rings/metadata/"
 """Key prefixes of the rings. The zero-padded version follows them."""
 BALANCED_RING: Final = "data/in-place"
-"""Holds the last data ring version for which rebalancing has finished. The rebalancer writes it."""
+"""Key of the last data ring version for which rebalancing has finished. The rebalancer writes it."""
 _log = structlog.get_logger("objstore.rings")
 
 

@@ -50,7 +50,7 @@ __all__ = ["PartitionLog"]
 _NO_EPOCH = Epoch(0)
 
 _RESPONSES = frozenset((PromiseReply, FetchReply, AppendReply, EpochRefused, StateHash))
-"""Responses are never rejected for a stale epoch. Their handlers ignore those that arrive late."""
+"""Message types that are responses. They are never rejected for a stale epoch; their handlers ignore late ones."""
 
 _HANDLERS: dict[type[object], str] = {
     PromiseRequest: "_on_promise_request",
@@ -101,7 +101,7 @@ class PartitionLog(Candidate):
             getattr(self, _HANDLERS[kind])(message, now)
 
     def observe_leader(self, epoch: Epoch, leader: ReplicaId) -> None:
-        """Step down if the control store has assigned a higher epoch to another replica. This does not promise that epoch."""
+        """Step down if the control store has made another replica leader in a higher epoch. This is not a vote for it."""
         if epoch > self._epoch and leader != self.replica:
             self._hint = (epoch, leader)
             self._become_follower("another leader was assigned")
@@ -128,13 +128,13 @@ class PartitionLog(Candidate):
 
     @property
     def has_ready(self) -> bool:
-        """Whether `take_ready` would return any work. False while a Ready is outstanding."""
+        """Whether `take_ready` would return any work. False until the previous `Ready` is acknowledged with `advance`."""
         if self._out is not None:
             return False
         return self._has_effects() or (self._role is LEADER and self._has_something_to_send())
 
     def _has_effects(self) -> bool:
-        """Return whether any output is pending, apart from the appends that a leader builds when a Ready is taken."""
+        """Return whether the next `Ready` has any work, not counting the append requests that a leader builds on demand."""
         if (
             self._messages
             or self._commit > self._applying
@@ -146,7 +146,7 @@ class PartitionLog(Candidate):
         return self._may_have_rare_output and self._has_rare_output()
 
     def _has_rare_output(self) -> bool:
-        """Return whether any of the rare outputs is pending, such as a state change, a snapshot or a trace event."""
+        """Return whether the next `Ready` has any infrequent output, such as a role change, a snapshot or a trace event."""
         if (
             self._hard_state_changed
             or self._traces
@@ -168,7 +168,7 @@ class PartitionLog(Candidate):
         return self._build_ready() if self._has_effects() else None
 
     def take_ready(self) -> Ready:
-        """Return all pending output as a Ready. The driver must call `advance` before it takes the next one."""
+        """Return all pending work (what to persist, send and apply). The caller must call `advance` before it takes more."""
         if self._out is not None:
             raise InvariantError("a Ready is out: advance over it first")
         if self._role is LEADER:
@@ -222,7 +222,7 @@ class PartitionLog(Candidate):
         self._may_have_rare_output = False
 
     def advance(self, ready: Ready) -> None:
-        """Acknowledge that the driver has persisted, sent and applied everything in the Ready."""
+        """Record that the caller has persisted, sent and applied everything in the `Ready` that it took."""
         if ready is not self._out:
             raise InvariantError("only the Ready that is out can be advanced over")
         self._out = None
@@ -280,7 +280,7 @@ class PartitionLog(Candidate):
         return self._soft_state
 
     def _take_committed(self, entries: Sequence[Entry]) -> Sequence[Entry]:
-        """Return the next committed entries to apply, in order and exactly once (rule 5). May return `entries` itself."""
+        """Return the next committed entries to apply, in order and exactly once. May return `entries` itself."""
         after, upto = self._applying, self._commit
         if self._is_replicated:
             bound = after + self.config.apply_entries_max
@@ -303,7 +303,7 @@ class PartitionLog(Candidate):
             del memberships[0]
 
     def _compact(self) -> None:
-        """Drop applied entries from memory, but keep those that live followers need unless they exceed the in-flight limit."""
+        """Drop applied entries from memory. Those that responsive followers still need stay, up to the in-flight size limit."""
         config = self.config
         upto = self._applied
         if self._log.size_bytes <= config.inflight_bytes_max:

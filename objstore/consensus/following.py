@@ -1,8 +1,8 @@
 """The follower role: promise an epoch, append, truncate, install snapshots and serve fetches.
 
-A message from a lower epoch is rejected (rule 1). A message from a higher epoch makes the replica promise that epoch to the
-sender, because only the assigned leader sends in an epoch. A response is sent with the Ready that persists what it reports, so an
-acknowledgement always implies an fsync (rule 4).
+A message from a lower epoch is rejected (`DESIGN.md` rule 1). A message from a higher epoch makes the replica promise that
+epoch to the sender, because only the assigned leader sends in an epoch. A response is sent with the Ready that persists what it
+reports, so an acknowledgement always implies an fsync (rule 4).
 """
 
 from __future__ import annotations
@@ -43,14 +43,14 @@ class Follower(ReplicaState):
         super().__init__(config, state)
         self._state_hashes: dict[int, bytes] = {}
         self._may_be_stale = config.expects_rollback and state.hard_state.epoch > 0
-        """Set from a restart until this replica has caught up with a leader: it may have been rolled back."""
+        """True from a restart until this replica has caught up with a leader. Its store may have been rolled back meanwhile."""
         self.is_diverged = False
         """Whether this replica's state digest has differed from a peer's. An operator must investigate."""
 
     # --- rule 1: promise
 
     def _may_promise(self) -> bool:
-        """A replica without a membership has an empty store. It may have forgotten promises, so it must not vote (trap T2)."""
+        """Return whether this replica may vote. One with an empty store may not, as it may have forgotten earlier votes."""
         return self.membership != NO_MEMBERSHIP
 
     def _on_promise_request(self, message: PromiseRequest, now: Instant) -> None:  # noqa: ARG002 common handler signature
@@ -109,7 +109,7 @@ class Follower(ReplicaState):
         self._acknowledge(message, max(self._commit, message.previous_index + len(message.entries)))
 
     def _matches_at(self, index: int, epoch: int) -> bool:
-        """Log matching check (rule 4): return whether the local entry at `index` has this epoch."""
+        """Log matching check (`DESIGN.md` rule 4): return whether the local entry at `index` has this epoch."""
         return self._log.epoch_at(index) == epoch
 
     def _accept_entries(self, entries: Sequence[Entry]) -> None:
@@ -123,7 +123,7 @@ class Follower(ReplicaState):
                 return
 
     def _has_entry(self, entry: Entry) -> bool:
-        """Return whether the log already has this entry. Entries with the same index and epoch are identical (rule 4)."""
+        """Return whether the log already has this entry. Entries with the same index and epoch are always identical."""
         return self._log.epoch_at(entry.index) == entry.epoch
 
     def _acknowledge(self, message: AppendRequest, index: int) -> None:
@@ -145,7 +145,7 @@ class Follower(ReplicaState):
         )
 
     def _learn_commit(self, commit: int, *, agreed: int) -> None:
-        """Adopt the leader's commit index, but only as far as the local log is known to match the leader's (rule 5)."""
+        """Adopt the leader's commit index, but only as far as the local log is known to match the leader's."""
         self._commit_to(commit if commit < agreed else agreed)  # noqa: FURB136 the hot path
 
     def _reject_append(self, message: AppendRequest) -> None:
@@ -207,7 +207,7 @@ class Follower(ReplicaState):
     # --- serving fetches during a takeover
 
     def _on_fetch_request(self, message: FetchRequest, now: Instant) -> None:  # noqa: ARG002 common handler signature
-        """Send log entries to the candidate of the promised epoch. The promise keeps the log from changing meanwhile."""
+        """Send log entries to the candidate that this replica voted for. That vote keeps the log from changing meanwhile."""
         if message.epoch != self._epoch or message.source != self._leader:
             return
         index, epoch = message.previous_index, message.previous_epoch

@@ -76,7 +76,7 @@ class Leader(Follower):
         self._progress: dict[ReplicaId, Progress] = {}
         self._inflight_bytes = 0
         self._may_send = False
-        """Whether any input has arrived since the last appends were built. If not, there is nothing to send."""
+        """Whether the leader has had any input since it last built append requests. If not, it has nothing to send."""
         self._round = 0
         self._reads_waiting: list[object] = []
         self._rounds: deque[tuple[int, int, list[object]]] = deque()
@@ -100,7 +100,7 @@ class Leader(Follower):
         """Append payloads to the log. Return the index of the first, or the reason for rejecting them.
 
         A proposal has succeeded once an entry of this epoch is applied at its index. If leadership is lost before that, the
-        outcome is unknown (trap T7).
+        outcome is unknown: the next leader may still commit it.
         """
         if self._role is not LEADER or self._transfer_target:
             return self._not_leader()
@@ -128,7 +128,7 @@ class Leader(Follower):
         return NotLeader(leader=self.leader)
 
     def _is_overloaded(self, entries: int, size_bytes: int) -> bool:
-        """Return whether a proposal would exceed the in-flight limits (trap T17). A lone batch may exceed the byte limit."""
+        """Return whether a proposal would exceed the limits on unapplied entries. If there are none, the byte limit is waived."""
         waiting = self._log.last_index - self._applied
         return waiting + entries > self.config.inflight_entries_max or (
             self._inflight_bytes > 0
@@ -150,12 +150,12 @@ class Leader(Follower):
             self._commit_to(index)
 
     def _may_commit(self, index: int) -> bool:
-        """Only entries of the current epoch are committed by counting replicas. Older ones commit indirectly (rule 5)."""
+        """Return whether a majority suffices to commit an entry: only in the current epoch. Older entries commit indirectly."""
         return self._log.epoch_at(index) == self._epoch
 
     @property
     def _has_committed_no_op(self) -> bool:
-        """Whether this leader has committed the no-op entry of its epoch (rule 3)."""
+        """Whether this leader has committed the no-op entry of its epoch (`DESIGN.md` rule 3)."""
         return self._role is LEADER and self._commit >= self._no_op_index
 
     # --- replication
@@ -177,14 +177,14 @@ class Leader(Follower):
         return False
 
     def _fill_appends(self) -> None:
-        """Build append requests for all followers that have entries, a read round or a heartbeat due."""
+        """Build an append request for each follower that is due new entries, a leadership check for reads, or a heartbeat."""
         last, current = self._log.last_index, self._round
         for peer, progress in self._progress.items():
             if progress.next <= last or progress.round_sent < current or progress.needs_heartbeat:
                 self._fill_append(peer, progress)
 
     def _needed_after(self) -> int:
-        """Return the highest applied index that all followers replicating from memory already have."""
+        """Return the highest applied index that all followers have, ignoring those that cannot be served from memory."""
         needed, held = self._applied, self._log.compacted_index
         for progress in self._progress.values():
             if progress.state is REPLICATE and held <= progress.match < needed:
@@ -266,7 +266,7 @@ class Leader(Follower):
         """Handle a rejected append by moving the follower's next index back to where the logs may match.
 
         If that is before the first entry in memory, epochs cannot be compared. Resume after the follower's commit index if
-        the driver has older entries, and otherwise fall back to a snapshot.
+        older entries are stored on disk, and otherwise fall back to a snapshot.
         """
         found = self._log.find_conflict(index=message.index, epoch=message.hint_epoch)
         if found is not None:
@@ -289,7 +289,7 @@ class Leader(Follower):
             self._wake(now)
 
     def _on_epoch_refused(self, message: EpochRefused, now: Instant) -> None:  # noqa: ARG002 common handler signature
-        """Step down because a peer has promised a higher epoch (rule 1)."""
+        """Step down because a peer has promised a higher epoch (`DESIGN.md` rule 1)."""
         if message.epoch > self._epoch and self._role is not FOLLOWER:
             self._hint = (message.epoch, message.leader)
             self._become_follower("a replica has promised a higher epoch")
@@ -359,11 +359,11 @@ class Leader(Follower):
         return None
 
     def _read_index(self) -> int:
-        """Return the index that a read must wait for: the commit index, but at least this epoch's no-op (rules 3 and 6)."""
+        """Return the index that a read must wait for: the commit index, but at least this leader's first (no-op) entry."""
         return max(self._commit, self._no_op_index)
 
     def _open_round(self) -> None:
-        """Start one read round for all waiting reads, unless a round is already in flight."""
+        """Start one round of heartbeats that confirms leadership for all waiting reads, unless a round is already in flight."""
         if self._reads_waiting and not self._rounds:
             self._round += 1
             self._rounds.append((self._round, self._read_index(), self._reads_waiting))
@@ -375,13 +375,13 @@ class Leader(Follower):
             self._reads.extend(ReadState(context, index) for context in contexts)
 
     def _confirm_reads_locally(self) -> None:
-        """Confirm all pending reads, because this replica is the only voter and needs no responses (rule 6)."""
+        """Confirm all pending reads, because this replica is the only voter and needs no responses (`DESIGN.md` rule 6)."""
         self._confirm_reads()
         self._open_round()
         self._confirm_reads()
 
     def _is_confirmed(self, round_number: int) -> bool:
-        """Return whether a majority has acknowledged this leader's epoch since the read round began (rule 6)."""
+        """Return whether a majority has acknowledged this leader since the reads' heartbeat round began (`DESIGN.md` rule 6)."""
         agreed = [self.replica]
         for peer, progress in self._progress.items():
             if progress.round_acked >= round_number:
@@ -415,7 +415,7 @@ class Leader(Follower):
         return index
 
     def _change_error(self, change: MembershipChange) -> str:
-        """Return why a membership change is not allowed now, or "" if it is (rule 7)."""
+        """Return why a membership change is not allowed now, or "" if it is (`DESIGN.md` rule 7)."""
         if not self.is_replicated and self._applied < self._log.last_index:
             return "entries of the single-replica log are not applied yet"
         if not self._has_committed_no_op:
@@ -429,7 +429,7 @@ class Leader(Follower):
         return ""
 
     def _request_older(self, peer: ReplicaId, progress: Progress) -> None:
-        """Request compacted entries from the driver, or else a snapshot. An unresponsive follower is only probed."""
+        """Request from disk the entries that a follower needs, or else a snapshot. An unresponsive follower is only probed."""
         if not self.config.has_history:
             self._request_snapshot(peer, progress)
             return
@@ -498,7 +498,7 @@ class Leader(Follower):
     # --- leadership transfer
 
     def transfer_leadership(self, target: ReplicaId, now: Instant) -> Rejection | None:
-        """Start a leadership transfer: reject proposals until `target` has caught up, then request its assignment in a Ready.
+        """Start a leadership transfer: reject proposals until `target` has caught up, then set `Ready.transfer_to`.
 
         If the transfer times out, this replica resumes as leader.
         """
@@ -516,7 +516,7 @@ class Leader(Follower):
         return None
 
     def _announce_transfer(self) -> None:
-        """Request the target's assignment, once, when it has the whole log and all entries are committed."""
+        """Set `Ready.transfer_to`, once, when the target of a leadership transfer has the whole log and it is committed."""
         progress = self._progress.get(self._transfer_target)
         if progress is None or self._transfer_announced:
             return
@@ -533,7 +533,7 @@ class Leader(Follower):
     # --- state digests
 
     def report_state_hash(self, index: int, digest: bytes) -> None:
-        """Record the driver's state digest at a hash point. A leader also sends it to its followers for comparison."""
+        """Record the digest of the applied state at an index, to detect divergence. A leader sends it to its followers."""
         self._store_state_hash(index, digest)
         if self._role is LEADER:
             for peer in self._progress:

@@ -44,7 +44,7 @@ class ReplicaLog:
         """Index of the last entry. Read-only for callers."""
         self.size_bytes = 0
         self.has_unemitted = False
-        """Whether new entries or a truncation are waiting for the next Ready. Read-only for callers."""
+        """Whether new entries or a truncation have yet to be handed out for persisting. Read-only for callers."""
         self._compacted_epoch = compacted_epoch
         self._entries: list[Entry] = []
         self._truncated = 0
@@ -73,7 +73,7 @@ class ReplicaLog:
         return self._entries[after - compacted : upto - compacted]
 
     def batch_after(self, after: int, entries_max: int, bytes_max: int) -> tuple[Entry, ...]:
-        """Return the entries after an index, within the limits. The first entry is included even if it exceeds `bytes_max`."""
+        """Return the entries after an index, up to a count and size limit. The first one may exceed `bytes_max`."""
         if entries_max <= 0 or after == self.last_index:
             return ()
         begin = after - self.compacted_index
@@ -90,7 +90,7 @@ class ReplicaLog:
         return tuple(candidates)
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Append entries, which must follow the last one without a gap (rule 4)."""
+        """Append entries, which must follow the last one without a gap (`DESIGN.md` rule 4)."""
         if entries[0].index != self.last_index + 1:
             raise InvariantError("entries must be contiguous")
         self._entries.extend(entries)
@@ -119,7 +119,7 @@ class ReplicaLog:
         self._compacted_epoch = snapshot.epoch
 
     def compact_to(self, index: int) -> None:
-        """Drop the entries up to an index from memory. They must already have been in a Ready."""
+        """Drop the entries up to an index from memory. They must already have been handed out for persisting."""
         count = index - self.compacted_index
         if count == 0:
             return
@@ -135,7 +135,7 @@ class ReplicaLog:
         self.compacted_index, self._compacted_epoch = index, epoch
 
     def emit(self) -> tuple[int, list[Entry]]:
-        """Return the pending truncation index (0 for none) and the entries to persist, and mark both as emitted."""
+        """Return the index to truncate the stored log from (0 for none) and the entries to persist, each only once."""
         truncated, self._truncated = self._truncated, 0
         self.has_unemitted = False
         entries = self._entries[self._emitted - self.compacted_index :]
@@ -143,7 +143,7 @@ class ReplicaLog:
         return truncated, entries
 
     def retention_point(self, *, upto: int, entries_max: int, bytes_max: int) -> int:
-        """Return the index to compact to, at most `upto`, so that the remaining entries fit the limits."""
+        """Return the index to compact to, at most `upto`, so that the remaining entries fit `entries_max` and `bytes_max`."""
         point = upto - entries_max
         if point < self.compacted_index:  # noqa: PLR1730 the hot path
             point = self.compacted_index

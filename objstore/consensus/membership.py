@@ -1,11 +1,11 @@
 """Partition membership: voters, which form majorities, and learners, which only receive entries.
 
-A `ReplicaId` identifies one incarnation of one store. A drive whose store was lost, restored from a copy or re-created gets a new
-ID. It counts toward no majority until it has been added as a learner, has caught up and has been promoted (reliability trap T2:
-an acceptor that forgot its promises must not vote under its old ID).
+A `ReplicaId` identifies one incarnation of one store. A drive whose store was lost, restored from a copy or re-created gets a
+new ID. It counts toward no majority until it has been added as a learner, has caught up and has been promoted, because an
+acceptor that forgot its promises must not vote under its old ID.
 
 Every membership entry carries the full membership, never a delta. Consecutive memberships differ by one replica, so their
-majorities overlap (rule 7).
+majorities overlap (`DESIGN.md` rule 7).
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class Membership(msgspec.Struct, frozen=True, array_like=True):
 
 
 NO_MEMBERSHIP = Membership()
-"""The membership of an empty store. A replica in this state never promises an epoch."""
+"""The membership of a replica whose store is empty. Such a replica never votes for a leader."""
 
 
 class ChangeKind(Enum):

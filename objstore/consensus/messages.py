@@ -45,9 +45,9 @@ class EntryKind(IntEnum):
     COMMAND = 0
     """A payload proposed by the application."""
     NO_OP = 1
-    """The first entry of a new leader's epoch (rule 3). It changes no state."""
+    """The first entry of a new leader's epoch (`DESIGN.md` rule 3). It changes no state."""
     MEMBERSHIP = 2
-    """The payload is an encoded `Membership`, which takes effect when the entry is appended (rule 7)."""
+    """The payload is an encoded `Membership`, which takes effect when the entry is appended (`DESIGN.md` rule 7)."""
 
 
 COMMAND, NO_OP, MEMBERSHIP = EntryKind.COMMAND, EntryKind.NO_OP, EntryKind.MEMBERSHIP
@@ -68,7 +68,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True):
-    """Describes the applied state up to the entry (`epoch`, `index`). `data` is the driver's opaque handle to that state."""
+    """Describes the applied state up to the entry (`epoch`, `index`). `data` is the application's opaque handle to that state."""
 
     index: int
     epoch: int
@@ -85,11 +85,11 @@ class Addressed(msgspec.Struct, frozen=True, tag=True, array_like=True, gc=False
 
 
 class PromiseRequest(Addressed, frozen=True):
-    """The assigned leader's request that a voter durably promise its epoch (rule 1), like RequestVote in Raft."""
+    """The assigned leader's request that a voter durably promise its epoch (`DESIGN.md` rule 1), like RequestVote in Raft."""
 
 
 class PromiseReply(Addressed, frozen=True):
-    """Grants or denies a promise, and reports the end of the voter's durable log so that logs can be ranked (rule 2)."""
+    """Grants or denies a vote, and reports the end of the voter's durable log so that the candidate can pick the best log."""
 
     granted: bool
     last_epoch: int
@@ -104,7 +104,7 @@ class FetchRequest(Addressed, frozen=True):
 
 
 class FetchReply(Addressed, frozen=True):
-    """The requested entries if `matched`. Otherwise a hint where to retry, or notice that a snapshot follows."""
+    """The response to a `FetchRequest`: the entries if `matched`, else an index to retry at or notice of a snapshot."""
 
     matched: bool
     previous_index: int

@@ -56,7 +56,7 @@ class Progress:
         self.match = 0
         self.next = next_index
         self.paused = False
-        """In PROBE: an append is in flight, so wait for its response or the timer."""
+        """Whether an append that probes the follower's log position is in flight, so that no other may be sent yet."""
         self.needs_heartbeat = False
         """An append is due even without entries, because the follower lags behind or has not responded."""
         self.heard_at = Instant(0)
@@ -70,7 +70,7 @@ class Progress:
         self.snapshot_deadline = Instant(0)
 
     def capacity(self, window_entries: int) -> int:
-        """Return how many more entries may be sent now. In PROBE, that is at most one."""
+        """Return how many more entries may be sent to the follower now. While its log position is being probed, at most one."""
         if self.state is REPLICATE:
             return window_entries - (self.next - 1 - self.match)
         return int(self.state is PROBE and not self.paused)
@@ -115,7 +115,7 @@ class Progress:
         self.is_unresponsive = True
 
     def wait_for_entries(self) -> None:
-        """Pause sending until the driver has read the older entries that the follower needs."""
+        """Pause sending until the older entries that the follower needs have been read from disk."""
         self.state = PROBE
         self.paused = True
 

@@ -40,11 +40,11 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     replica: ReplicaId
     inflight_entries_max: int = 8_192
-    """Maximum number of proposed but unapplied entries on the leader. Beyond it, `propose` returns `SlowDown` (trap T17)."""
+    """Maximum number of proposed but unapplied entries on the leader. Beyond it, `propose` returns `SlowDown`."""
     inflight_bytes_max: int = 32 * 1024 * 1024
     """Maximum total size of the proposed but unapplied payloads. Only payloads of type `bytes` count."""
     pending_reads_max: int = 8_192
-    """Maximum number of reads that wait for a read round. Beyond it, `request_read` returns `SlowDown`."""
+    """Maximum number of reads that wait for a majority to confirm the leader. Beyond it, `request_read` returns `SlowDown`."""
     message_entries_max: int = 512
     message_bytes_max: int = 1024 * 1024
     """Size limit of one append or fetch message. A larger entry is sent by itself."""
@@ -56,7 +56,7 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     retained_bytes: int = 1024 * 1024
     """Size limit of the applied entries that stay in memory for lagging followers."""
     has_history: bool = False
-    """Whether the driver stores older entries. If so, a lagging follower is sent those in preference to a snapshot."""
+    """Whether entries dropped from memory can be read from disk. If so, a lagging follower gets those instead of a snapshot."""
     expects_rollback: bool = False
     """Whether a replica may return with an older state under the same ID, as after restoring a VM snapshot. See `DESIGN.md`."""
     resend_ms: int = 500
@@ -69,7 +69,7 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Replicas compare digests of their state at every multiple of this index."""
 
     def is_hash_point(self, index: int) -> bool:
-        """Return whether the driver must report a state digest after applying this index."""
+        """Return whether replicas compare digests of their state at this index, so one must be computed after applying it."""
         return index > 0 and index % self.state_hash_every == 0
 
 
@@ -103,7 +103,8 @@ class LogState(msgspec.Struct, frozen=True, kw_only=True):
     def initial(cls, *voters: ReplicaId) -> LogState:
         """Return the initial state of one of a new partition's first voters.
 
-        A store that joins later, or returns empty, starts as `LogState()` under a new ID (trap T2).
+        A store that joins later, or returns empty, starts as `LogState()` under a new ID, because it may have forgotten its
+        votes.
         """
         return cls(membership=Membership(tuple(sorted(voters))))
 
@@ -124,7 +125,7 @@ FOLLOWER, CANDIDATE, LEADER = Role.FOLLOWER, Role.CANDIDATE, Role.LEADER
 class SoftState(msgspec.Struct, frozen=True):
     """The replica's role and its view of the current leader. It is never persisted.
 
-    When the replica stops being leader, every pending proposal has an *unknown* outcome (trap T7).
+    When the replica stops being leader, every pending proposal has an *unknown* outcome: the next leader may still commit it.
     """
 
     role: Role
@@ -140,21 +141,21 @@ class ReadState(msgspec.Struct, frozen=True):
 
 
 class Trace(msgspec.Struct, frozen=True):
-    """An event for the driver to log, since the state machine does no I/O."""
+    """An event for the caller to write to the server log, since the consensus state machine does no I/O."""
 
     event: str
     detail: dict[str, str | int]
 
 
 class EntriesWanted(msgspec.Struct, frozen=True):
-    """A request to the driver for the entries after an index, which a lagging follower needs and memory no longer holds."""
+    """A request to read the log entries after an index from disk, because a lagging follower needs them and memory lacks them."""
 
     target: ReplicaId
     after: int
 
 
 class Ready(msgspec.Struct, frozen=True):
-    """A batch of work for the driver, as in etcd's Raft library. The module docstring gives the required order."""
+    """A batch of work that the log's caller must persist, send and apply, in that order, like `Ready` in etcd's Raft library."""
 
     hard_state: HardState | None = None
     snapshot: Snapshot | None = None
@@ -169,19 +170,19 @@ class Ready(msgspec.Struct, frozen=True):
     reads_dropped: Sequence[object] = ()
     """Contexts of the reads that failed because leadership was lost."""
     snapshots_wanted: Sequence[ReplicaId] = ()
-    """Replicas that need a snapshot. The driver creates one and passes it to `PartitionLog.send_snapshot`."""
+    """Replicas that need a snapshot. The caller creates one and passes it to `PartitionLog.send_snapshot`."""
     compact_to: int = 0
     """Log entries up to this index may be deleted; 0 if that index has not changed."""
     transfer_to: ReplicaId = NO_REPLICA
-    """The target of a leadership transfer has caught up. The driver has the control store assign it a new epoch."""
+    """The target of a leadership transfer, once it has caught up. The caller then makes it leader through the control store."""
     soft_state: SoftState | None = None
     trace: Sequence[Trace] = ()
     entries_wanted: Sequence[EntriesWanted] = ()
-    """Older entries that the driver must read from its storage and pass to `PartitionLog.send_entries`."""
+    """Older entries that the caller must read from disk and pass to `PartitionLog.send_entries`."""
 
     @property
     def may_send_appends_early(self) -> bool:
-        """Whether appends may be sent in parallel with the fsync, because this Ready has no promise, snapshot or truncation."""
+        """Whether append requests may be sent before this batch is synced: only if it has no vote, snapshot or truncation."""
         return self.hard_state is None and self.snapshot is None and not self.truncate_from
 
     @property

@@ -96,7 +96,7 @@ class ReplicaState:
         self._hard_state_changed = False
         self._soft_state = self._current_soft_state()
         self._soft_state_touched = False
-        """Whether the role, epoch or leader was assigned since the last Ready, possibly to the same value."""
+        """Whether the role, epoch or leader was set since the last `Ready` was taken, possibly to the same value."""
         self._snapshot: Snapshot | None = None
         self._may_have_rare_output = False
         """Whether the next Ready may contain rare output: anything other than messages, entries and confirmed reads."""
@@ -131,7 +131,7 @@ class ReplicaState:
 
     @property
     def applied_index(self) -> int:
-        """The highest index that the driver has applied and acknowledged with `advance`."""
+        """The highest index that the caller has applied and acknowledged with `advance`."""
         return self._applied
 
     @property
@@ -144,7 +144,7 @@ class ReplicaState:
 
     @property
     def membership(self) -> Membership:
-        """The current membership: that of the latest membership entry, committed or not (rule 7)."""
+        """The current membership: that of the latest membership entry, committed or not (`DESIGN.md` rule 7)."""
         return self._membership
 
     @property
@@ -161,11 +161,11 @@ class ReplicaState:
     # --- rule 1: epochs
 
     def _is_stale_epoch(self, epoch: int) -> bool:
-        """Return whether an epoch is below the promised one, so that its messages must be rejected (rule 1)."""
+        """Return whether an epoch is below the promised one, so that its messages must be rejected (`DESIGN.md` rule 1)."""
         return epoch < self._epoch
 
     def _promise(self, epoch: Epoch, leader: ReplicaId) -> None:
-        """Promise an epoch to a leader. The next Ready persists the promise before any message that depends on it is sent."""
+        """Vote for a leader in an epoch and reject lower epochs from now on. The vote is persisted before any reply is sent."""
         check(epoch > self._epoch, "promises only rise")
         self._epoch, self._leader = epoch, leader
         self._hard_state_changed = self._soft_state_touched = self._may_have_rare_output = True
@@ -223,7 +223,7 @@ class ReplicaState:
         self._forget_memberships_from(index)
 
     def _restore(self, snapshot: Snapshot) -> None:
-        """Reset the log, membership and cursors to a snapshot."""
+        """Reset the log, the membership, and the commit and applied indexes to those of a snapshot."""
         check(snapshot.index > self._commit, "a snapshot must not take anything back")
         self._log.restore(snapshot)
         self._memberships = [(snapshot.index, snapshot.membership)]
@@ -242,7 +242,7 @@ class ReplicaState:
         self._may_have_rare_output = True
 
     def _become_follower(self, reason: str) -> None:
-        """Step down to follower. Pending proposals have an unknown outcome (trap T7)."""
+        """Step down to follower. The outcome of pending proposals is unknown: the next leader may still commit them."""
         if self._role is not FOLLOWER:
             self._trace("stepped_down", epoch=self._epoch, reason=reason)
         self._take_role(FOLLOWER)

@@ -48,7 +48,7 @@ class Candidate(Leader):
         self._source = NO_REPLICA
         self._retry_at: Instant | None = None
         self._awaits_all = False
-        """Whether a majority is not enough before the next retry, because it may include a rolled-back replica."""
+        """Whether the candidate waits for all voters until its next retry, as a majority may include a rolled-back replica."""
 
     def become_leader(self, epoch: Epoch, now: Instant) -> NotLeader | None:
         """Start the takeover for an epoch that the control store has assigned to this replica. Idempotent.
@@ -109,17 +109,17 @@ class Candidate(Leader):
         self._try_open(now)
 
     def _has_promises(self) -> bool:
-        """Return whether a majority of the current voters has durably promised this epoch (rule 1)."""
+        """Return whether a majority of the current voters has durably promised this epoch (`DESIGN.md` rule 1)."""
         return has_majority(self.membership.voters, self._promises)
 
     # --- rule 2: the best log
 
     def _rank(self, last_epoch: int, last_index: int) -> tuple[int, int]:
-        """Rank logs by the epoch of their last entry, then by length (rule 2), like Raft's up-to-date check."""
+        """Rank logs by the epoch of their last entry, then by length (`DESIGN.md` rule 2), like Raft's up-to-date check."""
         return last_epoch, last_index
 
     def _best_source(self) -> ReplicaId:
-        """Return the promising replica with the most up-to-date log. This replica wins ties."""
+        """Return the replica with the most up-to-date log among those that voted for this candidate. The candidate wins ties."""
         self._promises[self.replica] = (self._log.last_epoch, self._log.last_index)
         best = self.replica
         for replica, bounds in self._promises.items():
@@ -128,7 +128,7 @@ class Candidate(Leader):
         return best
 
     def _try_open(self, now: Instant) -> None:
-        """Once enough voters have promised, fetch the best log, or become leader if it is the local one."""
+        """Once a majority has voted for this candidate, fetch the most up-to-date log, or become leader if it has that log."""
         if self._source or not self._has_promises():
             return
         if self._awaits_all and not self._promises.keys() >= set(self.membership.voters):
@@ -199,7 +199,7 @@ class Candidate(Leader):
         self._wake(now)
 
     def _no_op_entry(self) -> Entry:
-        """Return the no-op that starts an epoch. Committing it also commits all older entries (rule 3)."""
+        """Return the no-op that starts an epoch. Committing it also commits all older entries (`DESIGN.md` rule 3)."""
         return Entry(self._epoch, self._log.last_index + 1, b"", EntryKind.NO_OP)
 
     # --- timers

@@ -41,7 +41,7 @@ class _Directories(Protocol):
 
 
 async def record_capacities(control: ControlStore, directories: _Directories) -> None:
-    """Measure the drives that are in service. Drives on one filesystem share it equally; offline drives keep their records."""
+    """Record each online drive's capacity in the control store. Drives on one filesystem share its size equally."""
     sizes = await asyncio.gather(*map(_filesystem_bytes, directories.listed))
     online = [(one, size) for one, size in zip(directories.listed, sizes, strict=True) if size]
     mounts = await asyncio.to_thread(read_mounts)
@@ -55,7 +55,7 @@ async def record_capacities(control: ControlStore, directories: _Directories) ->
 
 
 async def _filesystem_bytes(data_dir: _Directory) -> int:
-    """Return 0 if the drive is offline, does not respond or reports no size."""
+    """Return the size of a drive's filesystem, or 0 if the drive is offline, does not respond or reports no size."""
     with suppress(ObjstoreError, TimeoutError):
         if data_dir.drive is not None:
             async with asyncio.timeout(_TIMEOUT_S):

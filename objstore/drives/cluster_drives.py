@@ -32,7 +32,7 @@ DIRECTORIES: Final = Method[str, list[PublishedDirectory]]("store.sites", 5.0, r
 """RPC that lists a node's drives. The request is the store ID."""
 _POLL_S: Final = 1.0
 _OFFLINE_POLL_S: Final = 0.2
-"""The polling interval while a node has an offline drive, because writes may need that drive as soon as it returns."""
+"""Interval for polling a node's drive list while one of its drives is offline. Writes may need that drive once it returns."""
 _HEALTH_S: Final = 0.1
 """The interval for checking the set of peers and their liveness."""
 
@@ -54,7 +54,7 @@ class _FailureDetector(Protocol):
 
 
 class ClusterDrives(Mapping[DriveId, Drive]):
-    """The drives of all nodes, by ring slot. The `follow` task keeps the mapping up to date."""
+    """The drives of all cluster nodes, keyed by slot (a drive's name in the placement ring). `follow` keeps it up to date."""
 
     def __init__(
         self,
@@ -139,7 +139,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
                 self._merge()
 
     def _merge(self) -> None:
-        """Merge the drives of all nodes. A drive that has moved is used on the node that has it in service."""
+        """Rebuild the map of remote drives from each node's list. If two nodes list a drive, prefer the one serving it."""
         remote: dict[DriveId, tuple[Drive, _Node]] = {}
         for node in self._nodes.values():
             for slot, drive in node.drives().items():
@@ -178,7 +178,7 @@ class _Node:
         return self._detector.health(self._peer.node_id)
 
     async def poll(self) -> bool:
-        """Fetch the node's drive list and return whether it changed. Each incarnation of a drive has a new ID."""
+        """Fetch the remote node's drive list and return whether it changed. A reformatted drive counts as a change."""
         published = await DIRECTORIES.call(self._peer, self._store)
         if published == self._published:
             return False
@@ -199,7 +199,7 @@ class _Node:
             yield msgspec.structs.replace(entry, directory=where)
 
     def drives(self) -> dict[DriveId, Drive]:
-        """Return the node's drives by slot. All are offline while the node is unreachable."""
+        """Return the node's drives by their names in the placement ring. All count as offline while the node is unreachable."""
         self._was_reachable = self.is_reachable
         if self._was_reachable:
             return self._drives

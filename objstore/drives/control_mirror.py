@@ -1,4 +1,4 @@
-"""The location of a cluster node's control store mirror, which lets a startup detect cluster membership without any peer."""
+"""Locates a cluster node's local mirror of the control store, from which startup learns its cluster without any peer."""
 
 from __future__ import annotations
 

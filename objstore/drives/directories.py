@@ -1,15 +1,17 @@
-"""The data directories of a node, opened according to the `startup_plan`. With a replicated catalog, all are equal.
+"""The data directories of a node, opened according to the `startup_plan`.
 
-A data directory holds one drive. Its *slot* is its permanent name in the data rings. Its drive ID changes whenever the
-directory is wiped and reformatted or is replaced, so a new drive incarnation is never mistaken for the old one (trap T2).
-Drives are recorded in the control store. Every startup writes its run number to each online drive, so a stale copy is
-detected.
+With a replicated catalog, no directory has a special role.
 
-After a filesystem error, a directory is unused until it is remounted or a delay has passed (`failed_mount`). Its databases
-are then re-read from the drive, as after a crash, because the page cache may hold data that never reached it. The drive may
-still lack the last synced writes: ext4 on Linux can report success for a sync that the failure drops (measured in 1 of 15
-failures). So the drive stays *suspect*, even across restarts, until it is reinitialized: it keeps its shards, but gets a new
-ID and a new copy of the catalog.
+A data directory holds one drive. Its *slot* is its permanent name in the data placement rings. Its drive ID changes whenever
+the directory is wiped and reformatted or is replaced, so a new drive incarnation is never mistaken for the old one. Drives are
+recorded in the control store. Every startup writes its run number (a counter of server starts) to each online drive, so a stale
+copy is detected.
+
+After a filesystem error, a directory is unused until it is remounted or a delay has passed (`failed_mount`). Its databases are
+then re-read from the drive, as after a crash, because the page cache may hold data that never reached it. The drive may still
+lack the last synced writes: ext4 on Linux can report success for a sync that the failure drops (measured in 1 of 15 failures).
+So the drive stays *suspect*, even across restarts, until it is reinitialized: it keeps its shards, but gets a new ID and a new
+copy of the catalog.
 """
 
 from __future__ import annotations
@@ -91,7 +93,7 @@ class DataDirectory(Struct):
     replaces: DriveId = _NO_DRIVE
     """ID of the drive that this one is replacing; empty once the replacement is complete."""
     failed_mount: FailedMount | None = None
-    """The retry state while the directory is offline because of a filesystem error."""
+    """Decides when to retry the directory while it is offline because of a filesystem error."""
     failures: int = 0
     probe_at: float = 0.0
     """Monotonic time of the next write probe."""
@@ -112,7 +114,7 @@ Adopt: TypeAlias = Callable[[DataDirectory, DriveId], Awaitable[None]]
 
 
 class DataDirectories:
-    """All data directories of a node. `drives` is the live mapping from ring slots to drives that the data path uses."""
+    """All data directories of a node. `drives` maps each slot (a drive's name in the placement ring) to its current drive."""
 
     def __init__(
         self, plan: StartupPlan, clock: Clock, settings: DriveSettings, system: System
@@ -211,7 +213,7 @@ class DataDirectories:
         return fresh
 
     def _assign_slot(self, data_dir: DataDirectory, known: DriveRecord | None) -> None:
-        """Assign a directory its ring slot, and map the slot to its drive or to an offline placeholder."""
+        """Set a directory's slot (its name in the placement ring), and enter its drive or an offline placeholder in `drives`."""
         if data_dir.drive is not None:
             data_dir.is_suspect = (
                 known is not None and known.drive_id == data_dir.drive_id and known.is_doubted
@@ -255,7 +257,7 @@ class DataDirectories:
             ) from error
 
     async def record_run(self, control: ControlStore, data_dirs: Iterable[DataDirectory]) -> None:
-        """Write this run's number to the given drives, then record it for them in the control store.
+        """Write the run number (a counter of server starts) to the given drives, then record it for them in the control store.
 
         The drives come first, in order, so a drive has a lower number than the control store only if it is a stale copy. If a
         drive cannot be written, the control store is not updated.
@@ -295,7 +297,7 @@ class DataDirectories:
         write_mark(data_dir.directory, StoreMark(data_dir.drive_id, self._run, is_closed, paths))
 
     def finish_bootstrap(self) -> None:
-        """Remove the bootstrap marker from all drives. Call this before any data is stored. Raises `StartupError`."""
+        """Remove the marker of an unfinished first startup from all drives, before any data is stored. Raises `StartupError`."""
         for data_dir in self.listed:
             try:
                 if data_dir.drive is not None:
@@ -319,7 +321,7 @@ class DataDirectories:
         return records
 
     async def record(self, control: ControlStore, data_dir: DataDirectory) -> None:
-        """Write a directory's drive record to the control store, then delete the records of earlier drives in its slot."""
+        """Write a directory's drive record to the control store, then delete the records of the drives that it has replaced."""
         record = DriveRecord(
             data_dir.drive_id,
             data_dir.path,
@@ -424,7 +426,7 @@ async def _runs(control: ControlStore) -> Runs:
 
 
 async def _record_run(control: ControlStore, run: int, drives: Sequence[DriveId]) -> None:
-    """Record the run number of these drives. Uses compare-and-swap, because other nodes update the same record."""
+    """Record that these drives took part in server start number `run`, by compare-and-swap: other nodes write there too."""
     is_recorded = False
     while not is_recorded:
         item = await control.get(RUNS)

@@ -119,7 +119,7 @@ def _node_in(directory: Path, drive: _Drive) -> NodeId:
 def _served_by(
     node: NodeId, records: Mapping[DriveId, DriveRecord]
 ) -> Mapping[DriveId, DriveRecord]:
-    """Drop the records of other nodes' drives, because different machines can use the same paths."""
+    """Return the drive records that do not belong to another node. Paths cannot show this: machines may use the same ones."""
     return {drive: record for drive, record in records.items() if record.node in (NO_NODE, node)}
 
 
@@ -289,7 +289,7 @@ def _has_content(path: Path) -> bool:
 
 
 def _neighbours(directories: Iterable[Path]) -> dict[Path, tuple[str, frozenset[str]]]:
-    """Find drives in sibling directories that are not configured. Return each one's store ID and the paths of that store."""
+    """Find drives in unconfigured directories beside the configured ones. Map each to its store's ID and directory paths."""
     named = {directory.absolute() for directory in directories}
     found = {}
     for parent in {directory.parent for directory in named}:

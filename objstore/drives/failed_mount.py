@@ -19,14 +19,14 @@ __all__ = ["FailedMount"]
 BACKOFF_S: Final = 60.0
 BACKOFF_S_MAX: Final = 3_600.0
 NEEDED_BACKOFF_S: Final = 2.0
-"""Retry delay for a drive that a majority needs. It lets in-flight operations finish."""
+"""Retry delay for a failed drive without which there is no quorum. The delay lets in-flight operations finish."""
 
 
 class FailedMount:
     """Records a filesystem failure and decides when the directory may be retried."""
 
     def __init__(self, directory: Path, *, failures: int) -> None:
-        """`failures` counts this failure too, and determines the backoff. May block on the filesystem."""
+        """`failures` counts the filesystem failures including this one, and sets the backoff. May block on the filesystem."""
         self._mount = MountMonitor(directory)
         self._failed_at = monotonic()
         self._backoff_s = min(BACKOFF_S_MAX, BACKOFF_S * 2.0 ** min(failures - 1, 10))

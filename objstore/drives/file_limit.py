@@ -55,7 +55,7 @@ def _granted() -> int:
 
 
 def drive_settings(settings: Settings) -> DriveSettings:
-    """Return the drive settings. The remaining descriptors are divided among the drives' caches of open shard files."""
+    """Return `DriveSettings` that divide the process's unreserved file descriptors among the drives' caches of open shards."""
     storage, directories = settings.storage, max(1, len(settings.storage.dirs))
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     granted = NO_LIMIT if soft == resource.RLIM_INFINITY else soft

@@ -28,7 +28,7 @@ _NAMES: Final = (
 
 
 def foreign_files(directories: Sequence[Path]) -> dict[Path, str]:
-    """Return the reason for each directory that contains an inaccessible file. Skips directories that are not writable."""
+    """Return an error message for each writable directory that contains a file that this process cannot access."""
     found = {directory: _why_foreign(directory) for directory in directories}
     return {directory: cause for directory, cause in found.items() if cause}
 

@@ -77,9 +77,9 @@ class NodeReplicas(ReplicaStores):
         await self.coordinator.open()
 
     async def place(self, drives: Sequence[DriveId]) -> None:
-        """Publish a metadata ring with these drives and those of other nodes, unless the current ring already matches.
+        """Publish a placement ring for the catalog replicas on these drives and those of other nodes, unless it already exists.
 
-        If there are fewer drives than replicas, the unlisted drives stay in the ring.
+        If there are fewer drives than replicas, this node's drives that are no longer configured stay in the ring.
         """
         if len(drives) < METADATA_WIDTH:
             drives = [*drives, *self._unlisted]
@@ -94,7 +94,7 @@ class NodeReplicas(ReplicaStores):
             store.stamp_by(self.stamp)
 
     async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
-        """Wait up to `retry_timeout_s` for the other drives to hold all committed entries, and return whether they do."""
+        """Return whether the other drives hold all committed catalog entries, waiting up to `retry_timeout_s` for them to."""
         return await can_do_without(
             self.coordinator, ReplicaId(drive), retry_timeout_s=retry_timeout_s
         )
@@ -106,7 +106,7 @@ class NodeReplicas(ReplicaStores):
     async def _bootstrap(
         self, data_dirs: Sequence[DataDirectory], stores: dict[DriveId, ReplicaStore]
     ) -> None:
-        """Bootstrap all partitions, once. Those of a formerly unreplicated catalog start with its drive as the only voter."""
+        """Create the first replicas of all catalog partitions, once. An unreplicated catalog's drive becomes the sole voter."""
         if await self._control.get(_BOOTSTRAPPED) is not None:
             return
         ring = self._ring

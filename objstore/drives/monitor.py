@@ -68,13 +68,13 @@ _Step: TypeAlias = Callable[[DataDirectory], Awaitable[None]]
 POLL_INTERVAL_S: Final = 0.5
 FAST_POLL_S: Final = 0.05
 NEAR_RESERVE_BYTES: Final = 32 * MIB
-"""Poll faster when less than this is free above the reserve. Small objects could use it up between two normal polls."""
+"""A drive is polled faster when its free space is within this of its reserve, since small objects could use that up quickly."""
 FAST_POLLS: Final = 100
-"""Number of fast polls after a drive reaches its reserve, because the store becomes full when the next drive does."""
+"""Number of fast polls after a drive is down to its free-space reserve. The whole store is full once another drive is too."""
 SETTLED_POLLS: Final = 3
 """Consecutive unchanged polls before a blank or catalog-less directory is reused, because a wipe may still be running."""
 RETRY_TIMEOUT_S: Final = 12.0
-"""How long an offline suspect drive waits for the other drives to hold all committed entries."""
+"""How long the recovery of a drive that may have lost writes waits for the other drives to hold all committed entries."""
 STALLED_S: Final = 1.0
 """A drive counts as hung if none of its pending operations has completed for this long."""
 GUARD_EVERY_S: Final = 0.2
@@ -102,7 +102,7 @@ class _Health(NamedTuple):
     """Latest directory mtime of a blank or catalog-less drive. It shows whether files are still being deleted."""
     lacks_room: bool = False
     is_near_reserve: bool = False
-    """Whether free space is only slightly above the reserve."""
+    """Whether the drive's free space is only slightly above its free-space reserve."""
 
 
 _FAILED: Final = (DriveState.READ_ONLY, DriveState.FAILING)
@@ -117,15 +117,15 @@ class ControlOnDrives(ControlStore, Protocol):
         ...
 
     def lose(self, name: str) -> None:
-        """Stop using the copy on a drive."""
+        """Stop using the control store copy on a drive that has gone offline."""
         ...
 
     def was_full(self, name: str) -> bool:
-        """Return whether the copy on an online drive missed writes and needs a full resync."""
+        """Return whether the control store copy on an online drive missed writes and needs a full resync."""
         ...
 
     async def adopt(self, name: str, path: Path, *, instead_of: str) -> None:
-        """Create or resync the copy on a drive. Raises `ObjstoreError` if that is currently impossible."""
+        """Create or resync the control store copy on a drive. Raises `ObjstoreError` if that is currently impossible."""
         ...
 
 
@@ -144,7 +144,7 @@ class ReplicasOnDrives(Protocol):
         ...
 
     async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
-        """Wait up to `retry_timeout_s` for the other drives to hold all committed entries, and return whether they do."""
+        """Return whether the other drives hold all committed catalog entries, waiting up to `retry_timeout_s` for them to."""
         ...
 
 
@@ -165,7 +165,7 @@ class DriveMonitor:
         self._on_return = on_return
         self._recovery_lock = asyncio.Lock()
         self._recorded: set[DriveId] = set()
-        """Drives that are already recorded as suspect in the control store."""
+        """Drives that the control store already lists as suspect, meaning that a filesystem failure may have lost writes."""
         self._logged: dict[str, str] = {}
         """The last logged recovery error of each path, to avoid repeating it."""
 
@@ -283,7 +283,7 @@ class DriveMonitor:
         self._control.lose(data_dir.drive_id)
 
     async def _record_suspect(self, data_dir: DataDirectory) -> None:
-        """Persist a drive's suspect flag so that it survives restarts. A failed write is retried at the next poll."""
+        """Record in the control store that a drive may have lost writes. If that fails, the next poll tries again."""
         if data_dir.is_suspect and data_dir.drive_id not in self._recorded:
             with contextlib.suppress(ObjstoreError):
                 await self._dirs.record(self._control, data_dir)
@@ -312,7 +312,10 @@ class DriveMonitor:
         await self._admit(data_dir, instead_of=data_dir.replaces)
 
     async def _reinitialize_if_redundant(self, data_dir: DataDirectory) -> None:
-        """Check again under the recovery lock that the drive is redundant: another may have failed or been wiped meanwhile."""
+        """Reinitialize a drive, which discards its catalog, but only if the other drives still hold all committed entries.
+
+        This is checked again under the recovery lock, because another drive may have failed or been wiped meanwhile.
+        """
         if await self._can_do_without(data_dir):
             await self._reinitialize(data_dir)
 

@@ -28,7 +28,7 @@ class MountMonitor:
     """Watches for the unmount of the filesystem that currently holds a directory. The constructor blocks."""
 
     def __init__(self, directory: Path) -> None:
-        """Without inotify, only a change of the device number is detected."""
+        """Start watching. Where inotify is unavailable, an unmount is detected only by a change of the device number."""
         self._was_unmounted = False
         self._device = _device_of(directory)
         library = ctypes.CDLL(None, use_errno=True)

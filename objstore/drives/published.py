@@ -17,7 +17,7 @@ OFFLINE: Final = "offline"
 
 
 class PublishedDirectory(msgspec.Struct, frozen=True, array_like=True):
-    """A ring slot and its current drive, as published by the node's main process."""
+    """A data directory's slot (its name in the placement ring) and current drive, as the node's main process reports them."""
 
     slot: DriveId
     drive_id: DriveId

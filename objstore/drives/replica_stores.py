@@ -24,18 +24,18 @@ _log: Final = structlog.get_logger("objstore.replicas")
 
 
 class ReplicaStores:
-    """The replica stores that `DriveMonitor` takes out of service and back."""
+    """The catalog replica stores of a node's drives, which `DriveMonitor` closes and reopens as drives fail and recover."""
 
     def __init__(self, host: ReplicaHost, transport: LocalTransport) -> None:
         self.stamp: Clock | None = None
-        """The clock with which leaders timestamp log entries. Set only if other nodes also run gateways."""
+        """The clock with which partition leaders timestamp log entries. Set only if other nodes also serve client requests."""
         self._host = host
         self._transport = transport
         self._unusable: dict[DriveId, Exception] = {}
         self._left: dict[DriveId, ReplicaStore] = {}
 
     def join(self, data_dir: DataDirectory, *, is_new: bool) -> None:
-        """Open a drive's replica store and add it to the host. It then copies the assigned partitions that it lacks."""
+        """Open a drive's replica store and put it into service. It then copies the partitions assigned to it that it lacks."""
         store = self.open_store(data_dir, is_new=is_new)
         if store is not None:
             self._host.add(store)
@@ -73,8 +73,9 @@ class ReplicaStores:
     def open_store(self, data_dir: DataDirectory, *, is_new: bool) -> ReplicaStore | None:
         """Open a directory's replica store, or return None if it is unusable.
 
-        A drive whose catalog file has disappeared or is empty must not restart under the same ID (trap T2), so the monitor
-        reinitializes it. A file in a newer format, or one that fails to open for another reason, is left unchanged.
+        A drive whose catalog file has disappeared or is empty must not restart under the same ID, because it has forgotten its
+        votes. So the monitor reinitializes it. A file in a newer format, or one that fails to open for another reason, is left
+        unchanged.
         """
         path = data_dir.directory / CATALOG_FILE_NAME
         if data_dir.drive is None:

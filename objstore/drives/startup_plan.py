@@ -50,7 +50,7 @@ _MISSING = "its drive is missing: is it mounted? To replace a lost drive, mount 
 
 
 class Freshness(Enum):
-    """Whether a drive is up to date, according to its run number, the other drives and the control store."""
+    """Whether a drive has all writes that it acknowledged, judged by the last server start that it recorded."""
 
     CURRENT = "up to date"
     LIVE_COPY = "a copy that was made while the server was running"
@@ -72,11 +72,11 @@ class DirectoryProbe(Struct, frozen=True, kw_only=True):
     node: NodeId = NO_NODE
     """The node that last served the drive."""
     run: int = 0
-    """The run number of the drive's last startup; 0 if it has none."""
+    """The sequence number of the last server start that used this drive; 0 if none is recorded."""
     is_closed: bool = True
-    """The drive recorded a clean shutdown of that run."""
+    """The drive recorded a clean shutdown at the end of its last server run."""
     is_copied: bool = False
-    """The directory is a copy: its files have different inodes than when they were served."""
+    """The directory is a copy: its files have other inode numbers than when the server last used them."""
     has_control: bool = False
     """The directory holds a readable copy of the control store."""
     has_catalog: bool = False
@@ -85,7 +85,7 @@ class DirectoryProbe(Struct, frozen=True, kw_only=True):
     is_of_other_user: bool = False
     """The directory is unusable because it or its identity file belongs to another user."""
     is_prepared: bool = False
-    """The directory is blank, but not because of a missing mount: it has the old drive's inode, or is a filesystem's root."""
+    """The directory is blank, but not for lack of a mount: it is the old drive's directory, wiped, or a filesystem's root."""
     missing_mount_hint: str = ""
     """Evidence that a blank directory should hold a drive; empty if there is none."""
     siblings: tuple[str, ...] = ()
@@ -109,9 +109,9 @@ class RecordedLayout(Struct, frozen=True, kw_only=True):
     is_complete: bool = True
     """Bootstrap has finished, so a catalog exists."""
     run: int = 0
-    """The highest recorded run number."""
+    """The sequence number of the latest recorded server start."""
     runs: Mapping[DriveId, int] = field(default_factory=dict)
-    """The run number of each drive's last startup."""
+    """For each drive, the sequence number of the last server start that used it."""
     cluster: str = ""
     """ID of the cluster that the store has joined; empty for a standalone store."""
 
@@ -122,7 +122,7 @@ class Action(Enum):
     OPEN = "open"
     FORMAT = "format"
     REINITIALIZE = "reinitialize"
-    """Start a new drive incarnation: keep the shards, but discard the untrusted catalog."""
+    """Give the drive a new ID and keep its shards, but discard its catalog, which cannot be trusted."""
     OFFLINE = "offline"
 
 
@@ -134,7 +134,7 @@ class DirectoryPlan(Struct, frozen=True, kw_only=True):
     drive: DriveId = NO_DRIVE
     """The drive that is in the directory, or is expected there."""
     replaces: DriveId = NO_DRIVE
-    """The drive whose ring slot and shards this one takes over."""
+    """The ID of the drive that this one replaces, and whose place in the data placement ring it takes over."""
     cause: str = ""
 
 
@@ -146,12 +146,12 @@ class StartupPlan(Struct, frozen=True, kw_only=True):
     node: NodeId = NO_NODE
     """This node's ID; empty if it has none yet."""
     run: int = 1
-    """Lower bound for the run number of this startup."""
+    """Lower bound for the sequence number of this server start."""
     is_bootstrap: bool = False
     """The store is being bootstrapped and has never held data."""
     is_replicated: bool
     places: tuple[DirectoryPlan, ...]
-    """One entry for each configured directory. An unreplicated catalog is in the first."""
+    """The plan for each configured directory. If the catalog is not replicated, the first directory holds it."""
     unlisted: Mapping[DriveId, str] = field(default_factory=dict)
     """Last known paths of the store's drives that are in none of the configured directories."""
     is_live_copy: bool = False
@@ -210,7 +210,7 @@ def without_layout_changes(plan: StartupPlan) -> StartupPlan:
 
 
 def most_common_node(nodes: Iterable[NodeId]) -> NodeId:
-    """Return the most frequent node ID, or the first in a tie. A drive moved from another node thus joins this one."""
+    """Return the most frequent node ID, or the first in a tie. So a drive moved here from another node adopts this node's ID."""
     counts = Counter(node for node in nodes if node)
     return max(counts, key=counts.__getitem__, default=NO_NODE)
 
@@ -385,7 +385,10 @@ def _missing_at(
     known: RecordedLayout,
     missing: Mapping[DriveId, str],
 ) -> DriveId | None:
-    """Return the missing drive that is expected at a path. If the path's own drive has moved, any missing drive may be meant."""
+    """Return the missing drive that belongs at a path, or None.
+
+    If the drive last seen at the path is now elsewhere, drives may have swapped paths, so another missing drive is returned.
+    """
     for drive, was_at in missing.items():
         if was_at == path:
             return drive
@@ -437,7 +440,7 @@ def _plan_missing(s: DirectoryProbe, was_here: DriveId) -> DirectoryPlan:
 
 
 def _plan_new(s: DirectoryProbe, replaced: DriveId) -> DirectoryPlan:
-    """Plan a new drive. A directory with a formerly replaced or partly added drive keeps its shards."""
+    """Plan adding a directory as a new drive. If it already holds a replaced or partly added drive, its shards are kept."""
     action = Action.FORMAT
     if s.drive:
         action = Action.REINITIALIZE if s.has_catalog else Action.OPEN

@@ -1,8 +1,8 @@
-"""The store key, which seals the secrets of access keys: finds the right copy, and repairs the others from it.
+"""The store key, which encrypts the secrets of access keys: finds the right copy, and repairs the others from it.
 
-Each data directory has a copy in the file `store-key`. The control store holds the key's fingerprint. If no copy matches it,
-as in a store of an earlier version, the right copy is the one that decrypts the secrets. A new key is generated only if
-nothing is sealed, or if the operator has declared the old one lost. A replaced copy goes to the directory's quarantine.
+Each data directory has a copy in the file `store-key`. The control store holds the key's fingerprint. If no copy matches it, as
+in a store of an earlier version, the right copy is the one that decrypts the secrets. A new key is generated only if nothing is
+encrypted, or if the operator has declared the old one lost. A replaced copy goes to the directory's quarantine.
 
 See `docs/formats/store-key.md`.
 """
@@ -85,7 +85,7 @@ class _Copy(NamedTuple):
 
 
 class KeyReport(NamedTuple):
-    """The state of a store's key files."""
+    """The result of checking the files that hold copies of the store key, which encrypts the secrets of access keys."""
 
     problems: list[str]
     is_lost: bool = False
@@ -135,10 +135,10 @@ async def find_store_key(control: ControlStore, directories: Sequence[Path]) -> 
 
 
 async def adopt_store_key(control: ControlStore, directories: Sequence[Path], key: Secret) -> bool:
-    """Write the key to each directory that lacks it; return whether any directory has it now.
+    """Write the store key to each directory that lacks it; return whether any directory has it now.
 
-    Earlier versions sealed with whichever copy came first. Secrets that only a differing copy opens are sealed again with the
-    key before that copy is replaced. Raises `StartupError`.
+    Earlier versions encrypted secrets with the first key file that they found. Secrets that only a differing copy decrypts are
+    re-encrypted with the store key before that copy is replaced. Raises `StartupError`.
     """
     correct = bytes.fromhex(key.reveal())
     copies = await asyncio.to_thread(_read_copies, directories)
@@ -213,10 +213,10 @@ def _by_fingerprint(copies: Iterable[_Copy], recorded: Item | None) -> bytes | N
 
 
 def _by_secrets(copies: Sequence[_Copy], sealed: Sequence[AccessKey]) -> bytes | None:
-    """Choose a copy of full length, then the one that opens most secrets, then the most frequent, then the first.
+    """Choose the store key among differing copies. Return None if there are encrypted secrets and no copy decrypts any.
 
-    Return None if there are secrets and no copy opens any. A shorter key is taken only if secrets depend on it: earlier
-    versions accepted a truncated file.
+    Prefer a copy of full length, then the one that decrypts most secrets, then the most frequent, then the first. A shorter key
+    is chosen only if secrets depend on it: earlier versions accepted a truncated file.
     """
     counts = Counter(copy.key for copy in copies if copy.key is not None)
     opened = {key: sum(_open_with(key, one) is not None for one in sealed) for key in counts}

@@ -1,7 +1,7 @@
 """The write fence: the time before which the catalog rejects new data. New data IDs must not be older than it.
 
-The sweep sets the fence from the clock. If the clock ran hours ahead and was then corrected, IDs based on the clock alone would
-make every upload fail until the clock reached the fence.
+Garbage collection sets the fence from the clock, and data IDs contain their creation time. If the clock ran hours ahead and was
+then corrected, IDs based on the clock alone would make every upload fail until the clock reached the fence.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _CACHE_KIB: Final = 64
 
 
 def write_fence(directories: Iterable[Path], now: Instant) -> Instant:
-    """Return the latest write fence of the catalogs in these directories, or `now` if that is later. Blocks."""
+    """Return the earliest time that new data IDs may carry: the latest limit that any catalog sets, or `now` if later. Blocks."""
     found = [now]
     for directory in directories:
         path = directory / CATALOG_FILE_NAME

@@ -33,7 +33,7 @@ class Temporary:
     issued: Instant
     expires: Instant
     anchors: tuple[str, ...] = ()
-    """The access key, roles and policies on which the credentials depend (`objstore.iam.anchors`)."""
+    """The access key, roles and policies that these temporary credentials depend on (see `objstore.iam.anchors`)."""
     transitive_tags: Tags = ()
     is_service_account: bool = False
     """The credentials are a stored access key without a session token, but with the restrictions of a session."""
@@ -53,7 +53,7 @@ class Caller:
     temporary: Temporary | None = None
     """None for a long-term access key."""
     has_limits: bool = field(init=False, repr=False, compare=False)
-    """An identity policy, a permissions boundary or a session policy applies."""
+    """Whether an identity policy, a permissions boundary or a session policy applies to the caller."""
     _unconditional: dict[str, tuple[tuple[str, ...], frozenset[str]]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
@@ -82,7 +82,7 @@ class Caller:
         return resource.startswith(prefixes) or resource in literals
 
     def _always_allowed(self, action: str) -> tuple[tuple[str, ...], frozenset[str]]:
-        """Return the prefixes and the exact ARNs that are allowed without a condition; none if anything could deny."""
+        """Return the ARN prefixes and exact ARNs on which an action is always allowed; none if any policy could deny it."""
         prefixes: list[str] = []
         literals: set[str] = set()
         statements = [statement for policy in self.policies for statement in policy.on(action)]
@@ -216,7 +216,7 @@ def federated_caller(account: CanonicalId, account_id: str, *, provider: str) ->
 def with_claims(
     caller: Caller, provider: str, values: Mapping[str, tuple[str, ...]], unknown: Sequence[str]
 ) -> Caller:
-    """Add the claims of a token as `<issuer>:<claim>` keys. Looking up an unknown claim raises `UnknownClaim`."""
+    """Add an OIDC token's claims as condition keys `<issuer>:<claim>`. Looking up an unknown claim raises `UnknownClaim`."""
     prefix = provider.partition("/")[2].lower() + ":"
     claims = {prefix + name: found for name, found in values.items()}
     facts = {**claims, **caller.facts, "aws:federatedprovider": (provider,)}

@@ -1,8 +1,8 @@
-"""The condition keys that this server evaluates, and the actions whose requests carry them (s3 rules 6.3.7 and 6.3.8).
+"""The condition keys that this server evaluates, and the actions that carry them (`docs/s3-rules.md` rules 6.3.7, 6.3.8).
 
-Policy validation and request evaluation read the same table. A key that is not in it is rejected when a policy is saved. A
-key has a value only for the actions listed with it, so a client cannot satisfy a condition with a parameter that the
-operation ignores.
+Policy validation and request evaluation read the same table. A key that is not in it is rejected when a policy is saved. A key
+has a value only for the actions listed with it, so a client cannot satisfy a condition with a parameter that the operation
+ignores.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ GLOBAL_KEYS: Final = _keys(
     """,
     SERVED_ACTIONS,
 )
-"""Condition keys that every request has. A name that ends with a slash is followed by a tag key."""
+"""Condition keys that every request has. A name that ends with a slash is a prefix, which a tag name completes."""
 
 _KEYS: Final[Mapping[str, frozenset[str]]] = {
     **GLOBAL_KEYS,
@@ -119,11 +119,11 @@ MULTIVALUED_KEYS: Final = frozenset(
 _CLAIM: Final = re.compile(
     r"(?:[^:/.]*[./][^:]*|localhost|[^:/]+:[0-9]+(?:/.*)?|\[[0-9a-f:]+\].*):.+"
 )
-"""`<issuer>:<claim>` of an OIDC token. The issuer has a dot, a port or a path, which no service prefix has."""
+"""Matches the condition key `<issuer>:<claim>` of an OIDC token. Unlike a service prefix, an issuer has a dot, port or path."""
 
 
 def actions_with(key: str) -> frozenset[str] | None:
-    """Return the actions whose requests can carry a lower-case key, or None if this server does not evaluate the key."""
+    """Return the actions whose requests can carry a lower-case condition key, or None if this server does not evaluate it."""
     group, slash, tag = key.partition("/")
     found = _KEYS.get(group + slash)
     if found is not None:

@@ -1,4 +1,4 @@
-"""Policy conditions: every condition operator of the policy language (s3 rule 6.3.6).
+"""Policy conditions: every condition operator of the policy language (`docs/s3-rules.md` rule 6.3.6).
 
 A condition compares the request's value for a key with the values that the policy lists. One match is enough; with a negated
 operator none may match. A key that is missing from the request fails a plain operator and satisfies a negated one.
@@ -36,7 +36,7 @@ _KMS_KEY_ID: Final = "s3:x-amz-server-side-encryption-aws-kms-key-id"
 
 
 class UnknownOperator(ValueError):
-    """The policy language has no such operator."""
+    """Raised for a condition operator that the policy language does not have."""
 
 
 class Condition(Struct, frozen=True):
@@ -151,7 +151,7 @@ def _arns(values: Sequence[str], has_variables: bool) -> _Matcher:  # noqa: FBT0
 
 
 def _any_key_id(matches: _Matcher, values: Sequence[str]) -> _Matcher:
-    """Wrap a matcher so that the name, the alias and every ARN of a master key all match each other."""
+    """Wrap a matcher so that the name, the alias and the ARNs of one KMS key all count as equal."""
     names = {key_name(value) for value in values}
 
     def matches_key(value: str, lookup: Lookup) -> bool:

@@ -1,4 +1,4 @@
-"""Policy evaluation: allow or deny one action on one resource, and name the statement that decided (s3 rule 7.4).
+"""Policy evaluation: allow or deny one action on one resource, and name the statement that decided (`docs/s3-rules.md` rule 7.4).
 
 1. An explicit Deny in any policy denies. The bucket owner can still read, replace and delete the bucket policy.
 2. Within the account that owns the resource, an Allow in an identity policy or in the resource policy is enough. Between
@@ -25,7 +25,7 @@ __all__ = ["ApplicablePolicies", "Decision", "Source", "decide"]
 _POLICY_ACTIONS: Final = frozenset(
     {"s3:getbucketpolicy", "s3:putbucketpolicy", "s3:deletebucketpolicy"}
 )
-"""Actions that no bucket policy can deny to the bucket owner (s3 rule 7.4.4)."""
+"""Actions that no bucket policy can deny to the bucket owner (`docs/s3-rules.md` rule 7.4.4)."""
 
 
 class Source(Enum):
@@ -51,9 +51,9 @@ class ApplicablePolicies(NamedTuple):
     """The session policies, one of which must allow the request; None if the session is unrestricted."""
     resource: Policy | None = None
     lists: tuple[Policy, ...] = ()
-    """The resource's ACLs, converted to policies with only Allow statements (s3 rule 7.4.3)."""
+    """The resource's ACLs, converted to policies with only Allow statements (`docs/s3-rules.md` rule 7.4.3)."""
     restricts_public: bool = False
-    """`RestrictPublicBuckets`: a public bucket policy grants nothing to principals outside the account (s3 rule 6.2.3)."""
+    """`RestrictPublicBuckets`: a public bucket policy grants nothing to other accounts (`docs/s3-rules.md` rule 6.2.3)."""
 
 
 class Decision(NamedTuple):

@@ -1,4 +1,4 @@
-"""Parsing of policy documents into compiled statements. Every error names its element (s3 rule 6.3.1).
+"""Parsing of policy documents into compiled statements. Every error names its element (`docs/s3-rules.md` rule 6.3.1).
 
 The `compile_*` functions also load stored policies, so they must accept whatever a released version accepted. Checks that came
 later are reported in `Policy.unsupported`, and `require_supported` turns them into an error when a policy is saved.
@@ -60,7 +60,7 @@ _SYNTAX: Final = "Invalid policy syntax."
 
 
 def compile_bucket_policy(text: bytes, bucket: str, *, is_list: bool = False) -> Policy:
-    """Compile a bucket policy. With `is_list`, it is a converted ACL and has no size limit. Raises `MalformedPolicy`."""
+    """Compile a bucket policy. `is_list` marks one converted from an ACL, which has no size limit. Raises `MalformedPolicy`."""
     if not is_list and len(text) > BUCKET_POLICY_BYTES_MAX:
         _fail("Policy exceeds the maximum allowed document size.", f"{len(text)} bytes")
     document = _read(text)
@@ -93,7 +93,7 @@ def _fail(text: str, element: str) -> NoReturn:
 
 
 def _quotable(text: str) -> str:
-    """Shorten a message that quotes the document, and escape what XML or a terminal cannot carry."""
+    """Shorten an error message that quotes a policy document, and escape characters that XML or a terminal cannot carry."""
     return "".join(
         letter if letter.isprintable() else letter.encode("unicode_escape").decode()
         for letter in text[:_MESSAGE_CHARACTERS_MAX]

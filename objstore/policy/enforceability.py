@@ -24,7 +24,7 @@ _Finding: TypeAlias = tuple[str, str]
 _S3_ARN: Final = "arn:aws:s3:::"
 _STORAGE_ACTIONS: Final = BUCKET_ACTIONS | OBJECT_ACTIONS
 _ALIASED_ACTIONS: Final = frozenset(one for one in SERVED_ACTIONS if one.startswith("iam:"))
-"""The actions whose condition keys a statement on MinIO's `admin:` actions can use."""
+"""The IAM actions that MinIO's `admin:` actions stand for. A statement on `admin:` actions can use their condition keys."""
 _SERVICES: Final = ("s3:", "iam:", "sts:", "objstore:")
 _NAMED_PRINCIPAL: Final = re.compile(
     r"arn:aws:(?:iam::[0-9]{12}:(?:root|(?:user|role)/[^*?$]+)|sts::[0-9]{12}:assumed-role/[^*?$/]+/[^*?$/]+)"
@@ -134,7 +134,7 @@ def _denied_resources(written: Mapping[str, Any]) -> Iterator[_Finding]:
 
 
 def _s3_forms(resource: str) -> list[str]:
-    """Return what a resource pattern can stand for in S3. A wildcard or variable can also stand for a slash."""
+    """Return sample S3 ARNs that show whether a resource pattern can name a bucket, an object or both; none if it is not S3's."""
     literal, *rest = re.split(r"[*?$]", resource, maxsplit=1)
     if not (literal.startswith(_S3_ARN) or (rest and _S3_ARN.startswith(literal))):
         return []
@@ -154,7 +154,7 @@ def _key(
 
 
 def _issuers(statement: Statement) -> tuple[str, ...]:
-    """If a statement names only OIDC providers, return the key prefixes of their claims."""
+    """If all principals of a statement are OIDC providers, return the `<issuer>:` prefixes of their condition keys."""
     names = statement.principals or ()
     if not all(map(_OIDC_PROVIDER.fullmatch, names)):
         return ()

@@ -56,7 +56,7 @@ def from_minio(text: str) -> str:
 
 
 def buckets_without_allow(text: str) -> list[str]:
-    """Return the ARNs of buckets that a valid policy lets a user list on MinIO only, because it names just `BUCKET/*`."""
+    """Return the ARNs of buckets that a policy names only as `BUCKET/*`. MinIO lets the user list those; this server does not."""
     resources = [
         resource
         for statement in listed(json.loads(text)["Statement"])
@@ -106,7 +106,7 @@ def _without_principal(statement: dict[str, Any]) -> list[Any]:
 
 
 def _with_wider_restrictions(statement: dict[str, Any]) -> list[Any]:
-    """Add version actions and buckets to what a Deny names, or to what an Allow excludes."""
+    """Widen a Deny, or an Allow's exclusions, to their meaning in MinIO: add the version actions and the buckets."""
     negation = "" if statement.get("Effect") == "Deny" else "Not"
     action, resource = f"{negation}Action", f"{negation}Resource"
     named = _actions(statement, action)
@@ -124,7 +124,7 @@ def _with_wider_restrictions(statement: dict[str, Any]) -> list[Any]:
 
 
 def _missing_buckets(resources: list[str]) -> list[str]:
-    """Return `BUCKET` for each `BUCKET/*` that is listed without it."""
+    """Return the bucket ARN for each resource `BUCKET/*` whose bucket is not listed too."""
     buckets = (found[1] for found in map(_WHOLE_BUCKET.fullmatch, resources) if found)
     present = set(resources)
     return [bucket for bucket in dict.fromkeys(buckets) if bucket not in present]

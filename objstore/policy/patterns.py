@@ -1,7 +1,7 @@
 """Policy patterns with wildcards and variables, such as `arn:aws:s3:::box/${aws:username}/*`.
 
 `*` matches any characters, including `/`, and `?` matches one. A variable is replaced by its value in the request, which is
-matched literally. `${*}`, `${?}` and `${$}` are the literal characters (s3 rule 6.3.4).
+matched literally. `${*}`, `${?}` and `${$}` are the literal characters (`docs/s3-rules.md` rule 6.3.4).
 
 A list of patterns is compiled into one matcher. It tries exact matches and prefixes first, because ordinary policies use those.
 """
@@ -215,7 +215,7 @@ class _Glob:
 
 @lru_cache(maxsize=1024)
 def _glob(tokens: tuple[_Token, ...]) -> _Glob:
-    """Compile a glob. The cache helps patterns with variables, which resolve to the same tokens for each request of a user."""
+    """Compile a wildcard pattern. Results are cached, because a pattern with variables is compiled again for each request."""
     return _Glob(tokens)
 
 

@@ -22,7 +22,7 @@ def names_in(policy: Policy) -> frozenset[str]:
 
 
 def bind_principals(policy: Policy, ids: Iterable[tuple[str, str]]) -> Policy:
-    """Return the policy with principal names replaced by their bound IDs. Names without an ID stay."""
+    """Return the policy with the user and role names in `Principal` replaced by their IDs. Names that `ids` lacks are kept."""
     known = dict(ids)
     if not known:
         return policy

@@ -1,4 +1,4 @@
-"""Detection of public bucket policies, by S3's definition (s3 rule 6.2.4).
+"""Detection of public bucket policies, by S3's definition (`docs/s3-rules.md` rule 6.2.4).
 
 A policy is public unless every Allow for all principals is restricted to fixed values without wildcards, such as an IP address,
 an account or an organization.

@@ -35,17 +35,17 @@ class UnknownClaim(AccessDenied):
 
 
 class Reach(IntEnum):
-    """How directly a resource policy names a principal (s3 rule 7.4.2)."""
+    """How directly a resource policy names a principal (`docs/s3-rules.md` rule 7.4.2)."""
 
     NOT = 0
     ACCOUNT = 1
-    """It names the account. An identity policy must allow the request as well."""
+    """The policy names the principal's account. An identity policy must allow the request as well."""
     EVERYONE = 2
-    """It names everyone, or the role of a session. The boundary and the session policy apply."""
+    """The policy names everyone, or the session's role. The permissions boundary and the session policy still apply."""
     PARENT = 3
-    """It names the user or account that a scoped session was made from. The boundary and the session policy apply."""
+    """The policy names the user or account that created the session. The permissions boundary and session policy still apply."""
     ITSELF = 4
-    """It names the principal itself. Only an explicit Deny overrides it."""
+    """The policy names the principal itself. Only an explicit Deny overrides such an Allow."""
 
 
 _NOT: Final = Reach.NOT
@@ -77,7 +77,7 @@ class AuthorizationRequest(Struct, frozen=True):
     lookup: Lookup
     """Provides the values of the request's condition keys."""
     alias: str = ""
-    """MinIO's name for the request, such as `admin:createuser`. A statement that names it applies like one on `action`."""
+    """MinIO's name for the action, such as `admin:createuser`. A statement applies if it names either this or `action`."""
 
 
 class Statement(Struct, frozen=True, kw_only=True):
@@ -88,7 +88,7 @@ class Statement(Struct, frozen=True, kw_only=True):
     sid: str
     is_allow: bool
     principals: frozenset[str] | None
-    """None in an identity policy, which applies to the principal that it is attached to."""
+    """The principals that the statement names. None in an identity policy, which applies to the principal it is attached to."""
     excludes_principals: bool
     actions: Patterns
     excludes_actions: bool
@@ -96,7 +96,7 @@ class Statement(Struct, frozen=True, kw_only=True):
     excludes_resources: bool
     conditions: tuple[Condition, ...]
     aliases: Patterns | None = None
-    """The `admin:` patterns in `Action`. `NotAction` has none: excluding `iam:*` must not leave its aliases allowed."""
+    """The MinIO `admin:` patterns in `Action`. None for `NotAction`: excluding `iam:*` must not allow its MinIO equivalents."""
 
     def is_on(self, action: str, alias: str = "") -> bool:
         """Return whether the statement covers a lower-case action or its MinIO alias."""
@@ -141,7 +141,7 @@ class Policy:
 
     statements: tuple[Statement, ...]
     is_public: bool = False
-    """Whether this is a bucket policy that grants public access (s3 rule 6.2.4)."""
+    """Whether this is a bucket policy that grants public access (`docs/s3-rules.md` rule 6.2.4)."""
     unsupported: tuple[str, ...] = ()
     """One message for each part that this server cannot evaluate. Only policies stored by older versions have any."""
     _by_action: dict[str, tuple[Statement, ...]] = field(

@@ -1,4 +1,4 @@
-"""Action names: those that this server authorizes, and those that only AWS has (s3 rule 6.3.10)."""
+"""Action names: those that this server authorizes, and those that only AWS has (`docs/s3-rules.md` rule 6.3.10)."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ class AlignedBuffers:
     def __init__(self, *, arena_bytes: int) -> None:
         self._arena = _map(arena_bytes)
         self._used = bytearray(arena_bytes // _UNIT_BYTES)
-        """One byte per unit: 1 while it is leased."""
+        """The allocation map of the buffer pool: one byte per allocation unit, 1 while the unit is in use."""
         self._lease: Any = type("Lease", (_Lease, ctypes.c_ubyte * arena_bytes), {})
         self._lock = Lock()
 
@@ -56,7 +56,7 @@ class AlignedBuffers:
 
 
 class _Lease:
-    """Owner of leased units. Subclasses are ctypes arrays, because only those both export a buffer and have a finalizer."""
+    """Owns one buffer's pool memory. Subclasses are ctypes arrays, which alone both export a buffer and have a finalizer."""
 
     units: tuple[bytearray, int, int]
 

@@ -35,7 +35,7 @@ class DriveIdentity(msgspec.Struct, frozen=True):
 
 
 class DriveUsage(msgspec.Struct, frozen=True):
-    """Space and inode usage of a drive. The reserve stays free for deletes, the catalog and repairs."""
+    """Space and inode usage of a drive, and the reserve of each that is kept free for deletes, the catalog and repairs."""
 
     total_bytes: int
     free_bytes: int
@@ -87,7 +87,7 @@ class Drive(Protocol):
         ...
 
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
-        """Return `length` verified bytes of the payload from `start`.
+        """Return `length` bytes of a shard's payload from offset `start`, verified against their checksums.
 
         Raises `ShardMissing` if the shard does not exist, `CorruptShard` if its checksums, IDs or length are wrong,
         `UnknownFormat` for a newer format, and `DriveUnavailable` if the drive has not responded after about 30 seconds.
@@ -125,5 +125,5 @@ class Drive(Protocol):
         ...
 
     async def list_names(self, directory: int) -> tuple[str, ...]:
-        """Return the sorted file names in a fan-out directory, including invalid ones for the consistency check to report."""
+        """Return the sorted file names in one of the 256 shard directories, including those that are not valid shard names."""
         ...

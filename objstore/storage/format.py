@@ -52,7 +52,7 @@ CHUNK_BYTES: Final = 64 * KIB
 PREFIX_BYTES: Final = 4 * KIB
 """Size of the header plus the checksum table. It is one page, so that the payload is page-aligned."""
 SHARD_PAYLOAD_BYTES_MAX: Final = 31 * MIB
-"""The checksum table has space for 496 chunks."""
+"""The largest payload of a shard file: its checksum table has space for 496 chunks."""
 DIRECTORIES_COUNT: Final = 256
 
 _MAGIC: Final = b"\x89SHARD\r\n"
@@ -98,9 +98,9 @@ class ShardHeader(msgspec.Struct, frozen=True, array_like=True):
     shard_id: ShardId
     scheme: Scheme
     block_bytes: int
-    """Length of the whole block."""
+    """Length of the whole data block from which this shard was made."""
     payload_bytes: int
-    """Length of this shard: `ceil(block_bytes / k)`."""
+    """Length of this shard: `ceil(block_bytes / k)`, where `k` is the number of data shards."""
     block_checksum: bytes = _NO_CHECKSUM
     """xxh3-64 of the whole block if it is erasure-coded; zeros for a full copy."""
 
@@ -124,12 +124,12 @@ class ShardPrefix(msgspec.Struct, frozen=True):
 
 
 def extent_hash(data_id: DataId, part: int) -> int:
-    """Return the 64-bit hash of an extent. Its lowest byte selects the fan-out directory."""
+    """Return the 64-bit hash of a data extent. Its lowest byte selects which of the 256 shard directories holds its shards."""
     return xxhash.xxh3_64_intdigest(data_id + part.to_bytes(4, "big"))
 
 
 def directory_name(shard_id: ShardId) -> str:
-    """Return a shard's fan-out directory. All shards of an extent share it, so one fsync covers them."""
+    """Return which of the 256 shard directories holds a shard. All shards of an extent share one, so one fsync covers them."""
     return f"{extent_hash(shard_id.data_id, shard_id.part) % DIRECTORIES_COUNT:02x}"
 
 

@@ -31,7 +31,7 @@ class _NodeFile(msgspec.Struct, frozen=True):
 
 
 def read_node(directory: Path, cluster_id: str) -> NodeId:
-    """Return the node ID in a directory's node mark, or "" if the mark is missing, corrupt or from another store."""
+    """Return the node ID that a data directory records, or "" if that file is missing, corrupt or from another store."""
     try:
         record = msgspec.json.decode((directory / NODE_NAME).read_bytes(), type=_NodeFile)
     except (OSError, msgspec.DecodeError):

@@ -46,10 +46,10 @@ __all__ = [
 ]
 
 GENERATION_MAX: Final = 256
-"""Files per cache generation. With two generations, a drive keeps at most 512 files open."""
+"""Files per generation of the open shard file cache. It has two generations, so a drive keeps at most 512 files open."""
 _VERIFY_BYTES: Final = MIB
 _GAP_BYTES_MAX: Final = 512 * KIB
-"""Reading this much between the prefix and a range costs less than a second direct read."""
+"""A shard's header and a requested range are fetched in one read if at most this lies between them: two reads cost more."""
 
 
 def read_once(fd: int, shard_id: ShardId, start: int, stop: int) -> memoryview:
@@ -145,7 +145,7 @@ class OpenShard:
 
 
 def _file_range(start: int, stop: int) -> tuple[int, int]:
-    """Return the file offsets of the chunks that hold a range of the payload: at least one chunk."""
+    """Return the file offsets of the whole checksummed chunks, at least one, that cover a range of a shard's payload."""
     begin = PREFIX_BYTES + start - start % CHUNK_BYTES
     return begin, max(PREFIX_BYTES + stop + -stop % CHUNK_BYTES, begin + CHUNK_BYTES)
 
@@ -215,7 +215,7 @@ class OpenShards:
         dropped.clear()  # closes the files outside the lock
 
     def evict_idle(self) -> None:
-        """Evict the older generation and start a new one. Closing its files may block."""
+        """Evict the cached files that were not used since the previous call. Closing them may block."""
         with self._lock:
             evicted = self._rotate()
         evicted.clear()

@@ -43,7 +43,7 @@ _THREADS_DEFAULT: Final = 8
 _IDLE_S: Final = 5.0
 """The interval at which a drive closes idle files and fails overdue reads. A file stays open for one to two intervals."""
 _READ_INTERVALS_MAX: Final = 6
-"""The read timeout, in maintenance intervals. A timer for each read would add 5% to the CPU time of a 300 KiB download."""
+"""The read timeout, in ticks of the drive's maintenance timer. A timer per read would add 5% CPU time to a 300 KiB download."""
 
 
 class DriveSettings(msgspec.Struct, frozen=True):
@@ -54,7 +54,7 @@ class DriveSettings(msgspec.Struct, frozen=True):
     reserve_bytes: int | None = None
     """The free-space reserve; None for the default of `objstore.storage.headroom`. If it is too small, deletes can fail."""
     cache_size: int = GENERATION_MAX
-    """Size of one generation of the open file cache (`objstore.storage.open_shards`)."""
+    """Half the maximum number of shard files that the drive keeps open (see `objstore.storage.open_shards`)."""
 
 
 class PosixDrive:
@@ -80,7 +80,7 @@ class PosixDrive:
         self._reads, self._writes = Flow(), Flow()
         self._waiting: dict[ThreadCall[Any], Flow] = {}
         self._read_intervals: dict[ThreadCall[Any], int] = {}
-        """The number of maintenance intervals for which each pending read has waited."""
+        """For each pending read, how many ticks of the drive's maintenance timer it has waited."""
         self._maintenance_timer: asyncio.TimerHandle | None = None
 
     @classmethod
@@ -178,7 +178,10 @@ class PosixDrive:
                 call.future.set_exception(DriveUnavailable(cause, drive=self.drive_id))
 
     def resume(self, *, waits: bool = False) -> bool:
-        """End the suspension if no call is still hung, or unconditionally with `waits`. Return whether it has ended."""
+        """Let a suspended drive accept calls again if none is still hung, or in any case with `waits`.
+
+        Return whether it accepts them.
+        """
         if waits or (not self._reads.pending and not self._writes.pending):
             self._suspension = ""
         return not self._suspension
@@ -239,10 +242,10 @@ class PosixDrive:
         return await self._run(partial(self._shards.list_names, directory))
 
     def _write(self, shards: Sequence[NewShard], suspensions_count: int) -> None:
-        """Write shards on a drive thread. If a suspension has failed the call meanwhile, delete them, as nothing refers to
-        them.
+        """Write shards on a drive thread.
 
-        After the drive has resumed they stay, because a retry may have written the same shards.
+        If the drive was suspended as hung meanwhile, the caller got an error and nothing refers to the shards, so they are
+        deleted. If the drive has already resumed they stay, because a retry may have written the same shards.
         """
         self._shards.write(shards)
         if self._suspension and self._suspensions_count == suspensions_count + 1:

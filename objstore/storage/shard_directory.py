@@ -87,7 +87,7 @@ _IDENTITY_CHECK_S: Final = 0.1
 _AMPLE_BYTES: Final = 8 * GIB
 _AMPLE_FILES: Final = 100_000
 _AMPLE_S: Final = 0.1
-"""Free-space checks are skipped for this long while a drive has `_AMPLE_BYTES` and `_AMPLE_FILES` above its reserve."""
+"""A drive with at least `_AMPLE_BYTES` and `_AMPLE_FILES` free above its reserve skips free-space checks for this long."""
 _SETTLED_S: Final = 1.0
 _NS_PER_MS: Final = 1_000_000
 
@@ -398,7 +398,7 @@ class ShardDirectory:
         return self._directory(shard_id) / shard_id.name
 
     def _check_space(self, size_bytes: int) -> None:
-        """Raise `StorageFull` if a write would use the reserve even after the trash is emptied."""
+        """Raise `StorageFull` if a write would cut into the drive's free-space reserve, even after emptying the trash."""
         now_s = monotonic()
         if now_s < self._ample_until_s:
             self.check_in_service()
@@ -474,7 +474,7 @@ class ShardDirectory:
         return temporary, self._system.open_named(temporary)
 
     def _name(self, fd: int, temporary: Path | None, shard: NewShard, path: Path) -> bool:
-        """Link a written file under the shard's name, quarantining a corrupt one. Return False if an identical shard exists."""
+        """Link a written file under its shard name. Return False if an identical shard is there; a corrupt one is quarantined."""
         try:
             self._link(fd, temporary, path)
         except FileExistsError:

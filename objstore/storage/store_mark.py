@@ -26,15 +26,15 @@ _FORMAT_VERSION: Final = 1
 
 
 class StoreMark(msgspec.Struct, frozen=True):
-    """A drive's record of the last server run in which it was online."""
+    """A file in a data directory that records the last server run in which the drive was online."""
 
     drive_id: DriveId
     run: int
     """The run number, which increases with each startup; 0 during bootstrap."""
     is_closed: bool
-    """The run ended with a clean shutdown while the drive was online."""
+    """The drive's last server run ended with a clean shutdown while the drive was online."""
     directories: tuple[str, ...]
-    """Paths of all the store's directories in that run. The one with an unreplicated catalog comes first."""
+    """Paths of all the store's directories in the recorded server run. One that holds an unreplicated catalog comes first."""
 
 
 class _MarkFile(msgspec.Struct, frozen=True):
@@ -43,11 +43,11 @@ class _MarkFile(msgspec.Struct, frozen=True):
     """Inode of the identity file. If the current inode differs, the directory was copied."""
     mark: StoreMark
     checksum: str
-    """Hexadecimal xxh3-64 of the inode, a newline and the JSON-encoded mark."""
+    """Hexadecimal xxh3-64 of the inode number, a newline and the JSON-encoded `StoreMark`."""
 
 
 def read_mark(directory: Path, drive: DriveId) -> tuple[StoreMark, bool] | None:
-    """Return a drive's store mark and whether the directory has been copied since, or None if it has no valid mark."""
+    """Return a drive's record of its last server run and whether the directory was copied since; None if it has no valid one."""
     try:
         record = msgspec.json.decode((directory / MARK_NAME).read_bytes(), type=_MarkFile)
         inode = (directory / IDENTITY_NAME).stat().st_ino

@@ -71,7 +71,7 @@ class Threads:
         self._count = 0
         self._queue: SimpleQueue[ThreadCall[Any] | None] = SimpleQueue()
         self._idle: deque[None] = deque(maxlen=count_max)
-        """One entry per thread that has finished a call; a semaphore without a lock."""
+        """Counts idle threads, with one entry for each that has finished a call. It acts as a semaphore that needs no lock."""
         weakref.finalize(self, self._queue.put, None)
 
     def submit(self, call: ThreadCall[Any]) -> None:
@@ -83,7 +83,7 @@ class Threads:
         self._queue.put(call)
 
     def close(self, *, cancels: bool) -> None:
-        """End the threads after the queued calls, or with `cancels` after the running ones. Does not wait."""
+        """Stop the threads once the queued calls have run, or with `cancels` once the running calls have. Does not wait."""
         with suppress(Empty):
             while cancels and (call := self._queue.get_nowait()) is not None:
                 call.skip()

@@ -14,7 +14,7 @@ ENTRIES_MAX: Final = 10_000
 
 
 class ControlCache(Generic[V]):
-    """One dictionary for each `ControlStore.generation`. Use from one event loop."""
+    """A cache of values read from the control store, which is emptied whenever the store changes. Use from one event loop."""
 
     def __init__(self, store: ControlStore) -> None:
         self._store = store
@@ -22,7 +22,7 @@ class ControlCache(Generic[V]):
         self._entries: dict[str, V] = {}
 
     def entries(self) -> dict[str, V]:
-        """Return the entries of the current generation.
+        """Return the cache dictionary for the control store's current state.
 
         On a miss, read the store and add the value to this same dictionary. If the store changes during the read, the
         dictionary is never returned again, so a slow read cannot bring back an old value.

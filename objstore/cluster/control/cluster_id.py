@@ -10,11 +10,11 @@ from objstore.model.errors import OtherCluster, Unavailable
 __all__ = ["BEGUN_KEY", "RECOVERIES_KEY", "RESTORED_KEY", "join_cluster"]
 
 BEGUN_KEY: Final = "cluster/begun"
-"""Marks an unfinished bootstrap: the other items are incomplete until `CLUSTER_KEY` exists."""
+"""Key that marks an unfinished cluster bootstrap. The control store is incomplete until `CLUSTER_KEY` exists."""
 RECOVERIES_KEY: Final = "cluster/recoveries"
-"""The number of times that a recovery has replaced etcd; an etcd with a lower count is obsolete. A recovery writes it first."""
+"""Key of the count of disaster recoveries, which each one writes first. An etcd with a lower count is obsolete."""
 RESTORED_KEY: Final = "cluster/restored"
-"""Present only in a mirror that was made from a backup: the time of that backup in ms."""
+"""Key that exists only in a local etcd mirror that was restored from a backup. It holds the backup's time in ms."""
 
 
 async def join_cluster(control: ControlStore, *, held: str, fresh: str) -> str:

@@ -71,7 +71,7 @@ _CHANGING: Final = 0
 _log = structlog.get_logger("objstore.control")
 
 Relay = Callable[[EtcdCall], Awaitable[Item | None]]
-"""Runs `EtcdMirror.execute` on a peer."""
+"""A function that runs `EtcdMirror.execute` on another node, for use while this node cannot reach etcd."""
 
 
 class ControlSource(Protocol):
@@ -116,7 +116,7 @@ class ControlSource(Protocol):
 
 
 class EtcdMirror:
-    """`ControlStore` on the mirror file; an async context manager that owns it. `follow` must be running."""
+    """A `ControlStore` that reads from a local mirror file of etcd. Use it in `async with`, and keep `follow` running."""
 
     def __init__(
         self,
@@ -133,7 +133,7 @@ class EtcdMirror:
         self._reader = ControlReader(path)
         self._writing = asyncio.Lock()
         self._applied = 0
-        """The mirror has all changes up to this revision. It can exceed the revision of the file."""
+        """The mirror has all of etcd's changes up to this revision, which can be higher than the last one stored in its file."""
         self._session = ""
         self._link = Link.DETACHED
         self._position = Position()
@@ -155,7 +155,7 @@ class EtcdMirror:
         self.find_relay: Callable[[], Relay | None] = lambda: None
         """Returns a peer that can reach etcd. It is used while this node cannot."""
         self.on_wrong_etcd: Callable[[], None] = lambda: None
-        """Called when the server belongs to an etcd that a recovery has replaced."""
+        """Called when the etcd server that responds belongs to an old etcd cluster, which a disaster recovery has replaced."""
         with suppress(CorruptRecord):
             self._position = self._read_position()
 
@@ -168,12 +168,12 @@ class EtcdMirror:
 
     @property
     def is_blank(self) -> bool:
-        """Whether the file has never been written. Such a node has to wait for `loaded`."""
+        """Whether the mirror file has never been written. If so, the node must wait for `loaded` before it reads."""
         return self._reader.revision() == 0
 
     @property
     def cluster(self) -> str:
-        """The ID of the cluster that the file belongs to; empty before it belongs to one."""
+        """The ID of the cluster whose data the mirror holds; empty if it has none yet."""
         item = self._reader.get(CLUSTER_KEY)
         return "" if item is None else item.value.decode()
 
@@ -202,7 +202,7 @@ class EtcdMirror:
             raise public_error(BEHIND)
 
     def publish_to(self, publish: Callable[[int], None]) -> None:
-        """Call `publish` with the generation, now and before each change becomes visible in the file. It is 0 during a write."""
+        """Call `publish` with the cache `generation`, now and before each change becomes visible. It is 0 during a write."""
         self._publish = publish
         self._set_state(self._state)
 
@@ -234,7 +234,7 @@ class EtcdMirror:
             self._replica, self._reader = replica, reader
 
     def reconnect(self) -> None:
-        """Reconnect to etcd now, and check its lineage again."""
+        """Reconnect to etcd now, and check again that it has every change that the mirror has."""
         self._detach()
         self._retry_now.set()
 
@@ -262,7 +262,7 @@ class EtcdMirror:
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
     ) -> int | None:
-        """Write an item through etcd. With `while_held`, that other item must also still have its revision."""
+        """Write an item to etcd. The write fails if the item named by `while_held` no longer has the given revision."""
         item = await self._call(EtcdCall("put", key, value, expected_revision, while_held))
         return None if item is None else item.revision
 
@@ -327,7 +327,7 @@ class EtcdMirror:
         return Item(call.key, b"", revision)
 
     async def _await_connection(self) -> None:
-        """Wait for one attempt to connect, if there is no connection."""
+        """If the mirror is not connected to etcd, wait for the next connection attempt to end."""
         if self._link is Link.DETACHED:
             self._retry_now.set()
             with suppress(TimeoutError):
@@ -396,7 +396,10 @@ class EtcdMirror:
                 return Snapshot.of(state, items)
 
     def cursor(self) -> Cursor:
-        """Return the cursor to pass to a peer's `updates_after`. After a failed write, the cursor requests a full snapshot."""
+        """Return the mirror's position, from which a peer computes the missing changes.
+
+        After a failed write it asks for everything.
+        """
         if self._replica.failure is not None:
             return Cursor()
         return Cursor(tuple(self.position), newest_write(self._sessions()))
@@ -529,7 +532,7 @@ class EtcdMirror:
             )
 
     async def _watch_etcd(self) -> None:
-        """Apply the watch until its connection ends or `_detach` interrupts it."""
+        """Apply the changes from an etcd watch to the mirror, until the connection ends or `_detach` interrupts it."""
         loop = asyncio.get_running_loop()
         started_s = loop.time()
         batches = self._source.watch_batches("", after_revision=self._applied)
@@ -554,7 +557,7 @@ class EtcdMirror:
                 self._delay_s = RETRY_MIN_S
 
     def _detach(self) -> None:
-        """Stop following. The next connection checks the lineage again."""
+        """Stop watching etcd. The next connection checks again that etcd has every change that the mirror has."""
         if self.is_following:
             self._link = Link.DETACHED
             if self._watching is not None:

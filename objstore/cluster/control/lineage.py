@@ -42,22 +42,22 @@ __all__ = [
 LINEAGE: Final = "cluster/lineage/"
 REPAIRS: Final = LINEAGE + "repair/"
 STAMPS: Final = LINEAGE + "stamp/"
-"""Items below this prefix share their revision with the write that they belong to."""
+"""Key prefix of the markers that detect an etcd rollback. Each is written in the same transaction as the change it tracks."""
 SESSIONS: Final = STAMPS + "session/"
 _TOMBSTONES: Final = STAMPS + "deleted/"
 _TOMBSTONE_PREFIXES: Final = ("iam/", "buckets/")
 _TOMBSTONE_SLOTS: Final = 4096
-"""A tombstone overwrites an earlier one with the same hash, so their number is bounded without pruning."""
+"""Number of keys that record deletes. A record overwrites an earlier one with the same hash, so none needs pruning."""
 SESSIONS_KEPT: Final = 512
 _PRUNED_PER_WRITE: Final = 4
 
 
 class Repair(msgspec.Struct, frozen=True, array_like=True):
-    """Records that the changes of a mirror were written back after a rollback. Its revisions are those of that mirror."""
+    """Records that a mirror's changes were written back to etcd after a rollback lost them. Revisions are the mirror's."""
 
     revision: int
     sessions: dict[str, int]
-    """The markers that the rollback had lost."""
+    """The last write revision of each node session whose writes etcd lost in the rollback."""
 
 
 _CODEC: Final = RecordCodec(Repair, version=1)
@@ -86,12 +86,12 @@ class Snapshot:
 
     @property
     def has_history(self) -> bool:
-        """Whether the lineage can be checked. False for an empty mirror, and for one that was restored from a backup."""
+        """Whether the snapshot can be compared with another to detect a rollback. False if it is empty or came from a backup."""
         return CLUSTER_KEY in self.items and RESTORED_KEY not in self.items
 
     @cached_property
     def sessions(self) -> Mapping[str, int]:
-        """The revision of each session's last write, by marker key."""
+        """The revision of the last write of each session (one connection of a node to etcd), by the session's marker key."""
         return {key: item.revision for key, item in self.items.items() if key.startswith(SESSIONS)}
 
     def deleted_at(self, key: str) -> int:
@@ -108,7 +108,7 @@ class Fork(NamedTuple):
 
 
 def newest_write(sessions: Mapping[str, int]) -> Precondition | None:
-    """Return the session marker of the last stamped write."""
+    """Return the marker key and revision of the session (one connection of a node to etcd) that wrote last, or None."""
     if not sessions:
         return None
     key = max(sessions, key=sessions.__getitem__)
@@ -116,7 +116,7 @@ def newest_write(sessions: Mapping[str, int]) -> Precondition | None:
 
 
 def has_write(sessions: Mapping[str, int], write: Precondition | None) -> bool:
-    """Return whether a state with these session markers includes a write. One old enough to be pruned counts as included."""
+    """Return whether a state, given as each writer's last revision, includes a write. Very old writes count as included."""
     if write is None:
         return True
     if write.key in sessions:
@@ -125,7 +125,7 @@ def has_write(sessions: Mapping[str, int], write: Precondition | None) -> bool:
 
 
 def make_stamp(session: str, sessions: Mapping[str, int], deleted: str = "") -> Stamp:
-    """Return the stamp for a write by a node that knows these markers. `deleted` is the key, if the write is a delete."""
+    """Return the `Stamp` that lets a write detect an etcd rollback. For a delete, `deleted` is the key being deleted."""
     own = SESSIONS + session
     writes: dict[str, bytes | None] = {own: b""}
     if deleted.startswith(_TOMBSTONE_PREFIXES):
@@ -150,7 +150,7 @@ def contains(state: Snapshot, other: Snapshot) -> bool:
 
 
 def find_fork(mirror: Snapshot, etcd: Snapshot) -> Fork:
-    """Return the fork point of a mirror and an etcd that does not contain it. It can be too early, but not too late."""
+    """Return where a mirror and a rolled-back etcd diverged. The result may be earlier than the true point, but never later."""
     shared = _last_shared_revision(mirror, etcd)
     repaired = [
         repair.revision

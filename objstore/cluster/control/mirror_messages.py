@@ -23,12 +23,12 @@ class Link(IntEnum):
 
 
 class Position(NamedTuple):
-    """The replication position of a mirror. Heartbeats carry it as a tuple."""
+    """How far a node's mirror of etcd has advanced. Heartbeats carry it as a tuple."""
 
     recoveries: int = 0
     repairs: int = 0
     revision: int = 0
-    """0 for a mirror that is blank or was made from a backup."""
+    """The last etcd revision that the mirror has; 0 if the mirror is empty or was restored from a backup."""
     link: int = Link.DETACHED
 
     @classmethod
@@ -38,7 +38,10 @@ class Position(NamedTuple):
 
     @property
     def generation(self) -> tuple[int, int]:
-        """Revisions are comparable only within one generation."""
+        """The counts of etcd's recoveries and repairs.
+
+        Both renumber revisions, so only positions with equal counts are comparable.
+        """
         return self.recoveries, self.repairs
 
     @property

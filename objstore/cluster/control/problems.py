@@ -40,7 +40,7 @@ BEHIND: Final = (
 
 
 def public_error(message: str, kind: type[Unavailable] = Unavailable) -> Unavailable:
-    """Return an error whose message reaches the client. It uses existing classes, which older nodes can decode."""
+    """Return an error whose message is shown to the client. It has no class of its own, so that older nodes can decode it."""
     return kind(message, component="control-store")
 
 

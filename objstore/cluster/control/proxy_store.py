@@ -23,18 +23,18 @@ from objstore.rpc.shared_page import SharedPage, Words
 __all__ = ["ControlStoreProxy", "register_control_store"]
 
 STATE_WORD: Final = 0
-"""Index of the shared memory word that holds the store's generation, or `STATE_BEHIND`."""
+"""Index of the shared memory word in which the main process publishes `ControlStore.generation`, or `STATE_BEHIND`."""
 CALL_S: Final = 30.0
 WATCH_CALL_S: Final = 24 * 3_600.0
 """Timeout of a long poll for the next change."""
 MISS_KEY_MAX: Final = 256
-"""Misses of longer keys are not cached, because clients choose them and could exhaust memory."""
+"""Lookups that find nothing are cached only for keys up to this length. Clients choose the keys and could exhaust memory."""
 SLICE_COUNT: Final = 1_000
 SLICE_BYTES: Final = 4 * 1024 * 1024
 
 
 class PublishingStore(ControlStore, Protocol):
-    """A control store that reports every change of its generation to a callback."""
+    """A control store that calls back whenever its `generation`, the number that invalidates caches, changes."""
 
     def publish_to(self, publish: Callable[[int], None]) -> None: ...
 
@@ -67,18 +67,18 @@ REVISION: Final = Method[None, int]("control.revision", CALL_S)
 GET: Final = Method[str, Item | None]("control.get", CALL_S, request=TEXT)
 SLICE: Final = Method[_After, list[Item]]("control.slice", CALL_S)
 NEXT_CHANGE: Final = Method[_WatchFrom, Change]("control.next-change", WATCH_CALL_S)
-"""Returns the first change below a prefix after a revision."""
+"""RPC that returns the first change under a key prefix after a revision."""
 AWAIT_CHANGE: Final = Method[_WatchFrom, int]("control.await-change", WATCH_CALL_S)
-"""Reserved: the workers of earlier releases called it."""
+"""An RPC that is no longer used. It stays reserved because worker processes of earlier releases called it."""
 PUT: Final = Method[_Put, int | None]("control.put", CALL_S)
 DELETE: Final = Method[_Delete, bool]("control.delete", CALL_S)
 
 
 class ControlStoreProxy:
-    """`ControlStore` that calls the main process."""
+    """A `ControlStore` for worker processes, which forwards calls to the main process by RPC."""
 
     def __init__(self, main: Client, page: Words, *, caches_misses: bool = False) -> None:
-        """`caches_misses` must be false for an etcd mirror: a missing item can appear in etcd before the generation changes."""
+        """`caches_misses` must be false if the main process mirrors etcd: an item can appear there before the mirror notices."""
         self._miss_key_max = MISS_KEY_MAX if caches_misses else -1
         self._main = main
         self._page = page
@@ -86,7 +86,7 @@ class ControlStoreProxy:
 
     @property
     def generation(self) -> int:
-        """The generation that the main process has published. Raises `Unavailable` if that process has exited."""
+        """The cache validation number that the main process has published. Raises `Unavailable` if that process has exited."""
         state = self._page[STATE_WORD]
         return 0 if state == STATE_BEHIND else state
 
@@ -137,7 +137,7 @@ class ControlStoreProxy:
 
 
 def register_control_store(router: Router, page: SharedPage, store: PublishingStore) -> None:
-    """Serve the workers' proxies from the store of the main process, and publish its generation in `page`."""
+    """Register the RPC handlers that serve the control store to worker processes, and publish its `generation` in `page`."""
 
     async def list_slice(request: _After) -> list[Item]:
         found: list[Item] = []

@@ -31,7 +31,7 @@ _KEY_END: Final = "\x7f"
 """Sorts after every key, because keys are printable ASCII."""
 
 SNAPSHOT_KEY: Final = ""
-"""The key of a marker row that starts the history when the file was initialized from a snapshot at that revision."""
+"""Key of a marker row in the change history. It shows that the file was initialized from a snapshot at that row's revision."""
 
 
 class ControlReader:

@@ -24,9 +24,9 @@ from objstore.model.errors import CorruptRecord, DriveUnavailable
 __all__ = ["MEMBERS_KEY", "TERM_KEY", "ControlReplica", "ControlState"]
 
 TERM_KEY: Final = "control/term"
-"""The term, which every start increments. The replica with the higher term is newer, regardless of revisions."""
+"""Key of the term, a number that each server start increments. A replica with a higher term is newer, whatever its revision."""
 MEMBERS_KEY: Final = "control/members"
-"""The names of the replicas that count toward the quorum."""
+"""Key of the list of replicas that count toward the quorum."""
 HISTORY_COUNT: Final = 10_000
 PENDING_MAX: Final = 1_000
 """A replica with this many unfinished writes is treated as failed."""
@@ -88,7 +88,7 @@ class ControlReplica:
         return ControlState(self._writer.items(), self._writer.history())
 
     async def append(self, *changes: Change) -> None:
-        """Write changes in one transaction. After a failure, every append fails until the contents are replaced."""
+        """Write changes in one transaction. After a failure, every append fails until the replica is overwritten in full."""
         if self._pending >= PENDING_MAX and self.failure is None:
             self.failure = DriveUnavailable(
                 "a control store replica is not responding", drive=self.name
@@ -96,13 +96,16 @@ class ControlReplica:
         await self._run(lambda: self._writer.append(changes))
 
     async def replace(self, items: Mapping[str, Item], changes: Sequence[Change]) -> None:
-        """Replace the items and the history. This returns a failed replica to service."""
+        """Overwrite the replica's key-value items and its change history with the given ones.
+
+        This also clears an earlier failure.
+        """
         items, changes = dict(items), list(changes)
         self.failure = None
         await self._run(lambda: self._writer.replace(items, changes))
 
     async def install_snapshot(self, items: Mapping[str, Item], revision: int) -> None:
-        """Like `replace`, for a snapshot without history. A file that already has these items is left unchanged."""
+        """Overwrite the replica with a snapshot of the items and drop its change history, unless it already has those items."""
 
         def install() -> None:
             with suppress(CorruptRecord):

@@ -5,8 +5,8 @@ Guarantees
       see only committed writes. Losing a minority of the drives loses no data and delays no request.
     * Startup needs a majority of the last membership. The replica with the highest (term, revision) wins and is copied to the
       others. The term is then incremented on a majority before any other write, so histories cannot diverge.
-    * An empty replica never counts toward a quorum (trap T2). It first receives a snapshot, and then becomes a member by joint
-      consensus: the change needs a majority of both the old and the new members.
+    * An empty replica never counts toward a quorum, because it may have lost acknowledged writes. It first receives a snapshot,
+      and then becomes a member by joint consensus: the change needs a majority of both the old and the new members.
     * Writes are rejected while a majority is offline, and resume when it returns. If the majority is lost during a write, the
       outcome is unknown: the store calls `on_fatal`, and the next start decides.
     * If a majority of the drives is full, a write raises `StorageFull`. Replicas that stored the rejected write are overwritten
@@ -40,7 +40,7 @@ __all__ = ["REPLICAS_MAX", "ReplicatedControlStore"]
 
 REPLICAS_MAX: Final = 5
 REPLICAS_MIN: Final = 3
-"""Once the store has had this many members, it never has fewer."""
+"""Once the control store has had this many voting replicas, it never has fewer."""
 _INTERNAL: Final = "control/"
 
 
@@ -60,7 +60,7 @@ class ReplicatedControlStore:
         self._failure: Exception | None = None
         self._publish: Callable[[int], None] = lambda _generation: None
         self._needs_new_term = False
-        """Some replicas may have a rejected write, so the next write needs a higher term."""
+        """Whether the term must be incremented before the next write, because some replicas may hold a rejected write."""
         self._waiting_for_space: set[str] = set()
         """Replicas that stay out of service because their drives lack space for a snapshot."""
 
@@ -83,7 +83,7 @@ class ReplicatedControlStore:
 
     @property
     def is_empty(self) -> bool:
-        """Whether the store has no items other than its own term and membership."""
+        """Whether the store holds nothing but its own replication state (the term and the list of replicas)."""
         return all(key.startswith(_INTERNAL) for key in self._state.items)
 
     @property
@@ -147,12 +147,12 @@ class ReplicatedControlStore:
     # --- replica membership
 
     def was_full(self, name: str) -> bool:
-        """Return whether `adopt` should be retried for a replica, because its drive was full or its file is not open."""
+        """Return whether a replica needs a new snapshot through `adopt`, because its drive was full or its file is not open."""
         replica = self._replicas.get(name)
         return replica is None or replica.is_full
 
     def lose(self, name: str) -> None:
-        """Close a replica whose drive has gone offline. It remains a member."""
+        """Close a replica whose drive has gone offline. It remains one of the replicas from which quorums are formed."""
         self._waiting_for_space.discard(name)
         self._close_replica(name)
 
@@ -358,10 +358,10 @@ def _open(name: str, path: Path) -> ControlReplica:
 
 
 def _choose(members: Sequence[str], usable: Sequence[str]) -> tuple[str, ...]:
-    """Choose the new members: an odd number, preferring current members.
+    """Choose the replicas that count toward the quorum: an odd number, preferring the current members.
 
-    The count never drops below three once it has reached three. An offline replica then remains a member, so that any two of the
-    three still form a quorum.
+    The count never drops below three once it has reached three. An offline replica then remains a member, so that any two of
+    the three still form a quorum.
     """
     ordered = [name for name in members if name in usable]
     ordered += [name for name in usable if name not in ordered]

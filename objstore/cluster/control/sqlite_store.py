@@ -38,7 +38,6 @@ class SqliteControlStore:
     def open(
         cls, path: Path, *, on_fatal: Callable[[Exception], None] | None = None
     ) -> SqliteControlStore:
-        """Open or create the file."""
         return cls(path, on_fatal=on_fatal or _ignore)
 
     def __init__(self, path: Path, *, on_fatal: Callable[[Exception], None]) -> None:
@@ -66,13 +65,13 @@ class SqliteControlStore:
         self._writer.close(checkpoint=self._failure is None)
 
     def publish_to(self, publish: Callable[[int], None]) -> None:
-        """Call `publish` with the `generation`, now and whenever it changes."""
+        """Call `publish` with `generation`, the number that invalidates caches, now and whenever it changes."""
         self._publish = publish
         publish(self.generation)
 
     @property
     def generation(self) -> int:
-        """The cache generation. It is 0 during a write, because readers can see the commit before the event loop is notified."""
+        """A number that invalidates caches. It is 0 during a write, as readers can see the commit before the event loop does."""
         is_settled = self._writes_started == self._writes_finished and self._failure is None
         return self._writes_finished + 1 if is_settled else 0
 

@@ -28,11 +28,11 @@ __all__ = [
 ]
 
 CLUSTER_KEY: Final = "cluster/id"
-"""The cluster ID, written once at bootstrap. In a standalone control store, it names the cluster that the store became."""
+"""Key of the cluster ID, written once at bootstrap. A standalone store has it only after it was migrated into that cluster."""
 VALUE_BYTES_MAX: Final = 1024 * 1024
 """A larger value is a bug in the caller. etcd limits requests to 1.5 MiB."""
 STATE_BEHIND: Final = 2**63
-"""Published instead of a generation while a node's mirror is known to be stale. No process may serve requests then."""
+"""Published to worker processes in place of `ControlStore.generation` while the etcd mirror is stale. None may serve then."""
 
 
 class Item(Struct, frozen=True):
@@ -52,19 +52,19 @@ class Change(Struct, frozen=True):
 
 
 class Precondition(Struct, frozen=True):
-    """A condition that an item still has a given revision. The writer of the item uses it as a fencing token."""
+    """A condition that an item still has a given revision. The item's writer attaches it to other writes as a fencing token."""
 
     key: str
     revision: int
 
 
 class Stamp(Struct, frozen=True):
-    """Lineage data that etcd checks and writes in the transaction of a change. See `objstore.cluster.control.lineage`."""
+    """A condition and extra writes added to an etcd transaction to detect a rollback (`objstore.cluster.control.lineage`)."""
 
     after: Precondition | None
-    """This item must have this revision or a later one. Otherwise etcd was rolled back, and the change fails."""
+    """An item and the minimum revision that it must have in etcd. If it is older, etcd was rolled back and the change fails."""
     writes: Mapping[str, bytes | None]
-    """Further items to write; None deletes one."""
+    """Further items to write in the same transaction, by key. A value of None deletes the item."""
 
 
 class ControlStore(Protocol):

@@ -1,11 +1,11 @@
 """An in-memory cache of one prefix of the control store, kept current by a watch and retained during an outage.
 
-Requests read a view instead of the store. A lookup is a dictionary access, and it keeps working while the store is down (trap
-T14). `follow` reads the revision, lists the prefix and then watches from that revision. If the history was compacted or the store
-is unavailable, it starts again after a backoff.
+Requests read a view instead of the store. A lookup is a dictionary access, and it keeps working while the store is down.
+`follow` reads the revision, lists the prefix and then watches from that revision. If the history was compacted or the store is
+unavailable, it starts again after a backoff.
 
-A view misses no change between the listing and the watch, and never returns to an older value of an item. It can lag, and an item
-that was created and deleted during the listing can appear briefly. Do not use it where safety requires current data.
+A view misses no change between the listing and the watch, and never returns to an older value of an item. It can lag, and an
+item that was created and deleted during the listing can appear briefly. Do not use it where safety requires current data.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ RETRY_MAX_S: Final = 5.0
 
 
 class Write(msgspec.Struct, frozen=True, array_like=True):
-    """A committed write that views can wait for."""
+    """A committed write to the control store, which `ControlView.wait_for` can wait for."""
 
     key: str
     revision: int
@@ -52,7 +52,7 @@ class ControlView:
         self._on_change = on_change
         self._items: dict[str, Item] = {}
         self._learned: set[str] = set()
-        """Keys that this process has changed since the last listing began."""
+        """Keys that this process has changed since the view last began to reload from the control store."""
         self._revision = 0
         self._advanced = asyncio.Event()
         self.loaded = asyncio.Event()

@@ -34,7 +34,7 @@ APPLICATION_ID: Final = 0x6F626A74
 HISTORY_BYTES: Final = 16 * MIB
 """Limit on the total size of the values in the change history. Without it, the hourly metrics records would fill the drive."""
 LARGE_BYTES: Final = 16 * 1024
-"""`HISTORY_BYTES` is enforced only after a write of a value above this size."""
+"""The size limit of the change history (`HISTORY_BYTES`) is checked only after writing a value larger than this."""
 PRUNE_EVERY: Final = 1_000
 """The change history is pruned once per this many revisions."""
 CHECKPOINT_BYTES: Final = MIB
@@ -144,7 +144,7 @@ class ControlWriter:
             self._prune(prune_point(sizes))
 
     def replace(self, items: Mapping[str, Item], changes: Sequence[Change]) -> None:
-        """Replace all items and the history. Call it inside `transact`."""
+        """Overwrite all key-value items and the change history with the given ones. Call it inside `transact`."""
         self._connection.execute("DELETE FROM items")
         self._connection.execute("DELETE FROM changes")
         for item in items.values():

@@ -46,9 +46,9 @@ _STALE_TOKEN: Final = ("invalid auth token", "revision of auth store is old", "u
 _COMPACTED: Final = ("revision has been compacted", "is a future revision")
 _FULL: Final = "database space exceeded"
 _LEARNER: Final = "not supported for learner"
-"""Matched by text, because the error code changed in etcd 3.6."""
+"""Identifies the error that an etcd learner (non-voting member) returns. It is matched by text: its code changed in 3.6."""
 _REQUIRE_LEADER: Final = {"Grpc-Metadata-hasleader": "true"}
-"""Makes a server that lost its leader end its watches."""
+"""A request header that makes an etcd server end its watches when it loses its leader."""
 WATCH_LINE_BYTES_MAX: Final = 64 * 1024 * 1024
 
 

@@ -22,9 +22,9 @@ __all__ = ["ExitDiagnosis", "FailedStarts", "host_problem"]
 
 FAILURES_MAX: Final = 3
 STEADY_S: Final = 60.0
-"""If etcd ran for this long, its data was usable."""
+"""If etcd ran for this long before it exited, its data is assumed to be intact."""
 FREE_BYTES_MIN: Final = 160 * MIB
-"""etcd preallocates two WAL files of 64 MB each."""
+"""The free space that etcd needs to start: it preallocates two WAL files of 64 MB each."""
 
 _LINES_MAX: Final = 5
 _GO_FAILURES: Final = ("panic: ", "fatal error: ")
@@ -36,7 +36,7 @@ _HOST_ERRORS: Final = (
     "out of memory",
     "cannot allocate memory",
 )
-"""Operating system error messages. They reveal a host problem that has passed by the time `host_problem` checks."""
+"""Operating system errors to look for in etcd's log. They reveal a host problem even if it has passed since."""
 _KILLED: Final = (-9, -15)
 """Exit codes after SIGKILL and SIGTERM, which come from an operator or the OOM killer."""
 
@@ -57,7 +57,6 @@ class ExitDiagnosis:
         self._fatal = ""
 
     def feed(self, line: bytes) -> None:
-        """Process the next log line."""
         text = line.decode("utf-8", "replace")
         self._last.append(text)
         try:
@@ -71,7 +70,7 @@ class ExitDiagnosis:
 
     @property
     def cause(self) -> str:
-        """The fatal message, or else the last lines."""
+        """Why etcd exited: the fatal message in its log, or else the last log lines."""
         return self._fatal or " | ".join(self._last)
 
     def is_external(self, exit_code: int | None) -> bool:
@@ -88,11 +87,14 @@ class FailedStarts:
 
     @property
     def suspects_data(self) -> bool:
-        """Whether to rebuild. If new data fails too, data is not the cause, and another rebuild would not help."""
+        """Whether the etcd member's data should be rebuilt.
+
+        False if rebuilt data has failed too, since the cause is then elsewhere.
+        """
         return self._count >= FAILURES_MAX and not self._was_rebuilt
 
     def note_exit(self, *, ran_s: float, is_explained: bool) -> None:
-        """Record an exit. It `is_explained` if something other than the data caused it."""
+        """Record that etcd exited. `is_explained` means that the cause is known and is not its data."""
         if ran_s >= STEADY_S:
             self._count, self._was_rebuilt = 0, False
         else:

@@ -79,7 +79,7 @@ class MemberReport:
 
     standing: MemberState
     founding: str
-    """The initial members according to this node's configuration, as returned by `initial_cluster_option`."""
+    """The initial etcd members according to the reporting node's configuration, in the form of etcd's `--initial-cluster`."""
     recoveries: int = 0
     """The number of times that a recovery has replaced etcd, as far as the node knows."""
     is_serving: bool = True
@@ -111,7 +111,7 @@ def first_members(nodes: Sequence[NodeAddress]) -> tuple[NodeAddress, ...]:
 def target_size_for(
     node: NodeAddress, members: Collection[NodeAddress], candidates: Collection[NodeAddress]
 ) -> int:
-    """Return the target size of the etcd cluster if a node is a member or may become one, and otherwise 0.
+    """Return how many members etcd should have, or 0 if `node` neither is a member nor may become one.
 
     `candidates` are the running nodes that can run a member. An offline member still counts until it is removed.
     """

@@ -105,7 +105,7 @@ class LocalMember:
         proof: MemberCredentials,
         knowledge: KnownCluster,
     ) -> None:
-        """`nodes` is a live list: the initial nodes during bootstrap, and afterwards all nodes that have directories."""
+        """`nodes` is a list that changes over time: the initial nodes during bootstrap, then all nodes with data directories."""
         self._files = MemberFiles(directory, own)
         self._nodes = nodes
         self._own = own
@@ -124,7 +124,7 @@ class LocalMember:
 
     @property
     def part(self) -> MemberReport:
-        """This node's report on its etcd member, for other nodes."""
+        """The state of this node's etcd member, as it is reported to other nodes."""
         is_known = self._files.has_data() or self._cluster.has_cluster()
         standing = MemberState.MEMBER if is_known else MemberState.BLANK
         if self._files.is_bootstrapping:

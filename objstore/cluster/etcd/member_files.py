@@ -47,7 +47,7 @@ class MemberFiles:
         return not (self._bootstrap.exists() or self._joining.exists())
 
     def recoveries(self) -> int:
-        """Return the recovery count that this member recorded. It is known here before any mirror has it."""
+        """Return how many disaster recoveries have replaced etcd, as this member recorded. Mirrors learn the count later."""
         with suppress(FileNotFoundError, ValueError):
             return int(self._recoveries.read_text(encoding="ascii"))
         return 0
@@ -57,7 +57,7 @@ class MemberFiles:
         return any((self.data / "member" / "wal").glob("*.wal"))
 
     def can_serve(self) -> bool:
-        """Return whether the member has data and its address is unchanged. If all members move, none can find the others."""
+        """Return whether the etcd member has data and its old address. If all members move, none can find the others."""
         return self.has_data() and self.address() == self._own.member_url
 
     def address(self) -> str:
@@ -94,9 +94,9 @@ class MemberFiles:
                 aside.replace(self._address)
 
     def set_aside(self) -> None:
-        """Move the data to `lost` for inspection.
+        """Move etcd's data to the folder `lost` for inspection.
 
-        If the member never served, an existing `lost` is kept and the data is deleted.
+        If the member never served and `lost` exists, delete the data instead.
         """
         if self.data.exists():
             if self.lost.exists():

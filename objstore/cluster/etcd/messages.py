@@ -57,7 +57,7 @@ class RangeReply(msgspec.Struct, frozen=True):
     more: bool = False
 
     def items(self, prefix_bytes: int) -> list[Item]:
-        """Return the items without the prefix of their keys."""
+        """Return the key-value items of the response, with the cluster's key prefix removed."""
         return [
             Item(found.key[prefix_bytes:].decode("ascii"), found.value, found.mod_revision)
             for found in self.kvs
@@ -168,7 +168,7 @@ class WatchReply(msgspec.Struct, frozen=True):
     events: list[_Event] = []
 
     def changes(self, prefix_bytes: int) -> list[Change]:
-        """Return the events without the prefix of their keys."""
+        """Return the watch events as `Change` objects, with the cluster's key prefix removed."""
         return [
             Change(
                 event.kv.key[prefix_bytes:].decode("ascii"),

@@ -80,7 +80,7 @@ class ServerPool:
         check(settings.endpoints, "etcd needs at least one endpoint")
         self._urls = settings.endpoints
         self._endpoints = {url: parse_endpoint(url) for url in self._urls}
-        """By configured URL, in order of preference."""
+        """The etcd servers by configured URL, in order of preference."""
         self._tls = None if settings.tls is None else _context(settings.tls)
         self._exchange = exchange
         self._idle: dict[str, list[HttpConnection]] = defaultdict(list)
@@ -176,7 +176,7 @@ class ServerPool:
 
 @cache
 def _warn_if_old(url: str, version: str) -> None:
-    """Log a known fault once per process, because some clients live for a single call."""
+    """Warn if the server's etcd version has a known bug. Warns once per process, because some clients live for a single call."""
     if fault := known_fault(version):
         _log.warning("etcd_is_old", endpoint=url, version=version, cause=fault)
 

@@ -35,7 +35,7 @@ _DELETE: Final = "/v3/kv/deleterange"
 _TXN: Final = "/v3/kv/txn"
 PAGE_ITEMS: Final = 500
 LIST_ATTEMPTS: Final = 3
-"""A listing restarts if etcd compacts its revision between two pages."""
+"""Maximum number of attempts at a listing, which must restart if etcd compacts its revision between two pages."""
 BACK_OFF_MIN_S: Final = 0.1
 BACK_OFF_MAX_S: Final = 3.0
 
@@ -68,7 +68,7 @@ class EtcdControlStore:
     # --- ControlStore
 
     generation = 0
-    """Nothing may be cached, because other clients of etcd change it without notice."""
+    """Always 0, which disables caching: other clients can change etcd without notice."""
 
     async def revision(self) -> int:
         reply = await self._client.read(_RANGE, {"key": self._prefix, "limit": 1}, RangeReply)
@@ -95,9 +95,9 @@ class EtcdControlStore:
         while_held: Precondition | None = None,
         stamp: Stamp | None = None,
     ) -> int | None:
-        """Write an item. With `while_held`, that other item must also still have its revision.
+        """Write an item. The write fails if the item named by `while_held` no longer has the given revision.
 
-        Raises `HistoryForgotten`, and writes nothing, if etcd lacks the earlier write that the stamp requires.
+        Raises `HistoryForgotten`, and writes nothing, if etcd was rolled back and lacks the earlier write that `stamp` names.
         """
         check(key.isascii(), "a key of the control store is not ASCII")
         check_value(value)
@@ -130,7 +130,7 @@ class EtcdControlStore:
         return reply.header.revision if reply.succeeded and reply.deleted else 0
 
     async def check_space(self) -> None:
-        """Raise `StorageFull` if etcd rejects writes. The condition of this write never holds, so nothing changes."""
+        """Raise `StorageFull` if etcd is out of space. The probe is a write whose condition never holds, so it has no effect."""
         await self._transact([self._compare("", "LESS", 0)], self._operation("", b""), None)
 
     async def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]:
@@ -189,7 +189,10 @@ class EtcdControlStore:
     async def _transact(
         self, conditions: Sequence[dict[str, Any]], change: dict[str, Any], stamp: Stamp | None
     ) -> TxnReply:
-        """Apply a change and its stamp. The change comes first: older releases see only the first event of a revision."""
+        """Run a change and its rollback detection writes (`stamp`) in one etcd transaction.
+
+        The change comes first, because older releases see only the first event of a revision.
+        """
         after, writes = (None, {}) if stamp is None else (stamp.after, stamp.writes)
         operations = [change, *(self._operation(key, value) for key, value in writes.items())]
         request = {"compare": [*conditions], "success": operations}

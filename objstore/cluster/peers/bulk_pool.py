@@ -37,7 +37,7 @@ __all__ = ["CONNECTIONS_MAX", "BulkPool", "BulkResponse"]
 CONNECTIONS_MAX: Final = 8
 RETRY_TIMEOUT_S: Final = 5.0
 _IDLE_S: Final = IDLE_S / 2
-"""Half the server's idle timeout, so that the server never closes a connection just as it is reused."""
+"""Idle connections are reused for at most this long: half the server's idle timeout, so it never closes one during reuse."""
 
 
 class BulkResponse(NamedTuple):

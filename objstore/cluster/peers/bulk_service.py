@@ -117,7 +117,6 @@ class BulkService:
         return remote.node_id
 
     def _serve(self, stream: BulkStream, caller: str) -> None:
-        """Serve the next request."""
         request, payload = stream.receive(BulkRequest, self._allocate)
         if caller in self._local.expelled:
             raise ConnectionRefusedError("the caller was expelled from the cluster")

@@ -42,7 +42,7 @@ __all__ = [
 ]
 
 PAYLOAD_BYTES_MAX: Final = 128 * MIB
-"""Twice the largest block size."""
+"""The largest payload of one bulk message: twice the largest data block."""
 IDLE_S: Final = 600.0
 """The server closes a connection that is idle for this long."""
 _FRAME_BYTES_MAX: Final = MIB
@@ -65,7 +65,7 @@ class BulkRequest(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tr
     body: bytes
     payload_bytes: int
     traceparent: str = ""
-    """Sent only within a sampled trace. Older nodes ignore trailing elements."""
+    """The W3C trace context, sent only if the request belongs to a sampled trace. Older nodes ignore this trailing field."""
 
 
 class BulkReply(msgspec.Struct, frozen=True, array_like=True):
@@ -112,7 +112,6 @@ class BulkStream:
         return decode_handshake(self._read(length_of(self._read(LENGTH_BYTES))))
 
     def send(self, frame: BulkRequest | BulkReply, payload: Sequence[Buffer] = ()) -> None:
-        """Send a frame and its payload."""
         content = msgspec.msgpack.encode(frame)
         if len(content) > _FRAME_BYTES_MAX:
             raise CorruptRecord("a frame exceeds the maximum size", size=len(content))

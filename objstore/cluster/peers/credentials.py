@@ -49,7 +49,7 @@ _AUTHORITY: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "objstore
 _NODE: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "objstore node")])
 _FROM: Final = datetime(2000, 1, 1, tzinfo=UTC)
 _FOR_EVER: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
-"""RFC 5280, 4.1.2.5: no expiration date."""
+"""The certificate expiry date that means "never expires" (RFC 5280, 4.1.2.5)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +94,7 @@ def _authorities(secrets: Sequence[ClusterSecret], encoding: Encoding) -> bytes:
 
 
 def _chain(secrets: Sequence[ClusterSecret], hosts: Sequence[str] = ()) -> bytes:
-    """Return a new key and its certificate from the first secret's CA, followed by the other CAs' cross-signatures of it."""
+    """Return a new key, its certificate from the first cluster secret's CA, and the other CAs' cross-signatures of that CA."""
     authority_key, *others = map(_authority_key, secrets)
     own_key = Ed25519PrivateKey.generate()
     cross_signed = (_certificate(_AUTHORITY, authority_key.public_key(), other) for other in others)

@@ -94,7 +94,7 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     session: int = 0
     """Identifies one run of the node's process. It changes at every restart."""
     connection: int = 0
-    """The connection's sequence number within the session. A late connection with a lower number is ignored."""
+    """The connection's sequence number within one run of the node's process. A late connection with a lower number is ignored."""
     clock: Instant = Instant(0)
     address: str = ""
     """The node's peer address, as it appears in the node list."""
@@ -102,11 +102,11 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     version: str = ""
     """The node's objstore version."""
     nodes: tuple[str, ...] = ()
-    """The founders in the node's `--join` list. Empty once it knows a cluster, so that older nodes see no mismatch."""
+    """The nodes that bootstrap the cluster, from `--join`. Empty once the cluster exists, so that older nodes see no mismatch."""
     objection: str = ""
     """The reason why the called node rejects the connection, or empty."""
     expels: bool = False
-    """The objection is that `cluster recover` declared the caller lost, so the caller must stop."""
+    """Whether the connection is rejected because `cluster recover` declared the calling node lost. That node must then stop."""
     cluster: str = ""
     """The node's cluster ID, or empty if it has none yet. Older nodes do not send it."""
 
@@ -116,7 +116,7 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.address or "a command"
 
     def is_after(self, other: Handshake) -> bool:
-        """Return whether this handshake is later than `other` within the same session."""
+        """Return whether this handshake and `other` come from the same run of a node's process, and this one is later."""
         return self.session == other.session and self.connection > other.connection
 
 
@@ -166,7 +166,7 @@ def objection(own: Handshake, other: Handshake) -> str:
 
 
 def lists_differ(own: Handshake, other: Handshake) -> str:
-    """Describe how the founder lists of two nodes conflict. A list that contains the other is no conflict."""
+    """Describe how the `--join` lists of two nodes conflict. They do not conflict if one contains the other."""
     mine, theirs = set(own.nodes), set(other.nodes)
     if mine <= theirs or theirs <= mine:
         return ""

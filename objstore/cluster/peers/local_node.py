@@ -15,7 +15,7 @@ from objstore.model.instant import Clock
 __all__ = ["DIFFERENT_SECRETS", "HandshakeRejected", "LocalNode", "Route"]
 
 DIFFERENT_SECRETS = "have different cluster secrets"
-"""Part of the error message of `LocalNode.secret_mismatch`. It does not say which of the two nodes is misconfigured."""
+"""The text in the error message for two nodes without a common cluster secret. It does not say which one is misconfigured."""
 
 Route = Callable[[str], str]
 """Maps a node's peer address to the address to dial. The two differ only if a proxy is in between."""
@@ -33,7 +33,7 @@ class HandshakeRejected(Exception):
 
 @dataclass(slots=True)
 class LocalNode:
-    """The identity of this process. `about` is replaced when the node learns its cluster."""
+    """This node's identity in peer handshakes. Its `about` attribute is replaced when the node learns its cluster ID."""
 
     credentials: Sequence[Credentials]
     about: Handshake

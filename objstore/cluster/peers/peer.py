@@ -98,7 +98,7 @@ class Peer:
 
     @property
     def announced_address(self) -> str:
-        """The `--peer-address` in its last handshake, which differs from `address` if that is an alias."""
+        """The `--peer-address` that the peer sent in its last handshake. It differs from `address` if that is an alias."""
         return "" if self._handshake is None else self._handshake.address
 
     @property
@@ -110,7 +110,6 @@ class Peer:
 
     @property
     def is_connected(self) -> bool:
-        """Whether requests can be sent."""
         return self._connection is not None
 
     def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> Awaitable[bytes]:
@@ -130,7 +129,6 @@ class Peer:
         self._redial.set()
 
     def view(self) -> NodeView:
-        """Return the peer's status."""
         handshake = self._handshake or Handshake()
         state = self._liveness.health(self.node_id).name.lower() if self._handshake else "unreached"
         if self.refusal:

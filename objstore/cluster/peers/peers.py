@@ -27,9 +27,9 @@ from objstore.tasks import background
 __all__ = ["DISCOVER", "VIEWS", "Peers"]
 
 VIEWS: Final = Method[None, list[NodeView]]("nodes", 10.0)
-"""Returns a node's `Peers.views`."""
+"""RPC that returns the status of every cluster node as the called node sees it."""
 DISCOVER: Final = Method[None, DiscoveryReport]("cluster.discover", 5.0)
-"""Returns the cluster's members as the node knows them, or the nodes that will bootstrap it."""
+"""RPC that returns the cluster's members as the called node knows them, or the nodes that will bootstrap the cluster."""
 
 _DEFAULT_DETECTOR: Final = DetectorSettings()
 _log = structlog.get_logger("objstore.peers")
@@ -49,13 +49,13 @@ class Peers:
         take: Allocator = fresh_buffer,
         roster: Roster | None = None,
     ) -> None:
-        """`take` allocates the buffers for bulk payloads. Without a `roster`, the nodes are those in the handshake."""
+        """`take` allocates buffers for bulk payloads. Without a `roster`, the node list comes from this node's own handshake."""
         about = local.about
         self.local = local
         self.roster = roster or Roster(
             address=about.address, node_id=about.node_id, seeds=about.nodes, provisional=about.nodes
         )
-        """Call `refresh` after changing it."""
+        """The list of nodes that belong to the cluster. Call `refresh` after changing it."""
         self.router = Router()
         """The methods that other nodes and the command line can call."""
         self.router.register(BEAT, self._beat)
@@ -64,11 +64,11 @@ class Peers:
         self.watch = LivenessMonitor(local.clock, detector)
         self._others: list[Peer] = []
         self.others: Sequence[Peer] = self._others
-        """Changes in place when nodes join or leave: keep the reference, and iterate over a copy across an `await`."""
+        """A `Peer` for each other node. Changes in place when nodes join or leave, so iterate over a copy across an `await`."""
         self.addresses: Sequence[str] = ()
         """The addresses of all nodes, including this one. Replaced on each change."""
         self.surveyed: Mapping[str, str] = {}
-        """The addresses that the seeds announced in the last discovery round, by node ID."""
+        """The peer address of each node that responded when the `--join` addresses were last queried, by node ID."""
         self.control_position: Callable[[], tuple[int, ...]] = tuple
         """Returns what heartbeats report about the local control-store mirror."""
         self.expelled = local.expelled
@@ -83,7 +83,6 @@ class Peers:
 
     @property
     def address(self) -> str:
-        """The address of this node."""
         return self.local.about.address
 
     async def __aenter__(self) -> Self:
@@ -96,7 +95,10 @@ class Peers:
         await self._stack.__aexit__(*exception)  # type: ignore[arg-type]  # passed on unchanged
 
     def refresh(self, cluster: str = "") -> None:
-        """Connect to the nodes that joined the roster, and drop those that left. `cluster` is its ID, once known."""
+        """Connect to nodes that were added to `roster`, and disconnect those that were removed.
+
+        `cluster` is the cluster ID, if known.
+        """
         about = self.local.about
         if self.roster.knows_cluster:
             cluster = cluster or about.cluster

@@ -42,12 +42,12 @@ class DiscoveryReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
 
 
 class DiscoveryRound(NamedTuple):
-    """The result of one discovery round, which calls every address of the seeds once."""
+    """The result of one discovery round, which queries every address that the seeds (the `--join` entries) resolve to."""
 
     reports: Mapping[str, DiscoveryReport]
-    """The responses by peer address, including this node's own if a seed resolves to it."""
+    """The responses by peer address, including this node's own if a `--join` entry resolves to it."""
     failures: Mapping[str, str]
-    """The cause for each seed that did not resolve, and for each address that did not respond."""
+    """The error for each `--join` entry that did not resolve, and for each address that did not respond."""
 
 
 @dataclass(kw_only=True)
@@ -60,13 +60,13 @@ class Roster:
     has_directories: bool = False
     records: Sequence[NodeRecord] = ()
     provisional: Sequence[str] = ()
-    """Addresses that count as nodes although they may have no record."""
+    """Addresses that are treated as cluster nodes even if the control store has no node record for them yet."""
     founders: Sequence[str] = ()
     """The nodes that bootstrap the cluster, in order of precedence."""
     has_cluster: bool = False
     """This node's directories or control store show that the cluster exists."""
     is_joining: bool = False
-    """A seed reported that the cluster exists."""
+    """Whether a node reached through `--join` has reported that the cluster already exists."""
     _seen: tuple[str, ...] = field(default=(), init=False)
 
     @property
@@ -75,9 +75,9 @@ class Roster:
         return self.has_cluster or self.is_joining
 
     def addresses(self, located: Mapping[str, str]) -> list[str]:
-        """Return the addresses of all nodes, including this one: seeds in their order, then the others.
+        """Return the addresses of all nodes, including this one: those from `--join` in their order, then the others.
 
-        `located` has the addresses that running nodes announce, by node ID. They override the records, which cannot be
+        `located` has the addresses that running nodes announce, by node ID. They override the node records, which cannot be
         updated while etcd is down.
         """
         found, former = {self.address}, set()
@@ -90,9 +90,9 @@ class Roster:
         return listed + _ordered(found.difference(listed))
 
     def drop_absent(self, connected: Mapping[str, str]) -> None:
-        """Keep only the provisional nodes that are still starting. Call once the cluster has its first metadata ring.
+        """Forget the addresses that were assumed to be nodes, except those of connected nodes that have no node record yet.
 
-        `connected` has the node ID of each connected peer, by address.
+        Call it once the cluster has its first metadata ring. `connected` has the node ID of each connected peer, by address.
         """
         recorded = {record.node_id for record in self.records if record.address}
         self.provisional = [
@@ -158,7 +158,10 @@ class Roster:
         return ""
 
     def gateways(self) -> Collection[str]:
-        """Return the addresses at which only nodes without directories are recorded."""
+        """Return the addresses of the gateway-only nodes, which have no drives.
+
+        An address shared with a storage node is left out.
+        """
         storing = {record.address for record in self.records if record.has_drives}
         return {record.address for record in self.records} - storing
 

@@ -52,7 +52,7 @@ def run(tmp_path, monkeypatch):
     return lambda story: asyncio.run(main(story))
 
 
-def test_level_rises_on_first_use_after_the_last_upgrade(run):
+def test_feature_level_rises_on_first_use_once_all_nodes_are_upgraded(run):
     async def story(cluster):
         await cluster.start(a=1, b=1, c=1)
         await cluster.start(a=2)
@@ -82,7 +82,7 @@ def test_level_rises_on_first_use_after_the_last_upgrade(run):
 
 
 @pytest.mark.parametrize("out", ["", NEW, DRAINED, ABSENT])
-def test_only_removal_stops_an_old_node_from_holding_the_level_back(run, out):
+def test_old_node_blocks_a_higher_feature_level_until_it_is_removed(run, out):
     """A node that is offline or holds no data may still serve clients."""
 
     async def story(cluster):
@@ -110,7 +110,7 @@ def test_stale_node_record_does_not_hold_back_a_standalone_store(run):
 
 @pytest.mark.parametrize("node", ["a", "new"])
 @pytest.mark.parametrize("step", range(8))
-def test_old_node_that_starts_during_a_raise_is_counted_or_refused(run, node, step):
+def test_old_node_starting_during_a_level_increase_blocks_it_or_fails_to_start(run, node, step):
     """The old node starts after the gate's nth control-store call. Exactly one of the two succeeds."""
 
     async def story(cluster):
@@ -140,7 +140,7 @@ def test_old_node_that_starts_during_a_raise_is_counted_or_refused(run, node, st
     run(story)
 
 
-def test_raise_does_not_trust_lagging_node_records(run):
+def test_level_increase_is_rejected_although_stale_node_records_would_allow_it(run):
     """A node was rolled back, and crashed before it rewrote the level item. The gate's local copy shows neither."""
 
     async def story(cluster):

@@ -51,7 +51,7 @@ def append(entries, *, epoch=1, after=(0, 0), commit=0):
     return AppendRequest(A, B, Epoch(epoch), after[1], after[0], commit, 0, tuple(entries))
 
 
-def test_single_replica_becomes_leader_in_the_first_ready():
+def test_single_replica_becomes_leader_in_its_first_output_batch():
     """The promise, the no-op and its commit share one transaction (rules 1 and 3)."""
     ready = run(alone())
     assert ready.hard_state == HardState(Epoch(1), A, 1)
@@ -59,7 +59,7 @@ def test_single_replica_becomes_leader_in_the_first_ready():
     assert ready.soft_state.role is Role.LEADER
 
 
-def test_single_replica_persists_and_commits_in_one_ready():
+def test_single_replica_persists_and_commits_in_one_output_batch():
     """Both lists are the same object, and payloads are not serialized."""
     log = alone()
     run(log)
@@ -82,7 +82,7 @@ def test_single_replica_retains_no_applied_entries():
     assert not log.has_ready
 
 
-def test_proposals_between_two_readies_are_batched():
+def test_consecutive_proposals_share_one_output_batch():
     """This is group commit."""
     log = alone()
     run(log)
@@ -147,7 +147,7 @@ def test_proposal_above_the_byte_limit_returns_slow_down():
     assert isinstance(log.propose([b"x" * 60], NOW), SlowDown)
 
 
-def test_second_outstanding_ready_raises():
+def test_taking_output_before_the_previous_batch_is_acknowledged_raises():
     """Two outstanding Readies could be persisted out of order."""
     log = alone()
     ready = log.take_ready()
@@ -199,7 +199,7 @@ def test_committed_entries_per_ready_are_bounded():
     assert portions == [[1, 2, 3, 4], [5, 6, 7, 8], [9, 10]]
 
 
-def test_leader_steps_down_when_a_successor_is_assigned():
+def test_leader_steps_down_when_another_replica_is_assigned_as_leader():
     """An assignment can stop a leader, but never causes a promise."""
     log = alone()
     run(log)
@@ -262,7 +262,7 @@ def test_inconsistent_initial_state_raises():
         PartitionLog(LogConfig(replica=A), LogState(applied=3, compacted_index=2))
 
 
-def test_only_voter_sends_a_learner_no_commit_index_beyond_its_durable_log():
+def test_sole_voter_never_tells_a_learner_that_unsynced_entries_are_committed():
     """Appends may be sent before the local fsync. If that fails, no replica may have applied its entries (rule 5)."""
     log = alone()
     run(log)

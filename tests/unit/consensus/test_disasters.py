@@ -59,7 +59,7 @@ def payloads(log):
     return [entry.payload for entry in held_entries(log)]
 
 
-def test_leader_refills_a_rolled_back_follower():
+def test_leader_resends_entries_to_a_rolled_back_follower():
     a, b, c = running()
     a.propose([b"x"], NOW)
     settle(a, b, c)
@@ -79,7 +79,7 @@ def test_rolled_back_candidate_waits_for_the_slow_up_to_date_voter():
     assert b"3" in payloads(a)
 
 
-def test_lagging_candidate_cannot_win_with_only_a_rolled_back_voter():
+def test_election_with_a_rolled_back_voter_preserves_acknowledged_entries():
     a, b, c = running()
     a.propose([b"acknowledged"], NOW)
     settle(a, c)
@@ -90,7 +90,7 @@ def test_lagging_candidate_cannot_win_with_only_a_rolled_back_voter():
     assert b"acknowledged" in payloads(b)
 
 
-def test_offline_voter_delays_only_a_takeover_by_restarted_replicas():
+def test_offline_voter_delays_an_election_only_if_the_other_voters_have_restarted():
     a, b = restarted(A, 1), restarted(B, 1)
     a.become_leader(Epoch(2), NOW)
     settle(a, b)
@@ -112,7 +112,7 @@ def test_rolled_back_leader_does_not_lead_its_epoch_twice():
     assert (a.role, a.last_epoch) == (Role.FOLLOWER, 1)
 
 
-def test_forced_survivor_commits_alone_and_rejects_the_old_majority():
+def test_replica_forced_to_be_sole_voter_commits_alone_and_rejects_the_old_leader():
     a, b, c = running()
     a.propose([b"kept"], NOW)
     settle(a, b, c)

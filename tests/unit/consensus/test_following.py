@@ -70,7 +70,7 @@ def ack(index, *, epoch=3, commit=0, round_=0):
     return AppendReply(B, A, Epoch(epoch), True, index, 0, round_, commit)
 
 
-def test_promise_is_persisted_in_the_ready_that_sends_its_reply():
+def test_vote_is_persisted_in_the_same_batch_that_sends_its_reply():
     """A Ready is persisted before it is sent (rule 1)."""
     ready = ask(follower(1, 1, promised=1), PromiseRequest(C, B, Epoch(2)))
     assert ready.hard_state == HardState(Epoch(2), C, 0)
@@ -102,7 +102,7 @@ def test_append_from_a_second_leader_of_the_epoch_is_ignored():
     assert log.last_index == 1
 
 
-def test_promise_to_the_loser_of_a_doubly_assigned_epoch_ends_with_the_next_epoch():
+def test_follower_that_voted_for_a_rival_rejects_the_leader_until_the_next_epoch():
     """Within the epoch, the promise stands whichever candidate won (rule 1)."""
     log = follower(1)
     assert ask(log, PromiseRequest(C, B, Epoch(2))).messages[0].granted
@@ -156,7 +156,7 @@ def test_append_from_a_higher_epoch_implies_a_promise():
     assert ready.messages == [ack(1)]
 
 
-def test_entries_are_acknowledged_in_the_ready_that_persists_them():
+def test_entries_are_acknowledged_in_the_same_batch_that_persists_them():
     """An acknowledgement implies an fsync (rule 4)."""
     ready = ask(follower(), append(entries(3, 3), round_=7))
     assert ready.entries == entries(3, 3)
@@ -202,7 +202,7 @@ def test_duplicate_append_changes_nothing():
     assert log.last_index == 3
 
 
-def test_truncation_covers_entries_in_the_outstanding_ready():
+def test_truncation_also_removes_entries_that_are_still_being_persisted():
     """The next Ready must delete them from disk."""
     log = follower()
     log.receive(append(entries(3, 3)), NOW)
@@ -337,7 +337,7 @@ def test_leader_steps_down_after_promising_a_higher_epoch():
     assert ready.soft_state.leader == A
 
 
-def test_only_a_state_digest_mismatch_is_reported():
+def test_follower_replies_to_the_leaders_state_checksum_only_if_its_own_differs():
     """Undetected divergence would surface only when the last good replica is lost."""
     log = follower(promised=3)
     log.report_state_hash(10, b"same")

@@ -106,7 +106,7 @@ def test_leader_counts_itself_only_after_its_fsync():
     assert log.commit_index == 2
 
 
-def test_entries_of_older_epochs_are_not_committed_by_counting():
+def test_entry_of_an_older_epoch_commits_only_with_one_of_the_current_epoch():
     """Such an entry can still be overwritten by a higher epoch, even if a majority has it (rule 5)."""
     log = leader(4, 4, opened=False)
     acknowledge(log, B, 2)
@@ -290,7 +290,7 @@ def test_read_needs_confirmation_by_a_majority():
     assert run(log).reads == [ReadState("r", 1)]
 
 
-def test_read_is_not_confirmed_by_an_earlier_round():
+def test_read_is_not_confirmed_by_replies_to_earlier_heartbeats():
     """The leader may have been replaced between that round and the read (rule 6)."""
     log = leader()
     log.request_read("first", NOW)
@@ -312,7 +312,7 @@ def test_read_waits_for_the_leaders_no_op():
     assert log.applied_index == 0
 
 
-def test_read_round_is_repeated_after_a_timeout():
+def test_leadership_check_for_reads_is_repeated_after_a_timeout():
     """Reads must make progress without any writes."""
     log = leader()
     log.request_read("r", NOW)
@@ -473,7 +473,7 @@ def test_follower_sends_a_snapshot_to_its_promised_leader():
     assert run(log).messages == [InstallSnapshot(A, B, Epoch(5), Snapshot(0, 0, state.membership))]
 
 
-def test_retention_for_live_followers_ends_at_the_byte_limit():
+def test_entries_kept_for_lagging_followers_are_dropped_at_the_byte_limit():
     """Beyond it, a slow follower gets a snapshot, so that the leader does not run out of memory."""
     log = leader(retained_entries=2, inflight_bytes_max=100)
     for _ in range(4):

@@ -35,7 +35,7 @@ def test_append_with_a_gap_raises():
         log_of(1).append(entries(1, first=3))
 
 
-def test_loaded_entries_are_not_emitted_for_persisting():
+def test_entries_loaded_from_disk_are_not_persisted_again():
     log = log_of(1, 1)
     assert not log.has_unemitted
     log.append(entries(2, first=3))
@@ -44,7 +44,7 @@ def test_loaded_entries_are_not_emitted_for_persisting():
     assert log.emit() == (0, [])
 
 
-def test_truncation_is_emitted_once_with_its_lowest_index():
+def test_repeated_truncations_are_persisted_once_at_the_lowest_index():
     """The rows from there on must be deleted before new ones are written."""
     log = log_of(1, 1, 1)
     log.truncate_from(3)
@@ -55,7 +55,7 @@ def test_truncation_is_emitted_once_with_its_lowest_index():
     assert not log.has_unemitted
 
 
-def test_truncation_of_unemitted_entries_is_not_emitted():
+def test_truncation_of_unpersisted_entries_needs_no_disk_write():
     log = log_of(1)
     log.append(entries(2, 2, first=2))
     log.truncate_from(3)
@@ -77,7 +77,7 @@ def test_access_to_compacted_entries_raises():
         log.compact_to(1)
 
 
-def test_compaction_of_unemitted_entries_raises():
+def test_compaction_of_unpersisted_entries_raises():
     """They are not on disk yet and would be lost."""
     log = log_of(1)
     log.append(entries(2, first=2))

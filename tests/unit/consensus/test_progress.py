@@ -18,7 +18,7 @@ def test_probe_state_sends_one_entry_and_waits():
     assert progress.capacity(100) == 1
 
 
-def test_accepted_probe_opens_the_window():
+def test_acknowledged_probe_lets_the_leader_pipeline_entries():
     progress = Progress(next_index=5)
     progress.sent(5)
     assert progress.accepted(5)
@@ -46,7 +46,7 @@ def test_snapshot_state_pauses_entries_until_acknowledged():
     assert (progress.state, progress.next) == (ProgressState.REPLICATE, 42)
 
 
-def test_ended_snapshot_is_followed_by_a_probe():
+def test_leader_probes_the_follower_after_a_snapshot_transfer_ends():
     progress = Progress(next_index=5)
     progress.accepted(3)
     progress.needs_snapshot(index=40, deadline=Instant(9))

@@ -44,7 +44,7 @@ def test_must_persist_is_set_only_for_durable_changes(ready, expected):
         (Ready(truncate_from=1, entries=[Entry(1, 1)]), False),
     ],
 )
-def test_appends_may_be_sent_early_only_with_plain_entries(ready, expected):
+def test_appends_are_sent_before_fsync_only_if_nothing_but_entries_is_persisted(ready, expected):
     """They must not refer to a promise or truncation that is not durable yet."""
     assert ready.may_send_appends_early is expected
 
@@ -54,6 +54,6 @@ def test_initial_membership_is_sorted():
     assert LogState.initial(B, A) == LogState(membership=Membership((A, B)))
 
 
-def test_hash_points_are_positive_multiples_of_the_interval():
+def test_state_is_checksummed_at_positive_multiples_of_the_configured_interval():
     config = LogConfig(replica=A, state_hash_every=10)
     assert [index for index in range(25) if config.is_hash_point(index)] == [10, 20]

@@ -54,7 +54,7 @@ class Verdicts:
         return next(peer.state for peer in self.others if peer.node_id == node)
 
 
-def test_new_drive_incarnation_gets_a_new_remote_drive() -> None:
+def test_reformatted_remote_drive_gets_a_new_client_object() -> None:
     """Shards written before a wipe must not count as present."""
 
     async def scenario():

@@ -92,7 +92,7 @@ def test_restart_recognizes_drives_in_any_order_and_at_any_path(pair):
     assert start(a, moved)["moved"] == before["b"]
 
 
-def test_node_id_is_stable_across_restarts_and_missing_marks(pair):
+def test_node_id_survives_restarts_and_the_loss_of_node_id_files(pair):
     """Directories from an older release, another node or a backup get the same ID."""
     a, b = pair
 
@@ -125,7 +125,7 @@ def test_store_with_newer_feature_level_is_rejected(pair):
         start(*pair)
 
 
-def test_drive_record_of_another_node_does_not_claim_a_local_path(pair):
+def test_new_directory_is_formatted_although_another_node_has_a_drive_at_that_path(pair):
     """Every machine can have a /mnt/b. A new directory must not wait for the mount of another node's drive."""
     a, b = pair
     new = b.with_name("new")
@@ -163,7 +163,7 @@ def test_empty_directory_at_a_known_path_stays_offline_and_unformatted(pair):
 
 
 @pytest.mark.parametrize("how", ["emptied", "elsewhere"])
-def test_replacement_drive_takes_the_old_slot_with_a_new_id(pair, how):
+def test_replacement_drive_gets_a_new_id_and_the_old_drives_place_in_the_ring(pair, how):
     """The slot is rebuilt, and the new incarnation is never mistaken for the old one (trap T2)."""
     a, b = pair
     drive, slot, _ = start(a, b)["b"]
@@ -190,7 +190,9 @@ def test_stale_copy_of_a_drive_is_reinitialized_and_rebuilt(pair, tmp_path):
     assert start(a, b)["b"][0] != drive
 
 
-def test_stale_catalog_copy_starts_only_without_the_newer_directories(pair, tmp_path):
+def test_outdated_catalog_copy_is_rejected_beside_newer_directories_but_starts_alone(
+    pair, tmp_path
+):
     """The error message tells the operator what starting it alone will lose."""
     a, b = pair
     backup = shutil.copytree(a, tmp_path / "backup")
@@ -211,7 +213,7 @@ def test_copy_of_the_whole_store_starts_with_the_same_drives(pair, tmp_path):
     assert start(*pair) == before
 
 
-def test_empty_directory_known_to_a_sibling_drive_is_not_formatted(pair):
+def test_empty_directory_is_not_formatted_if_an_adjacent_store_lists_its_path(pair):
     """A new store there would hide the existing one."""
     b = pair[1]
     shutil.rmtree(b)
@@ -314,7 +316,7 @@ def test_suspect_flag_survives_restart_until_the_drive_is_reinitialized(pair):
     assert start(*pair)["b"][2] == ""
 
 
-def test_each_run_records_a_higher_number_and_a_clean_shutdown(pair):
+def test_each_startup_records_a_higher_run_number_and_each_stop_a_clean_shutdown(pair):
     """This distinguishes a drive from a stale copy of it."""
     b = pair[1]
     runs = []

@@ -83,7 +83,9 @@ def test_unwritable_directory_error_names_the_owner_or_mode(tmp_path, monkeypatc
         assert seen.cause == cause
 
 
-def test_wiped_drive_is_recognized_from_a_sibling_drives_store_mark(tmp_path, monkeypatch):
+def test_wiped_directory_is_recognized_because_an_adjacent_drive_lists_its_path(
+    tmp_path, monkeypatch
+):
     """Started alone, it would otherwise become a new, empty store."""
     old, wiped = tmp_path / "old", tmp_path / "wiped"
     wiped.mkdir()

@@ -57,7 +57,7 @@ def test_limit_too_low_for_max_connections_fails_startup(machine):
     raise_file_limit(100, 2)
 
 
-def test_shard_file_cache_gets_only_the_remaining_descriptors(machine):
+def test_shard_file_cache_gets_only_the_descriptors_that_connections_leave(machine):
     """A busy store would otherwise run out of descriptors within seconds."""
     settings = build_settings({"dirs": (Path("a"), Path("b")), "connections_max": 100})
     machine(300, 300)
@@ -67,7 +67,7 @@ def test_shard_file_cache_gets_only_the_remaining_descriptors(machine):
     assert drive_settings(settings).cache_size == 256
 
 
-def test_connections_that_fit_is_the_exact_startup_limit(machine):
+def test_startup_accepts_the_computed_connection_maximum_and_rejects_one_more(machine):
     """The test kit uses this to choose its connection limit."""
     machine(1_024, 1_024)
     fit = connections_that_fit(3)

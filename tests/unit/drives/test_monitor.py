@@ -330,7 +330,7 @@ def test_partly_failed_drive_recovery_is_retried(tmp_path, monkeypatch):
 
 
 @pytest.mark.system
-def test_suspect_catalog_is_not_discarded_while_a_majority_needs_it(tmp_path):
+def test_catalog_that_may_have_lost_writes_is_kept_while_a_quorum_needs_it(tmp_path):
     """Another drive may fail between the decision to reinitialize and the reinitialization."""
 
     async def scenario():

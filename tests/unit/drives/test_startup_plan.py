@@ -175,7 +175,7 @@ def test_bootstrap_resumes_only_with_the_bootstrap_marker():
 # --- copies
 
 
-def test_two_copies_of_one_drive_are_rejected_by_name():
+def test_two_copies_of_one_drive_are_rejected_and_the_error_names_both_paths():
     """It is unknown which is right, and they must not form a majority."""
     text = refusal([replicated(0), replicated(1), replicated(1, path="/x", real="/x")], known(3))
     assert "/mnt/1 and /x" in text
@@ -189,7 +189,7 @@ def test_stale_copy_is_reinitialized_and_never_counts_toward_a_majority():
     assert "/mnt/2: an outdated copy" in refusal([replicated(0), older], known(3))
 
 
-def test_live_copies_are_trusted_only_if_all_drives_are_copies():
+def test_copies_of_running_drives_are_trusted_only_if_all_drives_are_such_copies():
     """A single one may lack the last writes. If all are copies, the store is treated as crashed."""
     copies = [replicated(number, is_copied=True, is_closed=False) for number in range(3)]
     assert all(planned.action is Action.OPEN for planned in decide(copies, known(3)).places)
@@ -213,7 +213,7 @@ def test_stale_catalog_beside_a_newer_directory_is_rejected():
     assert "an outdated copy" in refusal([still_open, drive(1)], known(2))
 
 
-def test_lost_store_mark_does_not_prevent_startup():
+def test_lost_record_of_the_last_run_does_not_prevent_startup():
     """A power failure can empty the mark file, and the control store has the same run number."""
     assert decide([drive(0, run=0)], known(1)).run == RUN + 1
 
@@ -226,7 +226,7 @@ def test_backup_copied_over_a_store_is_reported_as_mixed_files():
     assert "too few of the store's directories" in refusal(older[:2], known(3))
 
 
-def test_formerly_replaced_drive_returns_as_a_new_incarnation():
+def test_replaced_drive_that_returns_is_treated_as_a_new_drive():
     """Its shards are still valid, but its catalog is not."""
     stranger = replicated(9)
     plan = decide([replicated(0), replicated(1), replicated(2), stranger], known(3))

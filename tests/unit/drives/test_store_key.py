@@ -49,7 +49,7 @@ def earlier_store(tmp_path):
     ],
     ids=["intact", "one copy", "majority", "secrets outvote", "both in use", "emptied"],
 )
-def test_key_migration_preserves_every_secret(earlier_store, copies, sealing):
+def test_upgrade_with_differing_key_files_preserves_every_secret(earlier_store, copies, sealing):
     """Earlier versions sealed with the first copy, so secrets from before and after its damage have different keys."""
 
     async def story(control, directories):
@@ -107,7 +107,9 @@ def test_key_found_after_a_reset_recovers_its_secrets(earlier_store):
     earlier_store(story, [None, None], [GOOD])
 
 
-def test_full_store_starts_without_recording_the_fingerprint(earlier_store, monkeypatch):
+def test_startup_on_full_drives_succeeds_without_recording_the_key_fingerprint(
+    earlier_store, monkeypatch
+):
     """It has to serve deletes to get space back."""
 
     async def full(*_arguments, **_options):

@@ -17,7 +17,7 @@ def test_every_operation_has_a_known_policy_action() -> None:
     assert not BUCKET_ACTIONS & OBJECT_ACTIONS
 
 
-def test_every_action_of_an_implemented_operation_is_served() -> None:
+def test_actions_of_implemented_operations_are_all_listed_as_supported() -> None:
     """The conditions of a statement are only validated if it is about a served action."""
     asked = {right.lower() for row in OPERATIONS if row.handler for right in row.actions}
     assert asked - SERVED_ACTIONS == {"s3:preflightrequest"}

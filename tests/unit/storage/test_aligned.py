@@ -41,7 +41,7 @@ def test_buffer_is_reused_after_its_last_reference_is_dropped():
 
 
 @pytest.mark.parametrize("left_out", [0, 1])
-def test_any_view_keeps_the_buffer_leased(monkeypatch, left_out):
+def test_buffer_is_not_reused_while_any_view_of_it_exists(monkeypatch, left_out):
     """A hung drive or a slow client still needs the bytes. Reference counts differ between interpreters, so they must not
     decide.
     """

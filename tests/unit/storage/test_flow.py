@@ -5,7 +5,7 @@ from __future__ import annotations
 from objstore.storage.flow import Flow
 
 
-def test_idle_flow_is_not_stalled():
+def test_drive_without_pending_operations_is_not_stalled():
     flow = Flow()
     assert flow.stalled_s(100.0) == 0.0
     flow.begin(100.0)

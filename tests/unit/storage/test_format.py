@@ -48,12 +48,12 @@ def test_version_1_sample_decodes():
     assert file[PREFIX_BYTES:] == sample_payload()
 
 
-def test_encoding_reproduces_the_sample():
+def test_encoded_shard_equals_the_stored_sample_file():
     """A change of the bytes without a new version would make old and new nodes disagree."""
     assert encode_prefix(make(sample_payload())) + sample_payload() == SAMPLE.read_bytes()
 
 
-def test_prefix_round_trips_and_is_one_page_long():
+def test_shard_header_and_checksum_table_round_trip_and_fill_one_page():
     """The payload starts at a page, whatever its size, so that ranges of it are ranges of the file."""
     shard = make(b"x" * (3 * CHUNK_BYTES + 1))
     data = encode_prefix(shard)

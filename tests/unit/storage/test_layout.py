@@ -30,7 +30,7 @@ def test_directory_with_only_filesystem_entries_is_blank(tmp_path, identity):
     format_drive(tmp_path, identity)
 
 
-def test_wiped_directory_with_a_new_node_mark_is_blank(tmp_path, identity):
+def test_wiped_directory_with_only_a_node_id_file_counts_as_blank(tmp_path, identity):
     """A running node may write its mark just after the wipe, which must not block the reformat."""
     write_node(tmp_path, "store", NodeId("node"))
     assert read_identity(tmp_path) is None

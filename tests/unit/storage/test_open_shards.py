@@ -236,7 +236,7 @@ def test_cached_read_after_failed_fsync_returns_none(root, now, make_shard):
         drive.read(shard.header.shard_id, start=0, length=1)
 
 
-def test_idle_files_are_closed_after_two_generations(drive, shard, root):
+def test_idle_files_are_closed_by_the_second_eviction_pass(drive, shard, root):
     drive.close_idle()
     assert drive.read_cached(shard, start=0, length=1) == PAYLOAD[:1]
     drive.close_idle()

@@ -177,7 +177,7 @@ def test_hung_read_fails_at_its_deadline(open_drive, make_shard, monkeypatch, is
         released.set()
 
 
-def test_forced_resume_accepts_calls_again(open_drive, make_shard):
+def test_suspended_drive_accepts_calls_after_a_forced_resume(open_drive, make_shard):
     """If many drives hang together, there is no other drive to use."""
     drive = open_drive()
     drive.suspend("hangs")

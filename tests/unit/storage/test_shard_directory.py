@@ -394,7 +394,7 @@ def test_vanished_mount_is_an_offline_drive_not_a_missing_shard(
         drive.read(make_shard().header.shard_id, start=0, length=1)
 
 
-def test_write_at_the_reserve_empties_the_trash_first(formatted, serve, make_shard):
+def test_write_to_a_nearly_full_drive_empties_the_trash_first(formatted, serve, make_shard):
     trash = formatted / "trash" / make_shard(block=7).header.shard_id.name
     with trash.open("wb") as file:
         os.posix_fallocate(file.fileno(), 0, 512 * MIB)

@@ -42,7 +42,7 @@ def test_blocked_call_does_not_delay_the_next_one():
     asyncio.run(story())
 
 
-def test_cancelled_call_is_skipped_but_reports_its_end():
+def test_cancelled_call_is_skipped_but_its_end_callback_runs():
     async def story():
         threads, gate, ran, ended = Threads(1, "test"), threading.Event(), [], []
         submit(threads, gate.wait)

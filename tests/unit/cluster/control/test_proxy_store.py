@@ -26,7 +26,7 @@ def run(tmp_path, scenario):
     asyncio.run(play())
 
 
-def test_cached_item_is_dropped_when_the_generation_changes(tmp_path):
+def test_cached_item_is_dropped_when_the_store_changes(tmp_path):
     """A revoked permission must not survive in one worker."""
 
     async def scenario(store, owned, words, asked):
@@ -76,7 +76,9 @@ def test_listing_larger_than_one_response_is_complete(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(("caches_misses", "calls"), [(True, 1), (False, 3)])
-def test_cached_miss_ends_when_the_item_is_created(tmp_path, caches_misses, calls):
+def test_cached_not_found_result_is_dropped_when_the_item_is_created(
+    tmp_path, caches_misses, calls
+):
     async def scenario():
         page = {}
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as store:

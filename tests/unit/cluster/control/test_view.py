@@ -225,7 +225,7 @@ def test_late_response_to_a_put_does_not_undo_a_delete(tmp_path):
     asyncio.run(scenario())
 
 
-def test_corrupt_record_ends_follow_without_a_retry(tmp_path):
+def test_corrupt_record_stops_the_views_watch_without_a_retry(tmp_path):
 
     async def scenario():
         async with following(tmp_path) as (_, faulty, view, _):

@@ -72,7 +72,7 @@ def test_missing_members_names_the_node_that_should_join():
         (1, [BLANK], StartAction.BOOTSTRAP),
     ],
 )
-def test_blank_node_bootstraps_only_if_no_node_can_know_a_cluster(count, told, step):
+def test_node_without_data_bootstraps_etcd_only_if_no_cluster_can_already_exist(count, told, step):
     """A replaced drive must never lead to a second cluster."""
     nodes = NODES[:count]
     founding = initial_cluster_option(nodes)
