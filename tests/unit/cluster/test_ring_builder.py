@@ -37,11 +37,7 @@ def test_node_that_left_the_metadata_ring_does_not_return_while_it_is_out():
     assert ring_of_nodes(ring, four, nodes_min=3, out={"a", "b"}) is None
 
 
-<<<<<<< Updated upstream
-def test_drained_node_keeps_its_replicas_instead_of_a_lost_one():
-=======
 def test_metadata_ring_short_of_nodes_keeps_a_drained_node_rather_than_an_offline_one():
->>>>>>> Stashed changes
     four = tuple(Member(f"d-{node}", node, "zone") for node in "abcd")
     before = ring_of_nodes(None, four, nodes_min=3)
     ring = ring_of_nodes(before, four, nodes_min=3, out={"a", "b"}, drained={"b"})

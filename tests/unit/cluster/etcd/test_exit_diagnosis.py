@@ -37,11 +37,7 @@ ZEROED = "panic: invalid page type: 0: 0\n\ngoroutine 1:\na\nb\nc\nd\ne"
         ("last line", -9, "last line", True),
     ],
 )
-<<<<<<< Updated upstream
-def test_exit_cause_is_found_among_stack_traces(log, code, cause, is_external):
-=======
 def test_exit_cause_is_found_among_stack_traces_in_the_etcd_log(log, code, cause, is_external):
->>>>>>> Stashed changes
     diagnosis = ExitDiagnosis()
     for line in log.encode().split(b"\n"):
         diagnosis.feed(line)
