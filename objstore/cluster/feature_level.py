@@ -127,7 +127,7 @@ class FeatureGate:
         return feature is None or feature.level <= await self.level()
 
     async def admit(self, value: msgspec.Struct) -> None:
-        """Raise the store's feature level if writing this command or record needs a higher one. See `require`."""
+        """Raise the store's feature level if this command or record needs it. Raises `UpgradeIncomplete` if a node is too old."""
         feature = required_feature(value)
         if feature is not None:
             await self.require(feature)

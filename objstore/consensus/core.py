@@ -303,7 +303,7 @@ class PartitionLog(Candidate):
             del memberships[0]
 
     def _compact(self) -> None:
-        """Drop applied entries from memory. Those that responsive followers still need stay, up to the in-flight size limit."""
+        """Drop applied entries from memory. Those that live followers need stay, unless the log exceeds the in-flight limit."""
         config = self.config
         upto = self._applied
         if self._log.size_bytes <= config.inflight_bytes_max:

@@ -184,7 +184,7 @@ class Leader(Follower):
                 self._fill_append(peer, progress)
 
     def _needed_after(self) -> int:
-        """Return the highest applied index that all followers have, ignoring those that cannot be served from memory."""
+        """Return the highest applied index that all followers have, counting only those in REPLICATE that memory can serve."""
         needed, held = self._applied, self._log.compacted_index
         for progress in self._progress.values():
             if progress.state is REPLICATE and held <= progress.match < needed:

@@ -128,7 +128,10 @@ class Candidate(Leader):
         return best
 
     def _try_open(self, now: Instant) -> None:
-        """Once a majority has voted for this candidate, fetch the most up-to-date log, or become leader if it has that log."""
+        """Once enough voters have promised, fetch the most up-to-date log, or become leader if this replica has it.
+
+        A majority is enough, except while `_awaits_all` is set.
+        """
         if self._source or not self._has_promises():
             return
         if self._awaits_all and not self._promises.keys() >= set(self.membership.voters):

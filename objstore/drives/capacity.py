@@ -41,7 +41,7 @@ class _Directories(Protocol):
 
 
 async def record_capacities(control: ControlStore, directories: _Directories) -> None:
-    """Record each online drive's capacity in the control store. Drives on one filesystem share its size equally."""
+    """Record each online drive's capacity. Drives on one filesystem share its size equally; offline drives keep their records."""
     sizes = await asyncio.gather(*map(_filesystem_bytes, directories.listed))
     online = [(one, size) for one, size in zip(directories.listed, sizes, strict=True) if size]
     mounts = await asyncio.to_thread(read_mounts)

@@ -77,7 +77,7 @@ class NodeReplicas(ReplicaStores):
         await self.coordinator.open()
 
     async def place(self, drives: Sequence[DriveId]) -> None:
-        """Publish a placement ring for the catalog replicas on these drives and those of other nodes, unless it already exists.
+        """Publish a ring for the catalog replicas on these drives and those of other nodes, unless the current ring matches.
 
         If there are fewer drives than replicas, this node's drives that are no longer configured stay in the ring.
         """

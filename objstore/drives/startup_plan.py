@@ -50,7 +50,7 @@ _MISSING = "its drive is missing: is it mounted? To replace a lost drive, mount 
 
 
 class Freshness(Enum):
-    """Whether a drive has all writes that it acknowledged, judged by the last server start that it recorded."""
+    """Whether a drive has all writes that it acknowledged, judged by its last recorded server start and by signs of copying."""
 
     CURRENT = "up to date"
     LIVE_COPY = "a copy that was made while the server was running"

@@ -199,7 +199,7 @@ class Catalog(Protocol):
     async def changes(
         self, bucket: BucketRecord, after: Mapping[PartitionId, int], limit: int
     ) -> Sequence[LogPage]:
-        """Return a page of a bucket's change log for each partition in `after`, which maps it to the last change read."""
+        """Return up to `limit` change log entries for each partition in `after`, which maps it to the last change read."""
         ...
 
     async def local_changes(
@@ -226,11 +226,11 @@ class Catalog(Protocol):
         after: tuple[bytes, int] | None,
         limit: int,
     ) -> Sequence[tuple[ObjectKey, VersionId, int]]:
-        """List (object key, version ID, sequence number) of a bucket's versions in a partition that this node leads."""
+        """List (key, version ID, sequence) of a bucket's versions after a (key, sequence), in a partition led by this node."""
         ...
 
     async def change_logs(self) -> Sequence[LogPage]:
-        """Return the state of each change log that is enabled or not empty, in the partitions that this node leads."""
+        """Return a page without changes for each change log that is enabled or not empty, in partitions that this node leads."""
         ...
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:

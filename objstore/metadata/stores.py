@@ -44,7 +44,7 @@ class Stores(Protocol):
         ...
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
-        """Return each partition that has rows, with the reader of its catalog file."""
+        """Return each partition that can be read here, with the reader of its catalog file. Empty ones may be left out."""
         ...
 
 

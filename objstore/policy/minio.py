@@ -56,7 +56,7 @@ def from_minio(text: str) -> str:
 
 
 def buckets_without_allow(text: str) -> list[str]:
-    """Return the ARNs of buckets that a policy names only as `BUCKET/*`. MinIO lets the user list those; this server does not."""
+    """Return the ARNs of buckets on which a valid policy allows `s3:ListBucket` only as `BUCKET/*`, which only MinIO honors."""
     resources = [
         resource
         for statement in listed(json.loads(text)["Statement"])

@@ -125,5 +125,5 @@ class Drive(Protocol):
         ...
 
     async def list_names(self, directory: int) -> tuple[str, ...]:
-        """Return the sorted file names in one of the 256 shard directories, including those that are not valid shard names."""
+        """Return the sorted file names in one of the 256 shard directories, with invalid ones for the consistency check."""
         ...

@@ -215,7 +215,7 @@ class OpenShards:
         dropped.clear()  # closes the files outside the lock
 
     def evict_idle(self) -> None:
-        """Evict the cached files that were not used since the previous call. Closing them may block."""
+        """Evict the older of the two cache generations, and start a new one. Closing its files may block."""
         with self._lock:
             evicted = self._rotate()
         evicted.clear()

@@ -61,7 +61,7 @@ async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
 async def _transfer_leadership(
     client: EtcdClient, own: MemberInfo, members: Sequence[MemberInfo]
 ) -> None:
-    """Transfer etcd leadership away from a member whose address changed, because other moved members would ignore it."""
+    """Transfer etcd leadership away from a moved member. Other moved members know only its old address and would ignore it."""
     for other in members:
         with suppress(Unavailable):  # The other member may be unreachable.
             if other is not own and (await client.read(_STATUS, {}, StatusReply)).leader == own.id:

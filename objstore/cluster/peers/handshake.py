@@ -102,7 +102,7 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     version: str = ""
     """The node's objstore version."""
     nodes: tuple[str, ...] = ()
-    """The nodes that bootstrap the cluster, from `--join`. Empty once the cluster exists, so that older nodes see no mismatch."""
+    """The nodes that bootstrap the cluster (`--join`). Empty once this node knows its cluster, so older ones see no mismatch."""
     objection: str = ""
     """The reason why the called node rejects the connection, or empty."""
     expels: bool = False

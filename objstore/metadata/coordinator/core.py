@@ -63,7 +63,7 @@ class NodeReport(msgspec.Struct, frozen=True, array_like=True):
     handed_over: dict[PartitionId, ReplicaId] = {}
     """The leadership transfers that are ready: for each partition, the target replica that has caught up."""
     ring_version: int | None = None
-    """The metadata ring version that `members` is relative to. Nodes of older releases do not send it."""
+    """The metadata ring version that `members` is relative to. Older nodes send neither this field nor the following ones."""
     blank: tuple[PartitionId, ...] = ()
     """The partitions that the ring assigns to the node, but for which it has no log yet."""
     epochs_sum: int | None = None
@@ -308,7 +308,7 @@ class _Candidates:
         return tuple(sorted(replica for replica, rank in ranks.items() if rank == best))
 
     def healthy(self) -> set[ReplicaId]:
-        """Return the replicas that may receive a planned leadership transfer: those whose node has no broken link."""
+        """Return the replicas that may receive a planned leadership transfer: their node has no broken link and does not lag."""
         unfit = {*self._cuts, *self._behind, *self._links.isolated()}
         return {replica for replica, node in self._usable.items() if node not in unfit}
 

@@ -115,7 +115,10 @@ class LocalPartitions:
         arguments: Mapping[str, Any],
         claims: Sequence[Claim],
     ) -> tuple[Any, Votes]:
-        """Run a `Catalog` read, and report which expected leaders (`claims`) this node confirms. The caller counts the quorum."""
+        """Run a `Catalog` read, and report which expected leaders (`claims`) this node confirms.
+
+        The caller checks the quorum of the partitions that are led here as claimed. This node checks the others before it reads.
+        """
         host, votes = self._host, Votes({}, {})
         for store in host.stores:
             promises = store.promises

@@ -143,7 +143,7 @@ class _Response:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.prompt: asyncio.Future[bool] = loop.create_future()
-        """Resolves to whether the replica confirmed the leader, or to False if its response is late."""
+        """Whether the replica confirmed the leader, or False if its response is late. `final` always gets the real response."""
         self.final: asyncio.Future[bool] = loop.create_future()
 
     def mark_late(self) -> None:

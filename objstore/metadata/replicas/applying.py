@@ -59,7 +59,7 @@ class EntryApplier:
         self.hashes: list[tuple[PartitionReplica, int, bytes]] = []
         """The state hashes to compare with other replicas, each with its log index."""
         self.poisoned: set[CommandPosition] = set()
-        """The commands that failed deterministically in an earlier attempt of this transaction. They are now skipped."""
+        """The commands that failed deterministically in an earlier attempt of this transaction. They are rejected, not run."""
 
     def apply(self, replica: PartitionReplica) -> None:
         """Apply a replica's committed entries. After `PoisonError` or `DamagedError`, the caller must roll back."""

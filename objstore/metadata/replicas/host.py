@@ -225,7 +225,10 @@ class ReplicaHost:
         show: Callable[[PartitionId, ReplicaStore | None], None],
         show_full: Callable[[Collection[PartitionId]], None],
     ) -> None:
-        """Register callbacks for each partition's serving store and for the full partitions. They run now and at each change."""
+        """Register callbacks for each partition's serving store and for the full partitions.
+
+        They run now and at each change, before anything acts on that change.
+        """
         self._publish, self._publish_full = show, show_full
         show_full(self._stuck)
         for partition, store in self._serving.items():

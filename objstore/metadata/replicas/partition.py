@@ -56,10 +56,10 @@ class _Stamped(msgspec.Struct, frozen=True, array_like=True):
 _STAMPED: Final = RecordCodec(_Stamped, version=2)
 BEHIND_ENTRIES: Final = 64
 BEHIND_BYTES: Final = 1024 * 1024
-"""A follower applies its committed entries once they reach this size, multiplied by a per-store factor from 1 to 2."""
+"""A follower applies its committed entries at this size or at `BEHIND_ENTRIES`, both scaled by a per-store factor of 1 to 2."""
 COMPACT_EVERY: Final = 16
 COMPACT_BYTES: Final = 4 * 1024 * 1024
-"""The on-disk log is compacted at the latest after this many bytes were appended to it."""
+"""The on-disk log is compacted after `COMPACT_EVERY` in-memory compactions, or after one if this many bytes were appended."""
 RETAINED_BYTES: Final = 64 * 1024
 """The applied entries that each log keeps in memory for lagging followers. With 256 logs, that is 16 MiB per file."""
 SNAPSHOT_MS: Final = 15_000

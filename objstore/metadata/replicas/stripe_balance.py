@@ -32,7 +32,7 @@ def stripe_swaps(
     fit: Collection[ReplicaId],
     node_of: Mapping[ReplicaId, NodeId],
 ) -> dict[PartitionId, ReplicaId]:
-    """Return leadership swaps among the `fit` replicas that spread the leaders of each bucket evenly over the nodes."""
+    """Return leadership swaps among the `fit` replicas that even out each bucket's leaders per node. Empty if none is needed."""
     movable = {p: leader for p, leader in leaders.items() if leader in fit and leader in node_of}
     counts = Counter((node_of[leader], p % STRIPES) for p, leader in movable.items())
     limits = {

@@ -35,7 +35,7 @@ APPLICATION_ID: Final = 0x6F626A63
 BASE_FORMAT: Final = 1
 """The format version of a new catalog file, stored in `user_version`."""
 SETTINGS_FORMAT: Final = 2
-"""The catalog format that adds tables for bucket settings and the lifecycle schedule. A file is upgraded on first use."""
+"""The catalog format that adds tables for bucket settings and the lifecycle schedule. Their first write upgrades a file."""
 CHANGES_FORMAT: Final = 3
 """Format version that adds the change log and the restore window. A file is upgraded when either is first used."""
 FORMAT_VERSION: Final = CHANGES_FORMAT

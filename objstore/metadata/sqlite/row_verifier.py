@@ -128,7 +128,7 @@ class Scope(NamedTuple):
 
     table: Table
     owner: int
-    """The ID of the bucket partition or the partition that the rows belong to: the first column of their primary key."""
+    """The row number of the bucket partition, or the ID of the partition, that owns the rows: their first primary key column."""
     bucket_id: bytes
 
 

@@ -48,7 +48,10 @@ class DamageHistory(NamedTuple):
     now: Instant = Instant(0)
 
     def is_superseded(self, connection: apsw.Connection, owner: Owner) -> bool:
-        """Return whether the operator has already replaced, deleted or dismissed a damaged version. Reads only its columns."""
+        """Return whether the operator has already replaced, deleted or dismissed a damaged version.
+
+        It reads only columns, because the records may be damaged.
+        """
         with suppress(*READ_ERRORS):
             damaged: Any = connection.execute(_NONCURRENT, owner).get
             if damaged is None:

@@ -435,7 +435,7 @@ class AdvanceLog(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """The trusted time, against which the age of changes is measured."""
     age_s: int
     bytes_max: int
-    """The size limit of the change log. Older changes beyond it are removed even if a consumer still needs them."""
+    """The change log's size limit. The oldest changes beyond it or beyond `age_s` are removed even if a consumer needs them."""
 
 
 class MarkReplication(Command, frozen=True, array_like=True, tag=True, kw_only=True):

@@ -283,7 +283,7 @@ def _sequence(state: CatalogState, newer: VersionRow | None, older: VersionRow |
 def _respaced(
     state: CatalogState, bucket: BucketPartition, key: ObjectKey
 ) -> list[tuple[VersionRow, VersionRow]]:
-    """Renumber an object's versions to leave a gap in the sequence below each. Return (old row, new row), oldest first."""
+    """Plan the renumbering that leaves a sequence gap below each version of a key. Return (old row, new row), oldest first."""
     current = state.current(bucket, key)
     above = None if current is None else current.sequence
     moves = []
@@ -302,7 +302,7 @@ def _reschedule(
     moves: Sequence[tuple[VersionRow, VersionRow]],
     older: VersionRow | None,
 ) -> None:
-    """Reschedule lifecycle checks after a merge: for renumbered versions, and the one just older than the merged version."""
+    """Reschedule the lifecycle checks that `update_due_index` misses in a merge: renumbered versions, and the next older one."""
     schedule = KeySchedule(state, bucket, version.key)
     if schedule.rules is not None:
         for row in (*(after for _, after in moves), older):

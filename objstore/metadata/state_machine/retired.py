@@ -135,7 +135,7 @@ def expire_retired(
 
 
 def release_all(state: CatalogState, bucket: BucketPartition, at: Instant) -> None:
-    """Release all versions kept for point-in-time restore before a bucket is deleted, or else raise `BucketNotEmpty`."""
+    """Release all versions kept for point-in-time restore, to delete a bucket. Raises `BucketNotEmpty` before any write."""
     count = 0 if bucket.settings is None else _totals(state, bucket).versions
     if not count:
         return

@@ -58,7 +58,7 @@ class UsageCounters(Struct):
 
 
 class ChangeLog(Struct):
-    """The state of a bucket partition's change log. `end` and `total_bytes` are not stored, but read from its newest row."""
+    """The state of a bucket partition's change log. Its newest row has `end` and `total_bytes`, so an append is one write."""
 
     state: LogState
     end: int = 0
