@@ -28,7 +28,7 @@ _SHRUNK: Final = 0.75
 
 
 class DriveCapacity(msgspec.Struct, frozen=True, array_like=True):
-    """The size of a drive's filesystem, and the number of its node's drives on that filesystem."""
+    """The size of a drive's filesystem, and how many drives of the same node share that filesystem."""
 
     drive_id: DriveId
     filesystem_bytes: int
@@ -55,14 +55,14 @@ async def read_drive_counts(control: ControlStore) -> dict[str, int]:
 
 
 def sum_filesystems(bytes_by_slot: Mapping[str, float], drive_counts: Mapping[str, int]) -> int:
-    """Sum a per-filesystem value that every drive reports, counting each shared filesystem once."""
+    """Sum a filesystem statistic, such as free bytes, over all drives. A filesystem shared by several drives counts once."""
     return round(sum(value / drive_counts.get(slot, 1) for slot, value in bytes_by_slot.items()))
 
 
 async def record_capacity(
     control: ControlStore, slot: DriveId, measured: DriveCapacity, *, is_count_complete: bool
 ) -> None:
-    """Store a measurement if it differs significantly from the recorded one.
+    """Write a drive's measured capacity to the control store if it differs significantly from the recorded one.
 
     ZFS and btrfs report sizes that vary with use. The recorded size of a drive therefore rises after 5% of growth but falls only
     after a loss of 25%, so it settles at the top of such a range. `is_count_complete` is false while one of the node's drives is

@@ -25,7 +25,7 @@ __all__ = [
 DRIVES: Final = "drives/"
 """Key prefix of the drive records. The drive ID follows it."""
 RUNS: Final = "runs"
-"""Key of the `Runs` record, which counts server starts."""
+"""Control store key of the `Runs` record, which counts server starts."""
 
 
 class DriveRecord(msgspec.Struct, frozen=True):
@@ -34,7 +34,7 @@ class DriveRecord(msgspec.Struct, frozen=True):
     drive_id: DriveId
     path: str
     slot: str = ""
-    """The drive's name in the data rings, if that differs from its ID. A replacement drive inherits the slot."""
+    """The drive's name in the data placement ring, if that is not its ID. A replacement drive inherits this name."""
     device: int = 0
     inode: int = 0
     """The inode number of the data directory when it was last opened. Together with `device`, it identifies the directory."""
@@ -44,7 +44,7 @@ class DriveRecord(msgspec.Struct, frozen=True):
 
 
 class Runs(msgspec.Struct, frozen=True):
-    """Startup counters. Each start of the server gets a higher run number, which reveals outdated copies of a drive."""
+    """Counters of server starts. A drive that shows a lower count than the one recorded for it here is an outdated copy."""
 
     last: int = 0
     of_drives: dict[DriveId, int] = {}
@@ -54,7 +54,7 @@ class Runs(msgspec.Struct, frozen=True):
 async def nodes_of(
     control: ControlStore, name_of: Callable[[DriveRecord], DriveId]
 ) -> dict[DriveId, NodeId]:
-    """Return the node of each drive, keyed by `name_of(record)`: the drive's name in a ring."""
+    """Return a map from each drive's name to its node's ID. The callback `name_of` derives the name from the drive's record."""
     records = records_in(await control.list(DRIVES)).values()
     return {name_of(record): record.node for record in records}
 
@@ -67,7 +67,7 @@ def records_in(items: Iterable[Item]) -> dict[DriveId, DriveRecord]:
 
 
 def slot_of(record: DriveRecord) -> DriveId:
-    """Return the name of a drive in the data rings."""
+    """Return a drive's name in the data placement ring: the name that it inherited from a replaced drive, or else its ID."""
     return DriveId(record.slot or record.drive_id)
 
 

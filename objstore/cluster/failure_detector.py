@@ -75,18 +75,18 @@ class DetectorSettings:
     """The expected interval between heartbeats."""
     suspect_ms: int = 1_500
     down_ms: int = 3_000
-    """The silence after which a peer is DOWN. Below about four heartbeat intervals, isolated packet losses change leaders."""
+    """A peer is DOWN after this long without a heartbeat. Below four intervals, a few lost packets cause leader changes."""
     out_ms: int = 15 * 60 * 1_000
-    """The silence after which a peer is OUT and its data is rebuilt. It must exceed the time that a machine needs to reboot."""
+    """A peer is OUT, and its data is rebuilt, after this long without a heartbeat. It must exceed a machine's reboot time."""
     stretch_max: float = 2.0
     """For a peer with irregular heartbeats, `suspect_ms` and `down_ms` are extended by at most this factor."""
     phi_suspect: float = 8.0
     phi_down: float = 30.0
-    """The suspicion level (phi) at which a peer is DOWN. It is high because lost heartbeats cause unusually long gaps."""
+    """The suspicion level (phi) at which a peer is DOWN. It is high so that a few lost heartbeats do not reach it."""
     refused_down_ms: int = 500
     """A peer that refuses connections for this long is DOWN, because its process has exited."""
     lag_max_ms: int = 500
-    """If the local event loop lags by more than this, heartbeat timing is unreliable and no peer is downgraded for `grace_ms`."""
+    """Local event loop lag above this makes heartbeats look late, so no peer is marked as failing for the next `grace_ms`."""
     grace_ms: int = 1_000
     weight: float = 0.1
     """The weight of the newest sample in the exponential moving averages of a peer's heartbeat interval and round-trip time."""
@@ -109,13 +109,11 @@ class Transition:
     after: Health
     reason: Reason
     silence_ms: int
-    """Time since the last heartbeat, or since the peer was added."""
+    """Time since the peer's last heartbeat, or since monitoring began if it has sent none."""
 
 
 @dataclass(slots=True)
 class _Average:
-    """Exponentially weighted mean and variance."""
-
     mean: float
     variance: float
 
@@ -131,8 +129,6 @@ class _Average:
 
 @dataclass(slots=True)
 class _Peer:
-    """The health and heartbeat statistics of one peer."""
-
     last_seen_at: Instant
     interval: _Average
     health: Health = Health.ALIVE
@@ -149,7 +145,7 @@ class _Peer:
 
 
 class FailureDetector:
-    """Tracks the health of peers. After each call, read `next_deadline` again and call `handle_timer` at that time."""
+    """Tracks the health of peers. The caller must call `handle_timer` at `next_deadline()`, which any method can change."""
 
     def __init__(self, settings: DetectorSettings) -> None:
         self._settings = settings
@@ -207,7 +203,7 @@ class FailureDetector:
         known.last_refused_at = self._now
 
     def loop_lag(self, now: Instant, lag_ms: float) -> None:
-        """Record the scheduling lag of the local event loop. After a long lag, no peer is downgraded for `grace_ms`."""
+        """Record how late the local event loop is running. After a long lag, no peer's health worsens for `grace_ms`."""
         self._advance(now)
         if lag_ms > self._settings.lag_max_ms:
             self._grace_until = Instant(self._now + self._settings.grace_ms)
@@ -220,7 +216,7 @@ class FailureDetector:
         return min(due, default=None)
 
     def handle_timer(self, now: Instant) -> Sequence[Transition]:
-        """Downgrade the peers whose timeouts have expired, and return one transition for each step."""
+        """Worsen the health of peers whose timeouts expired (ALIVE, SUSPECT, DOWN, OUT). Return one transition per step."""
         self._advance(now)
         planned = self.next_deadline()
         if planned is not None:
@@ -246,7 +242,7 @@ class FailureDetector:
         return _phi((silence_ms - known.interval.mean - known.slack_ms) / deviation_ms)
 
     def is_in_grace_period(self, now: Instant) -> bool:
-        """Return whether downgrades are suspended because the local event loop lagged."""
+        """Return whether marking peers as failing is suspended, because the local event loop has recently lagged."""
         return max(now, self._now) < self._grace_until
 
     # --- internals
@@ -262,7 +258,7 @@ class FailureDetector:
             peer.round_trip.learn(rtt_ms, self._settings.weight)
 
     def _due(self, peer: _Peer) -> Instant | None:
-        """Return when the peer will be downgraded unless a heartbeat arrives."""
+        """Return when the peer will move to the next worse health state unless a heartbeat arrives. None if it is OUT."""
         match peer.health:
             case Health.ALIVE:
                 limit_ms, refused_at = self._suspect_after_ms(peer), peer.first_refused_at
@@ -289,7 +285,7 @@ class FailureDetector:
         return Transition(name, before, peer.health, reason, silence_ms)
 
     def _gone_at(self, peer: _Peer) -> Instant | None:
-        """Return the time of the last refused connection, if refusals have lasted longer than a quick restart would."""
+        """Return when the peer last refused a connection, or None if its refusals are still short enough to be a restart."""
         if peer.first_refused_at is None or peer.last_refused_at is None:
             return None
         lasted_ms = peer.last_refused_at - peer.first_refused_at

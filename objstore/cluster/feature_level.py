@@ -43,7 +43,7 @@ __all__ = [
 
 LEVEL_KEY: Final = "level"
 NEW_CLUSTER_KEY: Final = "cluster/never-upgraded"
-"""Key that marks a cluster as never having run an older release. Bootstrap writes it; the first upgraded node deletes it."""
+"""Key that marks a cluster as created by this release and never upgraded. The first node that is upgraded deletes it."""
 
 _log = structlog.get_logger("objstore.cluster")
 
@@ -59,7 +59,7 @@ class OutdatedNode(msgspec.Struct, frozen=True):
 
 
 class LevelStatus(msgspec.Struct, frozen=True):
-    """The store's feature level, the highest level that the reporting node supports, and the nodes that support less."""
+    """The cluster's feature level, the highest level that the responding node supports, and the nodes that support less."""
 
     level: int
     supported: int
@@ -67,7 +67,7 @@ class LevelStatus(msgspec.Struct, frozen=True):
 
 
 class Finalized(msgspec.Struct, frozen=True):
-    """The result of `cluster finalize`: the store's feature level after and before the command."""
+    """The result of `cluster finalize`: the cluster's feature level after and before the command."""
 
     level: int
     previous: int
@@ -78,7 +78,7 @@ FINALIZE: Final = Method[None, Finalized]("cluster.finalize", 30.0)
 
 
 def check_level(item: Item | None) -> None:
-    """Raise `StartupError` if the store's recorded feature level is higher than this release supports."""
+    """Raise `StartupError` if the feature level in this control store item is higher than this release supports."""
     level = _level_in(item)
     if level > SUPPORTED_LEVEL:
         raise StartupError(
@@ -89,7 +89,7 @@ def check_level(item: Item | None) -> None:
 
 
 async def join_level(control: ControlStore, node_id: NodeId) -> None:
-    """Record the feature level that this node supports, before it serves. Raises `StartupError` if the store's is higher."""
+    """Record at startup which feature level this node supports. Raises `StartupError` if the cluster's level is higher."""
     known = (await list_nodes(control)).get(node_id)
     is_changed = known is None or known.level != SUPPORTED_LEVEL
     if is_changed:
@@ -106,7 +106,7 @@ async def join_level(control: ControlStore, node_id: NodeId) -> None:
 
 
 class FeatureGate:
-    """Admits writes that need a feature level, and raises the level on first use.
+    """Checks that all nodes support a feature before a write uses it, and increases the cluster feature level on first use.
 
     Any code with a `ControlStore` can create a gate. In a cluster it reads the local mirror, which can lag. That is safe: a stale
     level only leads to a compare-and-set that finds the current one.
@@ -115,25 +115,28 @@ class FeatureGate:
     def __init__(self, control: ControlStore) -> None:
         self._control = control
         self.known_level = BASE_LEVEL
-        """The highest feature level that the store is known to have. Levels never fall, so checks up to this one need no read."""
+        """The cluster's feature level is known to be at least this. It never falls, so features up to it need no lookup."""
 
     async def level(self) -> int:
-        """Return the store's current level."""
+        """Return the cluster's current feature level."""
         return _level_in(await self._control.get(LEVEL_KEY))
 
     async def is_enabled(self, value: msgspec.Struct) -> bool:
-        """Return whether the store's feature level already permits writing a given command or record."""
+        """Return whether the cluster's feature level is already high enough to write this catalog command or record."""
         feature = required_feature(value)
         return feature is None or feature.level <= await self.level()
 
     async def admit(self, value: msgspec.Struct) -> None:
-        """Raise the store's feature level if this command or record needs it. Raises `UpgradeIncomplete` if a node is too old."""
+        """Increase the cluster's feature level if this catalog command or record uses a feature that needs a higher one.
+
+        Raises `UpgradeIncomplete` if a node's release is too old for that level.
+        """
         feature = required_feature(value)
         if feature is not None:
             await self.require(feature)
 
     async def require(self, feature: Feature) -> None:
-        """Raise the store's level to the feature's level if necessary. Raises `UpgradeIncomplete` if a node is too old for it."""
+        """Increase the cluster's feature level if `feature` needs that. Raises `UpgradeIncomplete` if a node is too old."""
         if feature.level <= self.known_level:
             return
         if blocking := await self._raise_to(feature.level, feature.name):
@@ -145,13 +148,13 @@ class FeatureGate:
         self.known_level = max(self.known_level, feature.level)
 
     async def is_available(self, feature: Feature) -> bool:
-        """Return whether an optional feature can be used. This raises the level only if no older release ever ran the cluster."""
+        """Return whether an optional feature can be used. Enable it first if no older release has ever run this cluster."""
         if await self.level() < feature.level and await self._is_new_cluster(feature.level):
             await self._raise_to(feature.level, feature.name, only_if_new=True)
         return await self.level() >= feature.level
 
     async def finalize(self) -> Finalized:
-        """Raise the level to the highest that this release supports. Raises `InvalidArgument` if a node is too old for it."""
+        """Increase the feature level to the highest that this release supports. Raises `InvalidArgument` if a node is too old."""
         previous = await self.level()
         if blocking := await self._raise_to(SUPPORTED_LEVEL, "cluster finalize"):
             names = ", ".join(node.address or node.node_id for node in blocking)
@@ -164,7 +167,7 @@ class FeatureGate:
     async def _raise_to(
         self, target: int, cause: str, *, only_if_new: bool = False
     ) -> list[OutdatedNode]:
-        """Raise the store's level to `target` if it is lower. Return the outdated nodes that prevent this, if any."""
+        """Increase the cluster's feature level to `target` if it is lower. Return any outdated nodes that prevent this."""
         is_current = False
         while True:
             item = await self._control.get(LEVEL_KEY)
@@ -192,12 +195,12 @@ class FeatureGate:
         return not has_older_node and await self._control.get(NEW_CLUSTER_KEY) is not None
 
     async def status(self) -> LevelStatus:
-        """Return the store's feature level and the nodes that run older releases, for `cluster status`."""
+        """Return the cluster's feature level and the nodes that run older releases, for `cluster status`."""
         level = await self.level()
         return LevelStatus(level, SUPPORTED_LEVEL, await self._outdated(level, SUPPORTED_LEVEL))
 
     async def _outdated(self, level: int, target: int) -> tuple[OutdatedNode, ...]:
-        """Return the nodes below the target level, whether they are online or not.
+        """Return the nodes that do not support the feature level `target`, whether they are online or not.
 
         Nodes below the store's current level are ignored: they were rejected or have not finished their first start, and must
         pass `join_level` before they serve. A standalone store has no other nodes, even if it still has records of some.

@@ -11,7 +11,7 @@ T = TypeVar("T")
 
 
 class LiveSequence(Sequence[T]):
-    """A view of a function's current result. An iterator keeps the result that it started with."""
+    """A sequence that calls a function for its contents on every access. A running iteration does not see later changes."""
 
     def __init__(self, current: Callable[[], Sequence[T]]) -> None:
         self._current = current

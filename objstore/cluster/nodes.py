@@ -40,7 +40,7 @@ GATEWAY: Final = "gateway"
 STORAGE: Final = "storage"
 """The role of a node that has drives for data."""
 WITNESS: Final = "witness"
-"""The role of a node that holds catalog replicas but no object data. It is the tiebreaker for two storage nodes."""
+"""The role of a tiebreaker node for two storage nodes. It holds catalog replicas but no object data."""
 NEW: Final = "new"
 """The node joined a cluster that already has data, and no operator has requested a rebalance onto it yet."""
 DRAINED: Final = "drained"
@@ -66,7 +66,7 @@ class NodeRecord(msgspec.Struct, frozen=True, array_like=True):
     out: str = ""
     """Why the node receives no data: `NEW`, `DRAINED`, `REMOVED` or `ABSENT`. Empty for a node in normal service."""
     root_key: str = ""
-    """The root access key that this node accepts. Its settings can override the cluster's key."""
+    """The root access key ID that this node accepts. It differs from the cluster's if the node's settings override it."""
 
     @property
     def has_drives(self) -> bool:
@@ -109,7 +109,7 @@ async def record_node(
 
 
 async def record_role(control: ControlStore, node_id: NodeId, *, is_witness: bool) -> None:
-    """Record whether a node with drives is a storage node or a witness. Call this before any data is placed on it."""
+    """Record whether a node with drives is a storage node or a witness. Call this before any data is placed on the node."""
     role = WITNESS if is_witness else STORAGE
 
     def change(record: NodeRecord) -> NodeRecord:

@@ -80,7 +80,7 @@ class DataMembers(NamedTuple):
     members: tuple[Member, ...]
     has_several_nodes: bool
     retired: frozenset[DriveId]
-    """Drives of removed nodes that no longer hold any data."""
+    """The drives that can leave the ring, because their nodes were removed and their data has been moved away."""
 
 
 async def data_members(
@@ -89,7 +89,7 @@ async def data_members(
     slots: Collection[DriveId],
     change: Callable[[NodeRecord], NodeRecord],
 ) -> DataMembers:
-    """Select the members of the next data ring: those of `newest`, `slots`, and the drives of all nodes that are not removed.
+    """Select the members of the next data ring: the current ring's drives, those in `slots`, and those of all non-removed nodes.
 
     The drives of nodes that receive no data are marked as draining. `change` is applied to each node record first, which allows a
     dry run.
@@ -133,7 +133,7 @@ async def local_metadata_ring(
 async def cluster_metadata_ring(
     control: ControlStore, newest: Ring | None, listed_count: int
 ) -> Ring | None:
-    """Return the next metadata ring of a cluster that has `listed_count` nodes, not counting removed ones."""
+    """Return a cluster's next metadata ring, or None to keep the current one. `listed_count` counts its non-removed nodes."""
     nodes = await list_nodes(control)
     # A node that has not registered yet may have drives, so the first ring waits for it.
     gateways = sum(not record.has_drives and record.out != REMOVED for record in nodes.values())

@@ -32,14 +32,14 @@ __all__ = [
 
 DATA_RINGS: Final = "rings/data/"
 METADATA_RINGS: Final = "rings/metadata/"
-"""Key prefixes of the rings. The zero-padded version follows them."""
+"""Control store key prefixes of the data ring and the metadata ring. A key ends with the zero-padded ring version."""
 BALANCED_RING: Final = "data/in-place"
-"""Key of the last data ring version for which rebalancing has finished. The rebalancer writes it."""
+"""Control store key of the newest data ring version for which the rebalancer has finished moving data."""
 _log = structlog.get_logger("objstore.rings")
 
 
 class PlacementError(ObjstoreError):
-    """The drives cannot form a valid ring. Nothing was published."""
+    """The drives cannot form a valid placement ring, so no new ring version was published."""
 
     __slots__ = ("next_step",)
 
@@ -84,7 +84,7 @@ async def is_balanced(control: ControlStore, ring_version: int) -> bool:
 
 
 def require_valid(prefix: str, newest: Ring | None, ring: Ring) -> None:
-    """Raise `InvalidRing` unless `ring` obeys every placement rule and may follow `newest`.
+    """Raise `InvalidRing` unless `ring` obeys every placement rule and is a valid successor of the current ring, `newest`.
 
     Only the metadata ring may have several slots of a partition on one node. A migrated standalone store starts that way.
     """

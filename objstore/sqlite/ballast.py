@@ -29,12 +29,12 @@ BALLAST_BYTES: Final = 8 * MIB
 
 SUFFIX: Final = "-room"
 SMALL_DRIVE_SHARE: Final = 32
-"""The ballast file takes at most 1/32 of the drive's capacity."""
+"""The ballast file (reserved free space) takes at most 1/32 of the drive's capacity."""
 RETRY_INTERVAL_S: Final = 5.0
 
 
 class BallastFile:
-    """The ballast file of one database. No method raises: a failing drive shows up as an error of the database."""
+    """A file that reserves free space for one database. Its methods ignore I/O errors, which the database itself will report."""
 
     def __init__(self, database: Path, size_bytes: int) -> None:
         """Open the ballast file and preallocate its space. A size of 0 disables it."""
@@ -85,7 +85,7 @@ class BallastFile:
         return was_allocated
 
     def close(self) -> None:
-        """Close the file. Its space stays allocated."""
+        """Close the ballast file. Its reserved space stays allocated on the drive."""
         file, self._file = self._file, -1
         if file >= 0:
             os.close(file)

@@ -44,7 +44,7 @@ _BACK_PORTS: Final = ((3, 44, 6), (3, 50, 7))
 _OWNER_ONLY: Final = stat.S_IRUSR | stat.S_IWUSR
 PAGE_BYTES: Final = 4096
 INDEX_BYTES: Final = 128 * 1024
-"""Size of the index of a 64 MiB WAL. The WAL stays smaller unless a reader blocks checkpoints."""
+"""Bytes to preallocate for the WAL index (`-shm` file). This covers a 64 MiB WAL, which only a stalled checkpoint exceeds."""
 STATEMENT_CACHE_SIZE: Final = 256
 """Size of the writer's prepared statement cache. Multi-row statements need an entry for each row count."""
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
@@ -52,7 +52,7 @@ _SYNC_ERRORS: Final = (apsw.SQLITE_IOERR_FSYNC, apsw.SQLITE_IOERR_DIR_FSYNC)
 READER_BUSY_MS: Final = 2_000
 """Busy timeout of readers. They wait only while the WAL is being recovered or initialized."""
 _OPENED: Final[set[Path]] = set()
-"""Files that this process has ever opened. They are assumed to be open if the OS cannot list open descriptors."""
+"""The databases that this process has ever opened. If the OS cannot list open descriptors, all are assumed to be open."""
 
 
 def check_library(version: str | None = None) -> None:
@@ -189,7 +189,7 @@ def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:
 
 
 class FullErrorTranslator:
-    """Context manager that converts SQLite's other out-of-space errors to `apsw.FullError`, which is safe to retry.
+    """Context manager that converts SQLite I/O errors caused by lack of space to `apsw.FullError`, which is safe to retry.
 
     SQLite reports a full disk as such, but reports an I/O error if a quota is reached or the WAL index cannot grow.
     """
@@ -217,7 +217,7 @@ class FullErrorTranslator:
 
 
 def _has_space(path: Path) -> bool:
-    """Return whether there is space for the WAL index. The blocks of an existing index count as free."""
+    """Return whether the drive has space for the database's WAL index. The blocks of an existing index count as free."""
     try:
         status = os.statvfs(path.parent)
         free_bytes = status.f_bavail * status.f_frsize
@@ -246,7 +246,7 @@ def _refers_to(descriptor: int, target: str) -> bool:
 
 
 def _allocate_index(path: Path) -> None:
-    """Preallocate the WAL index. If its descriptor cannot be found, rely on the byte that SQLite writes every 4 KiB."""
+    """Preallocate the WAL index (`-shm` file), so that a full drive cannot cause SIGBUS. Skip this if it is not open."""
     for descriptor in descriptors_of(Path(f"{path}-shm"))[:1]:
         _allocate(descriptor)
 
@@ -269,7 +269,7 @@ def _stabilize_plans(connection: apsw.Connection) -> None:
 
 
 def _set(connection: apsw.Connection, **settings: int | str) -> None:
-    """Set pragmas one by one: several in one string would stop at the first that returns a row."""
+    """Set each pragma in its own statement, because a multi-statement string would stop at the first one that returns a row."""
     for name, value in settings.items():
         connection.execute(f"PRAGMA {name}={value}").fetchall()
 

@@ -75,7 +75,7 @@ def migrate(connection: apsw.Connection, path: Path, target: FileFormat) -> None
 
 
 def format_of(connection: apsw.Connection) -> int:
-    """Return the format of a file, as the open transaction sees it."""
+    """Return the database's format version (`user_version`), including an uncommitted change on this connection."""
     found: int = connection.execute("PRAGMA user_version").get
     return found
 

@@ -30,7 +30,7 @@ from objstore.sqlite.file import descriptors_of
 __all__ = ["FreePages"]
 
 RECLAIM_BYTES_MIN: Final = MIB
-"""Minimum reclaimable space for which the freelist is scanned."""
+"""The freelist is scanned for pages to deallocate only if at least this many bytes can be reclaimed."""
 HEADER_BYTES: Final = 100
 
 
@@ -43,10 +43,10 @@ class _Header(NamedTuple):
 
 
 class FreePages:
-    """Reclaims the free pages of one database. Only the writer thread uses it, while its connection is open."""
+    """Returns a database's free pages to the filesystem. Only the database's writer thread may use it."""
 
     def __init__(self, connection: apsw.Connection, path: Path) -> None:
-        """No other connection of this process may have the database open yet."""
+        """`connection` must be this process's only connection to the database, so that its file descriptor can be identified."""
         self._connection = connection
         self._page_bytes: int = connection.pragma("page_size")
         descriptors = descriptors_of(path)
@@ -56,9 +56,9 @@ class FreePages:
         """The trunk pages of SQLite's freelist that the current scan has already processed."""
         self._unreclaimable_bytes = 0
         self.reclaimable_bytes = 0
-        """Space still allocated to free pages at the last measurement."""
+        """Bytes on the drive that the database's free pages still occupied at the last measurement."""
         self.is_due = self._descriptor >= 0
-        """Whether a scan is needed because pages may have been freed."""
+        """Whether `reclaim` should run, because the database may have new free pages."""
 
     def reclaim(self, has_writes: Callable[[], bool]) -> None:
         """Deallocate the database's free pages by punching holes, until done or until `has_writes` returns true.
@@ -79,7 +79,7 @@ class FreePages:
             self._connection.execute("ROLLBACK")
 
     def _scan(self, has_writes: Callable[[], bool]) -> bool:
-        """Start or resume a scan of the freelist. Return False if pending writes interrupted it."""
+        """Deallocate the pages on SQLite's freelist, resuming any earlier scan. Return False if pending writes interrupt it."""
         header = self._header()
         if header is None:
             return True
@@ -113,7 +113,7 @@ class FreePages:
         return header if seen == (header.pages_count, header.free_count) else None
 
     def _freelist(self, header: _Header) -> Iterator[tuple[int, Sequence[int]]]:
-        """Yield each freelist trunk page with its leaf pages. Stop at the first implausible trunk."""
+        """Yield each trunk page of SQLite's freelist with its leaf pages. Stop at a trunk page that looks corrupt."""
         trunk, left = header.first_trunk, header.free_count
         while 1 < trunk <= header.pages_count and left > 0:
             page = self._read((trunk - 1) * self._page_bytes, self._page_bytes)

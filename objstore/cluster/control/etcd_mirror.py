@@ -64,7 +64,7 @@ RETRY_MIN_S: Final = 0.1
 RETRY_MAX_S: Final = 5.0
 CONNECT_WAIT_S: Final = 6.0
 CATCH_UP_S: Final = 15.0
-"""How long a committed change may take to reach the mirror. A watch fails over from a hung server sooner than this."""
+"""How long to wait for a committed etcd write to reach the mirror. It leaves time for the watch to leave a hung server."""
 
 _CHANGING: Final = 0
 
@@ -75,7 +75,7 @@ Relay = Callable[[EtcdCall], Awaitable[Item | None]]
 
 
 class ControlSource(Protocol):
-    """The store that a mirror follows. `EtcdControlStore` implements it."""
+    """The interface through which a mirror reads and writes etcd. `EtcdControlStore` implements it."""
 
     async def snapshot(self) -> tuple[int, Sequence[Item]]:
         """Return the current revision and all items at that revision."""
@@ -105,13 +105,13 @@ class ControlSource(Protocol):
         while_held: Precondition | None = None,
         stamp: Stamp | None = None,
     ) -> int:
-        """Delete an item and return the new revision, or 0 if nothing was deleted."""
+        """Delete an item from etcd. Return etcd's new revision, or 0 if the item is missing or a condition failed."""
         ...
 
     def watch_batches(
         self, prefix: str, *, after_revision: int
     ) -> AsyncGenerator[Sequence[Change], None]:
-        """Yield later changes in batches, until the connection ends."""
+        """Yield the changes under `prefix` after `after_revision` in batches, until the connection to etcd ends."""
         ...
 
 
@@ -148,12 +148,12 @@ class EtcdMirror:
         self._is_behind = False
         self._publish: Callable[[int], None] = lambda _generation: None
         self.loaded = asyncio.Event()
-        """Set when the mirror was first brought up to date in this process, from etcd or from a peer that follows it."""
+        """Set once the mirror has caught up for the first time since startup, from etcd or from a peer connected to etcd."""
         self.problem: Unavailable | None = None
         """Why the last attempt to connect to etcd failed."""
         self.is_etcd_full = False
         self.find_relay: Callable[[], Relay | None] = lambda: None
-        """Returns a peer that can reach etcd. It is used while this node cannot."""
+        """A callback that returns a function for sending etcd requests through a peer, or None if no peer can reach etcd."""
         self.on_wrong_etcd: Callable[[], None] = lambda: None
         """Called when the etcd server that responds belongs to an old etcd cluster, which a disaster recovery has replaced."""
         with suppress(CorruptRecord):
@@ -168,7 +168,7 @@ class EtcdMirror:
 
     @property
     def is_blank(self) -> bool:
-        """Whether the mirror file has never been written. If so, the node must wait for `loaded` before it reads."""
+        """Whether the mirror file has never been written. If so, callers must wait for the `loaded` event before reading."""
         return self._reader.revision() == 0
 
     @property
@@ -197,12 +197,12 @@ class EtcdMirror:
         self._set_state(self._state)
 
     def require_current(self) -> None:
-        """Raise `Unavailable` if the node must not serve requests."""
+        """Raise `Unavailable` if the mirror is known to lack changes, because the node must not serve requests then."""
         if self._is_behind:
             raise public_error(BEHIND)
 
     def publish_to(self, publish: Callable[[int], None]) -> None:
-        """Call `publish` with the cache `generation`, now and before each change becomes visible. It is 0 during a write."""
+        """Call `publish` with the number that validates caches (`generation`), now and whenever that number changes."""
         self._publish = publish
         self._set_state(self._state)
 
@@ -248,7 +248,7 @@ class EtcdMirror:
         return self._reader.revision()
 
     async def get(self, key: str) -> Item | None:
-        """Read an item from the mirror, or from etcd if the mirror lacks it. Only the latter can raise `Unavailable`."""
+        """Read an item from the mirror, or from etcd if the mirror lacks it. Raises `Unavailable` only if etcd is needed."""
         return self._reader.get(key) or await self._call(EtcdCall("get", key))
 
     async def list(self, prefix: str, *, after: str = "", limit: int = 0) -> Sequence[Item]:
@@ -277,7 +277,7 @@ class EtcdMirror:
         return await self._call(call) is not None
 
     async def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]:
-        """Yield the mirror's changes. Raises `HistoryForgotten` if those after the revision were compacted or renumbered."""
+        """Yield the mirror's changes. Raises `HistoryForgotten` if its history no longer continues from `after_revision`."""
         revision, reloads = after_revision, self._reloads
         while True:
             changed = self._changed  # Taken first, so that a change during the read sets it.
@@ -304,7 +304,7 @@ class EtcdMirror:
         return item
 
     async def execute(self, call: EtcdCall) -> Item | None:
-        """Send a call directly to etcd. A write returns an item with its key and revision, or None if a condition failed."""
+        """Run a get, put or delete directly on etcd. A write returns its key and revision, or None if a condition failed."""
         if self._link is Link.DIVERGED:
             raise public_error(ROLLED_BACK)
         if self._link is Link.DETACHED:
@@ -396,16 +396,16 @@ class EtcdMirror:
                 return Snapshot.of(state, items)
 
     def cursor(self) -> Cursor:
-        """Return the mirror's position, from which a peer computes the missing changes.
+        """Return the mirror's position, from which a peer computes the changes to send.
 
-        After a failed write it asks for everything.
+        If the last write to the mirror's file failed, return an empty cursor, which requests a full snapshot.
         """
         if self._replica.failure is not None:
             return Cursor()
         return Cursor(tuple(self.position), newest_write(self._sessions()))
 
     def shares_history(self, cursor: Cursor) -> bool:
-        """Return whether another mirror has the same revision numbering, and no write that this one lacks."""
+        """Return whether the mirror that sent `cursor` numbers its revisions like this one and has no write that this lacks."""
         own, other = self.position, Position.of(cursor.position)
         return (
             Link.DIVERGED not in {own.link, other.link}
@@ -415,7 +415,7 @@ class EtcdMirror:
         )
 
     async def updates_after(self, cursor: Cursor) -> Update:
-        """Return the changes that another mirror lacks, or a full snapshot if the history does not cover them."""
+        """Return the changes that the mirror at `cursor` lacks, or a full snapshot if the local history cannot supply them."""
         async with self._writing:
             after = Position.of(cursor.position).revision
             if self.shares_history(cursor) and after <= self._position.revision:
@@ -459,7 +459,7 @@ class EtcdMirror:
             return None
 
     def _readable_snapshot(self) -> Snapshot:
-        """Return a snapshot of the mirror. If the mirror is damaged, the snapshot has only the cluster ID."""
+        """Return a snapshot of the mirror. If its items fail their checksums, return one with only the cluster's identity."""
         try:
             return self.snapshot()
         except CorruptRecord:
@@ -469,7 +469,10 @@ class EtcdMirror:
     # --- following etcd
 
     async def follow(self) -> None:
-        """Keep the mirror up to date until cancelled. A drive error or an etcd of another cluster ends it with `on_fatal`."""
+        """Keep the mirror in sync with etcd until cancelled.
+
+        If the mirror's drive fails, or etcd turns out to belong to another cluster, call `on_fatal` and return.
+        """
         while True:
             try:
                 if await self._connect():
@@ -487,7 +490,7 @@ class EtcdMirror:
                     await self._retry_now.wait()
 
     async def _connect(self) -> bool:
-        """Replace the mirror with a snapshot of etcd, unless that would lose changes. Return whether it did."""
+        """Connect to etcd and copy its items into the mirror. Return False without copying if etcd lacks a mirrored change."""
         self._retry_now.clear()
         try:
             await self._source.get(CLUSTER_KEY)  # An unreachable etcd must not hold the lock.

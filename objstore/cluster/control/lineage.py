@@ -42,22 +42,22 @@ __all__ = [
 LINEAGE: Final = "cluster/lineage/"
 REPAIRS: Final = LINEAGE + "repair/"
 STAMPS: Final = LINEAGE + "stamp/"
-"""Key prefix of the markers that detect an etcd rollback. Each is written in the same transaction as the change it tracks."""
+"""Key prefix of the marker items that reveal an etcd rollback. Every write updates a marker in the same transaction."""
 SESSIONS: Final = STAMPS + "session/"
 _TOMBSTONES: Final = STAMPS + "deleted/"
 _TOMBSTONE_PREFIXES: Final = ("iam/", "buckets/")
 _TOMBSTONE_SLOTS: Final = 4096
-"""Number of keys that record deletes. A record overwrites an earlier one with the same hash, so none needs pruning."""
+"""Size of the fixed hash table of etcd keys that record deletes. A collision overwrites the older entry, so it never grows."""
 SESSIONS_KEPT: Final = 512
 _PRUNED_PER_WRITE: Final = 4
 
 
 class Repair(msgspec.Struct, frozen=True, array_like=True):
-    """Records that a mirror's changes were written back to etcd after a rollback lost them. Revisions are the mirror's."""
+    """A record that changes lost in an etcd rollback were restored from a mirror. It uses that mirror's revision numbers."""
 
     revision: int
     sessions: dict[str, int]
-    """The last write revision of each node session whose writes etcd lost in the rollback."""
+    """For each session (one connection of a node to etcd) that lost writes in the rollback, the revision of its last write."""
 
 
 _CODEC: Final = RecordCodec(Repair, version=1)
@@ -86,7 +86,7 @@ class Snapshot:
 
     @property
     def has_history(self) -> bool:
-        """Whether the snapshot can be compared with another to detect a rollback. False if it is empty or came from a backup."""
+        """Whether the snapshot can be used to detect an etcd rollback. False if it is empty or was restored from a backup."""
         return CLUSTER_KEY in self.items and RESTORED_KEY not in self.items
 
     @cached_property
@@ -95,13 +95,13 @@ class Snapshot:
         return {key: item.revision for key, item in self.items.items() if key.startswith(SESSIONS)}
 
     def deleted_at(self, key: str) -> int:
-        """Return the revision that last deleted a bucket or an IAM record; 0 if none is known."""
+        """Return the revision at which the bucket or IAM record with this key was last deleted, or 0 if that is unknown."""
         item = self.items.get(_tombstone(key))
         return item.revision if item is not None and item.value == key.encode() else 0
 
 
 class Fork(NamedTuple):
-    """The revisions after which a mirror and etcd have changes that the other lacks."""
+    """The point at which a mirror and a rolled-back etcd diverged, as a revision number in each of the two."""
 
     mirror: int
     etcd: int
@@ -116,7 +116,10 @@ def newest_write(sessions: Mapping[str, int]) -> Precondition | None:
 
 
 def has_write(sessions: Mapping[str, int], write: Precondition | None) -> bool:
-    """Return whether a state, given as each writer's last revision, includes a write. Very old writes count as included."""
+    """Return whether a copy of the control store includes `write`.
+
+    `sessions` has that copy's last write revision for each writer. A write whose marker was pruned counts as included.
+    """
     if write is None:
         return True
     if write.key in sessions:
@@ -125,7 +128,7 @@ def has_write(sessions: Mapping[str, int], write: Precondition | None) -> bool:
 
 
 def make_stamp(session: str, sessions: Mapping[str, int], deleted: str = "") -> Stamp:
-    """Return the `Stamp` that lets a write detect an etcd rollback. For a delete, `deleted` is the key being deleted."""
+    """Return the condition and marker writes that let an etcd transaction detect a rollback. `deleted` is a delete's key."""
     own = SESSIONS + session
     writes: dict[str, bytes | None] = {own: b""}
     if deleted.startswith(_TOMBSTONE_PREFIXES):
@@ -136,7 +139,7 @@ def make_stamp(session: str, sessions: Mapping[str, int], deleted: str = "") -> 
 
 
 def contains(state: Snapshot, other: Snapshot) -> bool:
-    """Return whether `state` can replace `other` without losing a change. Both belong to the same cluster."""
+    """Return whether the snapshot `state` includes every change in the snapshot `other`. Both must be of the same cluster."""
     if not other.has_history:
         return True
     if state.recoveries != other.recoveries:
@@ -161,7 +164,7 @@ def find_fork(mirror: Snapshot, etcd: Snapshot) -> Fork:
 
 
 def repair_item(mirror: Snapshot, fork: Fork) -> tuple[str, bytes]:
-    """Return the item that records that a mirror's lost changes were written back to etcd. Equal mirrors get the same key."""
+    """Return the key and value that record that a mirror's lost changes were restored to etcd. Identical mirrors get one key."""
     lost = {key: at for key, at in sorted(mirror.sessions.items()) if at > fork.etcd}
     value = _CODEC.encode(Repair(mirror.revision, lost))
     known = "".join(sorted(key for key in mirror.items if key.startswith(REPAIRS)))
@@ -177,7 +180,7 @@ def _last_shared_revision(mirror: Snapshot, etcd: Snapshot) -> int:
 
 
 def _items_follow(state: Snapshot, other: Snapshot) -> bool:
-    """Return whether `state` is not older than `other`, and agrees with it on every item written up to `other.revision`."""
+    """Return whether snapshot `state` is at least as new as snapshot `other`, and its items from before then match `other`'s."""
     return (
         state.revision >= other.revision
         and state.items.get(CLUSTER_KEY) == other.items[CLUSTER_KEY]

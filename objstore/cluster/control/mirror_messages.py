@@ -19,7 +19,7 @@ class Link(IntEnum):
     DETACHED = 0
     FOLLOWING = 1
     DIVERGED = 2
-    """The mirror has changes that a rollback has removed from etcd."""
+    """The mirror has changes that etcd no longer has, because etcd was rolled back."""
 
 
 class Position(NamedTuple):
@@ -33,32 +33,29 @@ class Position(NamedTuple):
 
     @classmethod
     def of(cls, reported: Sequence[int]) -> Position:
-        """Decode a reported position. An older node reports none, and a newer one may report more fields."""
+        """Decode the tuple that a peer sent. An older release sends an empty one, and a newer release may add fields."""
         return cls(*reported[: len(cls._fields)])
 
     @property
     def generation(self) -> tuple[int, int]:
-        """The counts of etcd's recoveries and repairs.
-
-        Both renumber revisions, so only positions with equal counts are comparable.
-        """
+        """How often etcd was recovered and repaired. Both renumber revisions, so compare revisions only if these counts match."""
         return self.recoveries, self.repairs
 
     @property
     def order(self) -> tuple[int, int, int]:
-        """The sort key: a newer mirror has a higher one."""
+        """A sort key that orders mirrors from the least to the most up to date."""
         return self.recoveries, self.repairs, self.revision
 
 
 class Cursor(msgspec.Struct, frozen=True):
-    """The state of the caller's mirror, with enough detail to check that the callee has the same history."""
+    """The position of a mirror that requests updates from a peer. The peer uses it to check that their histories match."""
 
     position: tuple[int, ...] = ()
     newest_write: Precondition | None = None
 
 
 class Update(msgspec.Struct, frozen=True):
-    """The response to a `Cursor`: either the later changes, or a snapshot of all items."""
+    """A peer's response to a mirror that wants to catch up: the changes that it lacks, or a snapshot of all items."""
 
     revision: int
     changes: Sequence[Change] = ()

@@ -1,4 +1,4 @@
-"""An in-memory overlay of a control store. Read-only commands use it on a stopped store, so that their writes are discarded."""
+"""An in-memory write layer over a control store. Read-only commands use it while the server is stopped, to change no file."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ __all__ = ["OverlayControlStore"]
 
 
 class OverlayControlStore:
-    """A `ControlStore` that reads from a source and keeps its own changes in memory. The source must not change."""
+    """A `ControlStore` that reads from another one and keeps its own writes in memory. The underlying one must not change."""
 
     def __init__(self, source: ControlStore, revision: int) -> None:
         self._source = source

@@ -1,4 +1,4 @@
-"""Errors of a cluster's control store that clients and the readiness endpoint show. They name no address, bucket or key."""
+"""Control store error messages for S3 clients and the readiness endpoint. They reveal no address, bucket or key."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ BEHIND: Final = (
 
 
 def public_error(message: str, kind: type[Unavailable] = Unavailable) -> Unavailable:
-    """Return an error whose message is shown to the client. It has no class of its own, so that older nodes can decode it."""
+    """Return a control store error that clients may see. It uses an existing error class, so that older nodes can decode it."""
     return kind(message, component="control-store")
 
 

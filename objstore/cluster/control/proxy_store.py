@@ -23,10 +23,10 @@ from objstore.rpc.shared_page import SharedPage, Words
 __all__ = ["ControlStoreProxy", "register_control_store"]
 
 STATE_WORD: Final = 0
-"""Index of the shared memory word in which the main process publishes `ControlStore.generation`, or `STATE_BEHIND`."""
+"""Index of the shared memory word through which the main process tells workers that their control store caches are stale."""
 CALL_S: Final = 30.0
 WATCH_CALL_S: Final = 24 * 3_600.0
-"""Timeout of a long poll for the next change."""
+"""Timeout of the long-poll RPC in which a worker process waits for the next control store change."""
 MISS_KEY_MAX: Final = 256
 """Lookups that find nothing are cached only for keys up to this length. Clients choose the keys and could exhaust memory."""
 SLICE_COUNT: Final = 1_000
@@ -69,7 +69,7 @@ SLICE: Final = Method[_After, list[Item]]("control.slice", CALL_S)
 NEXT_CHANGE: Final = Method[_WatchFrom, Change]("control.next-change", WATCH_CALL_S)
 """RPC that returns the first change under a key prefix after a revision."""
 AWAIT_CHANGE: Final = Method[_WatchFrom, int]("control.await-change", WATCH_CALL_S)
-"""An RPC that is no longer used. It stays reserved because worker processes of earlier releases called it."""
+"""An unused RPC. Its name stays reserved because worker processes of earlier releases called it."""
 PUT: Final = Method[_Put, int | None]("control.put", CALL_S)
 DELETE: Final = Method[_Delete, bool]("control.delete", CALL_S)
 
@@ -78,7 +78,10 @@ class ControlStoreProxy:
     """A `ControlStore` for worker processes, which forwards calls to the main process by RPC."""
 
     def __init__(self, main: Client, page: Words, *, caches_misses: bool = False) -> None:
-        """`caches_misses` must be false if the main process mirrors etcd: an item can appear there before the mirror notices."""
+        """Create a proxy. With `caches_misses`, it also caches "not found" results.
+
+        That must be off if the main process mirrors etcd, because an item can exist in etcd before the mirror learns of it.
+        """
         self._miss_key_max = MISS_KEY_MAX if caches_misses else -1
         self._main = main
         self._page = page
@@ -137,7 +140,7 @@ class ControlStoreProxy:
 
 
 def register_control_store(router: Router, page: SharedPage, store: PublishingStore) -> None:
-    """Register the RPC handlers that serve the control store to worker processes, and publish its `generation` in `page`."""
+    """Register the RPC handlers that serve the control store to workers, and publish its `generation` in shared memory."""
 
     async def list_slice(request: _After) -> list[Item]:
         found: list[Item] = []

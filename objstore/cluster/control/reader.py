@@ -28,14 +28,14 @@ __all__ = [
 CACHE_KIB: Final = 2 * 1024
 WATCH_ROWS_MAX: Final = 1_000
 _KEY_END: Final = "\x7f"
-"""Sorts after every key, because keys are printable ASCII."""
+"""A character that sorts after every character of a key (printable ASCII). It is the upper bound of prefix scans."""
 
 SNAPSHOT_KEY: Final = ""
 """Key of a marker row in the change history. It shows that the file was initialized from a snapshot at that row's revision."""
 
 
 class ControlReader:
-    """A read-only connection. Use it from one thread at a time."""
+    """A read-only connection to a control store's SQLite file. Use it from one thread at a time."""
 
     def __init__(self, path: Path) -> None:
         self._connection = open_reader(path, cache_kib=CACHE_KIB)
@@ -64,7 +64,7 @@ class ControlReader:
         return [verified_item(*row) for row in rows]
 
     def changes(self, prefix: str, *, after_revision: int) -> Sequence[Change]:
-        """Return the next batch of changes under a prefix. Raises `HistoryForgotten` if some have been pruned."""
+        """Return the next batch of changes under a key prefix. Raises `HistoryForgotten` if some were pruned from history."""
         first: Any = self._connection.execute(
             "SELECT revision, key FROM changes ORDER BY revision LIMIT 1"
         ).fetchone()
@@ -79,7 +79,7 @@ class ControlReader:
 
 
 def digest_of(key: str, value: bytes | None) -> bytes:
-    """Return the checksum of an item or a change. `value` is None for a delete."""
+    """Return the checksum that is stored with a key and its value. `value` is None for a delete."""
     marked = b"-" if value is None else b"+" + value
     return xxhash.xxh3_64_digest(key.encode("ascii") + b"\x00" + marked)
 

@@ -24,7 +24,7 @@ from objstore.model.errors import CorruptRecord, DriveUnavailable
 __all__ = ["MEMBERS_KEY", "TERM_KEY", "ControlReplica", "ControlState"]
 
 TERM_KEY: Final = "control/term"
-"""Key of the term, a number that each server start increments. A replica with a higher term is newer, whatever its revision."""
+"""Key of the term, a counter that every server start increments. Replicas are ranked by term first, then by revision."""
 MEMBERS_KEY: Final = "control/members"
 """Key of the list of replicas that count toward the quorum."""
 HISTORY_COUNT: Final = 10_000
@@ -51,7 +51,7 @@ class ControlState(msgspec.Struct):
 
     @property
     def members(self) -> tuple[str, ...]:
-        """The replicas that count toward the quorum. Empty for a store that was never replicated."""
+        """The names of the voting replicas of the control store. Empty if the control store was never replicated."""
         item = self.items.get(MEMBERS_KEY)
         return () if item is None else msgspec.json.decode(item.value, type=tuple[str, ...])
 
@@ -69,7 +69,7 @@ class ControlState(msgspec.Struct):
 
 
 class ControlReplica:
-    """A replica file. Each write returns when it is durable, or raises `DriveUnavailable` and sets `failure`."""
+    """One replica of the control store. A write returns once it is durable; a failed one raises `DriveUnavailable`."""
 
     def __init__(self, name: str, path: Path) -> None:
         self.name = name
@@ -84,7 +84,7 @@ class ControlReplica:
         return isinstance(self.failure, apsw.FullError)
 
     def load(self) -> ControlState:
-        """Read the whole file. Raises `CorruptRecord`."""
+        """Read all items and the change history from the replica's file. Raises `CorruptRecord`."""
         return ControlState(self._writer.items(), self._writer.history())
 
     async def append(self, *changes: Change) -> None:
@@ -105,7 +105,7 @@ class ControlReplica:
         await self._run(lambda: self._writer.replace(items, changes))
 
     async def install_snapshot(self, items: Mapping[str, Item], revision: int) -> None:
-        """Overwrite the replica with a snapshot of the items and drop its change history, unless it already has those items."""
+        """Overwrite the replica with `items` and drop its change history. Do nothing if it already holds exactly those items."""
 
         def install() -> None:
             with suppress(CorruptRecord):

@@ -40,7 +40,7 @@ __all__ = ["REPLICAS_MAX", "ReplicatedControlStore"]
 
 REPLICAS_MAX: Final = 5
 REPLICAS_MIN: Final = 3
-"""Once the control store has had this many voting replicas, it never has fewer."""
+"""The minimum number of voting replicas. It applies as soon as the control store has had this many."""
 _INTERNAL: Final = "control/"
 
 
@@ -48,19 +48,19 @@ class ReplicatedControlStore:
     """`ControlStore` on several replica files. Use it as an async context manager, which opens and closes them."""
 
     def __init__(self, paths: Mapping[str, Path], *, on_fatal: Callable[[Exception], None]) -> None:
-        """`paths` has the replica file of each drive, by drive name. An odd number of them become members."""
+        """`paths` maps each drive's name to its replica file. An odd number of the replicas is chosen to vote."""
         self._paths = dict(paths)
         self._on_fatal = on_fatal
         self._replicas: dict[str, ControlReplica] = {}
         self._groups: list[tuple[str, ...]] = []
-        """A write needs a majority in each group: the members, and during a membership change also the new members."""
+        """The sets of replicas in which a write needs a majority: the voters and, during a membership change, the new ones."""
         self._state = ControlState({}, [])
         self._writing = asyncio.Lock()
         self._changed = asyncio.Event()
         self._failure: Exception | None = None
         self._publish: Callable[[int], None] = lambda _generation: None
         self._needs_new_term = False
-        """Whether the term must be incremented before the next write, because some replicas may hold a rejected write."""
+        """Whether a rejected write may survive on some replicas, so that the next write must first increment the term."""
         self._waiting_for_space: set[str] = set()
         """Replicas that stay out of service because their drives lack space for a snapshot."""
 
@@ -83,7 +83,7 @@ class ReplicatedControlStore:
 
     @property
     def is_empty(self) -> bool:
-        """Whether the store holds nothing but its own replication state (the term and the list of replicas)."""
+        """Whether the control store holds nothing but its own replication state (the term and the list of replicas)."""
         return all(key.startswith(_INTERNAL) for key in self._state.items)
 
     @property
@@ -147,12 +147,12 @@ class ReplicatedControlStore:
     # --- replica membership
 
     def was_full(self, name: str) -> bool:
-        """Return whether a replica needs a new snapshot through `adopt`, because its drive was full or its file is not open."""
+        """Return whether a replica's drive was full or its file is not open. In both cases `adopt` must rewrite the replica."""
         replica = self._replicas.get(name)
         return replica is None or replica.is_full
 
     def lose(self, name: str) -> None:
-        """Close a replica whose drive has gone offline. It remains one of the replicas from which quorums are formed."""
+        """Close a replica whose drive has gone offline. It stays a member, so the size of the quorum does not change."""
         self._waiting_for_space.discard(name)
         self._close_replica(name)
 
@@ -165,9 +165,9 @@ class ReplicatedControlStore:
             replica.close()
 
     async def adopt(self, name: str, path: Path, *, instead_of: str) -> None:
-        """Write a snapshot to a replica and make it a member, in place of `instead_of` or in addition to the others.
+        """Bring a replica up to date and make it a voter, replacing the replica named `instead_of` or filling a vacancy.
 
-        Raises `Unavailable`.
+        Raises `Unavailable` if the replica cannot be written or the membership change cannot be committed.
         """
         async with self._writing:
             self._check_service()
@@ -184,7 +184,7 @@ class ReplicatedControlStore:
                 await self._change_members(members)
 
     async def _install_snapshot(self, name: str, path: Path) -> None:
-        """Write a snapshot to a replica. After a full drive, reuse the open file, because reopening it would need free space."""
+        """Overwrite a replica with the current state. If its drive was full, reuse the open file: reopening needs free space."""
         own = self._replicas.get(name)
         if own is not None and own.is_full:
             await own.replace(self._state.items, self._state.changes)
@@ -304,7 +304,6 @@ class ReplicatedControlStore:
         return change.revision
 
     def _full(self) -> set[str]:
-        """Return the names of the replicas whose drives are full."""
         full = {name for name, replica in self._replicas.items() if replica.is_full}
         return full | {name for name in self._waiting_for_space if not self._is_in_service(name)}
 
@@ -321,7 +320,10 @@ class ReplicatedControlStore:
         raise DriveUnavailable("too few control store replicas are writable")
 
     def _abort_change(self) -> None:
-        """Abort a write that a majority had no space for. Any replica may have it, so all need a snapshot before further use."""
+        """Raise `StorageFull` for a write that missed its quorum because drives were full.
+
+        Any replica may have stored the rejected write, so all of them must be overwritten with a snapshot before further use.
+        """
         self._needs_new_term = True
         for replica in self._replicas.values():
             replica.failure = replica.failure or apsw.FullError(

@@ -71,7 +71,10 @@ class SqliteControlStore:
 
     @property
     def generation(self) -> int:
-        """A number that invalidates caches. It is 0 during a write, as readers can see the commit before the event loop does."""
+        """A number that changes with every write, to invalidate caches. It is 0 (do not cache) while a write is in flight.
+
+        Readers can see a commit before the event loop updates this number, so the old number would validate stale entries.
+        """
         is_settled = self._writes_started == self._writes_finished and self._failure is None
         return self._writes_finished + 1 if is_settled else 0
 

@@ -28,11 +28,11 @@ __all__ = [
 ]
 
 CLUSTER_KEY: Final = "cluster/id"
-"""Key of the cluster ID, written once at bootstrap. A standalone store has it only after it was migrated into that cluster."""
+"""Key of the cluster ID, written once at bootstrap. A standalone server has this key only after migrating to a cluster."""
 VALUE_BYTES_MAX: Final = 1024 * 1024
 """A larger value is a bug in the caller. etcd limits requests to 1.5 MiB."""
 STATE_BEHIND: Final = 2**63
-"""Published to worker processes in place of `ControlStore.generation` while the etcd mirror is stale. None may serve then."""
+"""A special `generation` value that tells worker processes to reject requests, because the node's etcd mirror is stale."""
 
 
 class Item(Struct, frozen=True):
@@ -52,7 +52,7 @@ class Change(Struct, frozen=True):
 
 
 class Precondition(Struct, frozen=True):
-    """A condition that an item still has a given revision. The item's writer attaches it to other writes as a fencing token."""
+    """A condition that an item still has a given revision. A lock holder attaches it to its writes as a fencing token."""
 
     key: str
     revision: int
@@ -62,7 +62,7 @@ class Stamp(Struct, frozen=True):
     """A condition and extra writes added to an etcd transaction to detect a rollback (`objstore.cluster.control.lineage`)."""
 
     after: Precondition | None
-    """An item and the minimum revision that it must have in etcd. If it is older, etcd was rolled back and the change fails."""
+    """A key and the minimum revision that it must have in etcd. A lower revision reveals a rollback, and the write fails."""
     writes: Mapping[str, bytes | None]
     """Further items to write in the same transaction, by key. A value of None deletes the item."""
 
@@ -83,7 +83,7 @@ class ControlStore(Protocol):
         ...
 
     async def revision(self) -> int:
-        """Return the revision of the last change, or 0 for an empty store.
+        """Return the revision of the last change, or 0 if there has been none.
 
         A caller that reads the revision, then lists, then watches from that revision misses no change. The watch may repeat
         changes that the listing already showed.
@@ -130,5 +130,5 @@ class MirroredStore(Protocol):
 
 
 def check_value(value: bytes) -> None:
-    """Raise `InvariantError` if a value exceeds the size limit."""
+    """Raise `InvariantError` if a value is too large for the control store (`VALUE_BYTES_MAX`)."""
     check(len(value) <= VALUE_BYTES_MAX, "a value of the control store is too large")

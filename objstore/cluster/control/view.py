@@ -36,7 +36,7 @@ class Write(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ControlView:
-    """The cached items under one prefix. Use from one event loop."""
+    """An in-memory cache of the control store items under one key prefix. Use it from one event loop."""
 
     def __init__(
         self,
@@ -56,12 +56,12 @@ class ControlView:
         self._revision = 0
         self._advanced = asyncio.Event()
         self.loaded = asyncio.Event()
-        """Set when the store was read for the first time."""
+        """Set once the view has loaded its items from the control store for the first time."""
         self.is_following = False
-        """Whether the last attempt to reach the store succeeded."""
+        """Whether the view's last attempt to reach the control store succeeded."""
 
     def get(self, key: str) -> Item | None:
-        """Return the cached item, or None."""
+        """Return the cached item with this key, or None."""
         return self._items.get(key)
 
     def items(self) -> Sequence[Item]:
@@ -69,14 +69,14 @@ class ControlView:
         return [self._items[key] for key in sorted(self._items)]
 
     def learn(self, change: Change) -> None:
-        """Apply a change that this process has made, without waiting for the watch."""
+        """Update the cache with a write that this process has just committed, without waiting for the watch to deliver it."""
         # A put that the watch has passed is known already. Applying it again could undo a later delete.
         if change.value is None or change.revision > self._revision:
             self._learned.add(change.key)
             self._apply(change)
 
     async def wait_for(self, write: Write) -> None:
-        """Return when the watch has delivered a write below this view's prefix. The caller sets the timeout."""
+        """Wait until the cache reflects `write`, whose key must have this view's prefix. The caller must apply a timeout."""
         while not self._has(write):
             await self._advanced.wait()
 
@@ -101,7 +101,7 @@ class ControlView:
             delay_s = min(2 * delay_s, RETRY_MAX_S)
 
     async def _load(self) -> None:
-        """Replace the cache with a listing, and report the differences.
+        """Reload the cache from the control store, and pass each difference to `on_change`.
 
         Revisions are not compared, because a recovery or a repair of etcd renumbers them. The underlying store rejects rollbacks.
         """
@@ -130,7 +130,7 @@ class ControlView:
         advanced.set()
 
     def _apply(self, change: Change) -> None:
-        """Apply a change, unless the listing or `learn` has already applied it."""
+        """Apply a change to the cache, unless the cache already has that revision of the item or a newer one."""
         known = self._items.get(change.key)
         if known is not None and known.revision >= change.revision:
             return

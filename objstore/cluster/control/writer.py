@@ -55,7 +55,7 @@ FORMAT: Final = FileFormat("the control store", 1, create=lambda: _SCHEMA)
 
 
 class ControlWriter:
-    """The only write connection of a file. Its methods block; call them from one thread at a time."""
+    """The only write connection to a control store's SQLite file. Its methods block; call them from one thread at a time."""
 
     def __init__(self, path: Path, *, history_count: int) -> None:
         self._history_count = history_count
@@ -99,7 +99,7 @@ class ControlWriter:
         return result
 
     def revision(self) -> int:
-        """Return the revision of the last change, or 0. Pruning always keeps the newest history row for this purpose."""
+        """Return the revision of the last change, or 0. It is read from the newest history row, which is never pruned."""
         last: int = self._connection.execute("SELECT coalesce(max(revision), 0) FROM changes").get
         return last
 
@@ -177,7 +177,7 @@ class ControlWriter:
         return result
 
     def _checkpoint(self, *, truncate: bool = False) -> None:
-        """Checkpoint the WAL, unless a reader blocks that or the drive is full."""
+        """Checkpoint the WAL, unless a reader prevents the checkpoint or the drive is full."""
         mode = apsw.SQLITE_CHECKPOINT_TRUNCATE if truncate else apsw.SQLITE_CHECKPOINT_RESTART
         with suppress(apsw.BusyError, apsw.FullError), self._full_errors:
             self._connection.wal_checkpoint(mode=mode)
@@ -200,7 +200,7 @@ def open_control_writer(path: Path) -> apsw.Connection:
 
 
 def is_large(value: bytes | None) -> bool:
-    """Return whether the size of the history must be checked after this value is written."""
+    """Return whether a value is so large that writing it could push the change history over its size limit."""
     return value is not None and len(value) > LARGE_BYTES
 
 

@@ -42,11 +42,11 @@ _CODE_UNAVAILABLE: Final = 14
 _LOGIN_PATH: Final = "/v3/auth/authenticate"
 _WATCH_PATH: Final = "/v3/watch"
 _STALE_TOKEN: Final = ("invalid auth token", "revision of auth store is old", "user name is empty")
-"""Errors of a request that was rejected before it ran, so it is safe to retry with a new token."""
+"""etcd's error messages for a missing or outdated auth token. The request did not run, so it is safe to retry after login."""
 _COMPACTED: Final = ("revision has been compacted", "is a future revision")
 _FULL: Final = "database space exceeded"
 _LEARNER: Final = "not supported for learner"
-"""Identifies the error that an etcd learner (non-voting member) returns. It is matched by text: its code changed in 3.6."""
+"""The error text of an etcd learner (non-voting member). The text is matched because the error code changed in etcd 3.6."""
 _REQUIRE_LEADER: Final = {"Grpc-Metadata-hasleader": "true"}
 """A request header that makes an etcd server end its watches when it loses its leader."""
 WATCH_LINE_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -65,14 +65,14 @@ class EtcdClient:
         self._servers.close()
 
     def forget_servers(self) -> None:
-        """Accept a different etcd cluster ID from now on, and try another server first."""
+        """Forget the etcd cluster ID seen so far, so that a replacement etcd is accepted, and try another server first."""
         self._servers.reset()
         self._servers.demote(self._servers.by_preference()[0])
 
     async def check_servers(self) -> Sequence[str]:
         """Check the version and cluster ID of every server, and return the URLs of those that do not respond.
 
-        Raises `ControlStoreUnfit` if any server is unfit, because it takes part in the quorum even if it gets no requests.
+        Raises `ControlStoreUnfit` if any server fails the check, because even a server that gets no requests votes in etcd.
         """
         silent: list[str] = []
         for endpoint in self._servers.by_preference():
@@ -230,7 +230,7 @@ class WatchStream:
         self._failure: Unavailable | None = None
 
     async def begin(self) -> None:
-        """Wait for the first message, which may already include events. Raises the same errors as `receive`."""
+        """Wait for etcd's first message, which confirms the watch and may include events. Raises the errors of `receive`."""
         self._early = await self.receive()
 
     def close(self) -> None:
@@ -261,7 +261,7 @@ class WatchStream:
         return [line for line in lines if line]
 
     def _replies(self, lines: list[bytes]) -> list[WatchReply]:
-        """Decode messages. If one ends the watch, return those before it, and leave the error for the next `receive`."""
+        """Decode lines of the watch stream. At an error, return the messages before it; the next `receive` raises the error."""
         replies: list[WatchReply] = []
         for line in lines:
             try:

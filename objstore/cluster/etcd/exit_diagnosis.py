@@ -36,14 +36,12 @@ _HOST_ERRORS: Final = (
     "out of memory",
     "cannot allocate memory",
 )
-"""Operating system errors to look for in etcd's log. They reveal a host problem even if it has passed since."""
+"""Operating system errors to look for in etcd's log. They show that the machine caused the exit, not etcd's data."""
 _KILLED: Final = (-9, -15)
 """Exit codes after SIGKILL and SIGTERM, which come from an operator or the OOM killer."""
 
 
 class _Line(msgspec.Struct, frozen=True):
-    """One JSON line of etcd's log."""
-
     level: str = ""
     msg: str = ""
     error: str = ""
@@ -74,12 +72,12 @@ class ExitDiagnosis:
         return self._fatal or " | ".join(self._last)
 
     def is_external(self, exit_code: int | None) -> bool:
-        """Return whether the process was killed, or reported that the host lacks a resource."""
+        """Return whether etcd exited for a reason other than its data: it was killed, or the machine ran out of a resource."""
         return exit_code in _KILLED or any(text in self.cause for text in _HOST_ERRORS)
 
 
 class FailedStarts:
-    """Counts consecutive unexplained exits, and decides when a member's data should be rebuilt. Pure."""
+    """Counts consecutive unexplained exits of etcd, and decides when its data should be rebuilt. It does no I/O."""
 
     def __init__(self) -> None:
         self._count = 0
@@ -87,14 +85,11 @@ class FailedStarts:
 
     @property
     def suspects_data(self) -> bool:
-        """Whether the etcd member's data should be rebuilt.
-
-        False if rebuilt data has failed too, since the cause is then elsewhere.
-        """
+        """Whether repeated exits suggest that etcd's data is damaged. False if etcd also keeps failing on rebuilt data."""
         return self._count >= FAILURES_MAX and not self._was_rebuilt
 
     def note_exit(self, *, ran_s: float, is_explained: bool) -> None:
-        """Record that etcd exited. `is_explained` means that the cause is known and is not its data."""
+        """Record that etcd exited after `ran_s` seconds. `is_explained` means that a cause other than its data is known."""
         if ran_s >= STEADY_S:
             self._count, self._was_rebuilt = 0, False
         else:
@@ -105,7 +100,10 @@ class FailedStarts:
 
 
 def host_problem(directory: Path, host: str, ports: Iterable[int]) -> str:
-    """Return why no etcd could run on this host, whatever its data, or an empty string. Blocks; etcd must not be running."""
+    """Return why etcd cannot run on this machine (a busy port, a full or read-only drive), or an empty string.
+
+    This call blocks. etcd must be stopped, because the check binds its ports.
+    """
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     for port in ports:
         try:

@@ -68,24 +68,24 @@ class MemberState(Enum):
 
     BLANK = "blank"
     FOUNDING = "founding"
-    """The member is bootstrapping a new cluster and has not seen a quorum yet."""
+    """The etcd member is bootstrapping a new etcd cluster and has not reached a quorum yet."""
     MEMBER = "member"
     """The node has etcd data, or knows that the cluster exists."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberReport:
-    """A node's report on its etcd member."""
+    """The status of a node's etcd member, which other nodes query to decide whether to bootstrap or join etcd."""
 
     standing: MemberState
     founding: str
     """The initial etcd members according to the reporting node's configuration, in the form of etcd's `--initial-cluster`."""
     recoveries: int = 0
-    """The number of times that a recovery has replaced etcd, as far as the node knows."""
+    """How many times `cluster recover` has replaced the etcd cluster, as far as the reporting node knows."""
     is_serving: bool = True
     """Whether the node's etcd member is part of a quorum. Older nodes do not report this."""
     has_program: bool = True
-    """Whether the node can run a member: it has a directory and the etcd executable. Older nodes do not report this."""
+    """Whether the node can run etcd: it has a data directory and the executable. Older releases do not send this field."""
 
 
 class StartAction(Enum):
@@ -99,7 +99,7 @@ class StartAction(Enum):
 
 
 def members_count(nodes_count: int) -> int:
-    """Return the etcd cluster size for this many nodes. It is odd, because an even size tolerates no additional failure."""
+    """Return how many etcd members a cluster of this many nodes needs: 1, 3 or 5. An even count adds no fault tolerance."""
     return next((number for number in (5, 3, 1) if nodes_count >= number), 0)
 
 
@@ -111,7 +111,7 @@ def first_members(nodes: Sequence[NodeAddress]) -> tuple[NodeAddress, ...]:
 def target_size_for(
     node: NodeAddress, members: Collection[NodeAddress], candidates: Collection[NodeAddress]
 ) -> int:
-    """Return how many members etcd should have, or 0 if `node` neither is a member nor may become one.
+    """Return how many members etcd should have, or 0 if the given node is not a member and cannot become one.
 
     `candidates` are the running nodes that can run a member. An offline member still counts until it is removed.
     """
@@ -124,7 +124,7 @@ def target_size_for(
 def missing_members(
     nodes: Sequence[NodeAddress], members: Sequence[NodeAddress], serving: Collection[NodeAddress]
 ) -> tuple[NodeAddress, ...]:
-    """Return the nodes that need a serving etcd member before etcd can tolerate one failure: offline members and new ones."""
+    """Return the nodes that must start or join etcd before it can survive the loss of a member. Empty if it already can."""
     absent = [member for member in members if member not in serving]
     if len(members) - len(absent) - 1 > len(members) // 2:
         return ()

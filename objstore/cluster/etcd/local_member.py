@@ -52,7 +52,7 @@ _ADDRESS_CHECK_S: Final = 5.0
 RETRY_MIN_S: Final = 0.2
 RETRY_MAX_S: Final = 10.0
 STOP_TIMEOUT_S: Final = 5.0
-"""Time between SIGTERM and SIGKILL. etcd first transfers leadership, which hangs without peers. Killing it loses no data."""
+"""Time between SIGTERM and SIGKILL for etcd, whose shutdown hangs if no peer can take over leadership. A kill loses no data."""
 
 _log = structlog.get_logger("objstore.etcd")
 
@@ -61,7 +61,7 @@ _LOST: Final = (
 )
 
 QueryMember = Callable[[NodeAddress], Awaitable[MemberReport]]
-"""Fetches another node's report on its etcd member. Raises `Unavailable`."""
+"""A function that fetches the status of another node's etcd member. It raises `Unavailable` if the node is unreachable."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +80,7 @@ class KnownCluster(Protocol):
     """The cluster state that a node knows locally, even while etcd is unavailable."""
 
     async def target_size(self) -> int:
-        """Return the size of the etcd cluster that this node may bootstrap or join, or 0. Raises `Unavailable`."""
+        """Return how many members etcd should have, or 0 if this node should not run one. Raises `Unavailable`."""
         ...
 
     def has_cluster(self) -> bool:
@@ -88,12 +88,12 @@ class KnownCluster(Protocol):
         ...
 
     async def recoveries(self) -> int:
-        """Return the number of times that a recovery has replaced the cluster's etcd."""
+        """Return how many times `cluster recover` has replaced the cluster's etcd."""
         ...
 
 
 class LocalMember:
-    """Supervises the etcd process of this node. `run` must be running while the member is in use."""
+    """Supervises this node's etcd process. The process runs only while the `run` coroutine does."""
 
     def __init__(
         self,
@@ -105,7 +105,7 @@ class LocalMember:
         proof: MemberCredentials,
         knowledge: KnownCluster,
     ) -> None:
-        """`nodes` is a list that changes over time: the initial nodes during bootstrap, then all nodes with data directories."""
+        """`nodes` is a live list: the initial nodes during bootstrap, and later all nodes that have data directories."""
         self._files = MemberFiles(directory, own)
         self._nodes = nodes
         self._own = own
@@ -118,9 +118,9 @@ class LocalMember:
         """The ID of the etcd process, or 0 while none is running."""
         self._failures = FailedStarts()
         self._has_exited = False
-        """The etcd process has exited on its own, which can mean that the member was removed."""
+        """Whether the etcd process has exited by itself. That can mean that its member was removed from the etcd cluster."""
         self.serving = asyncio.Event()
-        """Set while the etcd process is running, once it has served a quorum read."""
+        """Set when the etcd process has served its first quorum read, and cleared when the process exits."""
 
     @property
     def part(self) -> MemberReport:
@@ -134,7 +134,7 @@ class LocalMember:
         )
 
     async def run(self, query: QueryMember) -> None:
-        """Keep the member running until cancelled, and then stop it."""
+        """Keep the etcd process running, restarting it after each exit. Stop it when cancelled."""
         await aiofiles.os.makedirs(self._files.directory, mode=0o700, exist_ok=True)
         while True:
             try:
@@ -195,7 +195,10 @@ class LocalMember:
         return reports
 
     async def _rebuild(self) -> list[str] | None:
-        """Rejoin as a new member and return its options. If the other members have no quorum, keep the data and return None."""
+        """Replace this node's damaged etcd member with an empty one, and return the command-line options that start it.
+
+        If the other members have no quorum, keep the existing data and return None.
+        """
         if len(self._nodes) == 1:
             return None
         try:
@@ -210,7 +213,7 @@ class LocalMember:
         return start
 
     async def _is_obsolete(self, query: QueryMember) -> bool:
-        """Return whether this member's data is obsolete: the member was removed, or a recovery has replaced etcd without it."""
+        """Return whether the local etcd data is obsolete: its member was removed, or `cluster recover` has replaced etcd."""
         reports = await self._query_nodes(query)
         known = max(self._files.recoveries(), await self._cluster.recoveries())
         if max(part.recoveries for part in reports.values()) > known:
@@ -218,7 +221,7 @@ class LocalMember:
         return self._has_exited and not await self._is_listed()
 
     async def _is_listed(self) -> bool:
-        """Return whether etcd still lists this member. Assume so if the other members are unreachable."""
+        """Return whether this node is still in etcd's member list. Return True if no other member is reachable."""
         if len(self._nodes) == 1:
             return True
         known = {self._own.member_url, self._files.address()}
@@ -227,7 +230,7 @@ class LocalMember:
         return True
 
     def _others(self) -> closing[EtcdClient]:
-        """Return a client for the members on other nodes."""
+        """Return an etcd client that connects to the members on the other nodes."""
         return self._client([node for node in self._nodes if node != self._own] or [self._own])
 
     def _client(self, nodes: Sequence[NodeAddress]) -> closing[EtcdClient]:
@@ -260,7 +263,6 @@ class LocalMember:
         return self._files.begin_joining(members)
 
     async def _run_once(self, start: list[str]) -> None:
-        """Run the etcd process until it exits."""
         clock = asyncio.get_running_loop().time
         started_s = clock()
         diagnosis = ExitDiagnosis()
@@ -328,7 +330,7 @@ class LocalMember:
         return options
 
     async def _await_service(self) -> None:
-        """Wait until the member serves a quorum read. Then keep its peer URL correct until cancelled."""
+        """Wait until the local etcd serves a quorum read. Then keep its URL in etcd's member list correct until cancelled."""
         with self._client([self._own]) as client:
             while True:
                 with suppress(Unavailable):
@@ -380,7 +382,7 @@ async def _stop(process: asyncio.subprocess.Process) -> None:
 
 @contextmanager
 def _in_memory(*contents: bytes) -> Iterator[tuple[int, ...]]:
-    """Yield descriptors of in-memory files with these contents, so that keys never reach a drive."""
+    """Yield descriptors of in-memory files with these contents, so that TLS private keys are never written to a drive."""
     descriptors: list[int] = []
     try:
         for content in contents:

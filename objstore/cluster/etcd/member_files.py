@@ -2,7 +2,7 @@
 
     data/       etcd's data directory
     founding    the initial members; exists from the first start in a new etcd cluster until the member has served
-    joining     the same, when joining an existing cluster
+    joining     like `founding`, when joining an existing cluster
     address     the address at which other members expect this one; absent until it has served
     recoveries  the cluster's recovery count when this member last went through a recovery; absent if it never did
     lost/       the data that was last set aside, by a recovery or because it was damaged; only one generation is kept
@@ -47,7 +47,7 @@ class MemberFiles:
         return not (self._bootstrap.exists() or self._joining.exists())
 
     def recoveries(self) -> int:
-        """Return how many disaster recoveries have replaced etcd, as this member recorded. Mirrors learn the count later."""
+        """Return the number of `cluster recover` runs recorded in this directory. It can be ahead of the etcd mirror's count."""
         with suppress(FileNotFoundError, ValueError):
             return int(self._recoveries.read_text(encoding="ascii"))
         return 0
@@ -57,11 +57,14 @@ class MemberFiles:
         return any((self.data / "member" / "wal").glob("*.wal"))
 
     def can_serve(self) -> bool:
-        """Return whether the etcd member has data and its old address. If all members move, none can find the others."""
+        """Return whether the etcd member has data and still has the address under which the other members know it.
+
+        The address matters because members cannot find each other if all of them have changed address.
+        """
         return self.has_data() and self.address() == self._own.member_url
 
     def address(self) -> str:
-        """Return the peer URL under which the other members know this one."""
+        """Return the peer URL under which the other etcd members know this member."""
         with suppress(FileNotFoundError):
             return self._address.read_text(encoding="ascii")
         return self._own.member_url
@@ -94,9 +97,9 @@ class MemberFiles:
                 aside.replace(self._address)
 
     def set_aside(self) -> None:
-        """Move etcd's data to the folder `lost` for inspection.
+        """Move etcd's data directory to `lost/`, where an operator can inspect it.
 
-        If the member never served and `lost` exists, delete the data instead.
+        If the member has never served and `lost/` exists, delete the data instead, so that the earlier copy survives.
         """
         if self.data.exists():
             if self.lost.exists():
@@ -118,7 +121,7 @@ class MemberFiles:
         self._joining.unlink(missing_ok=True)
 
     def _write(self, marker: Path, text: str) -> None:
-        """Write a marker file durably, so that the same step resumes after a crash."""
+        """Write and fsync a marker file, so that an interrupted etcd bootstrap or join resumes after a crash."""
         with marker.open("w", encoding="ascii") as file:
             file.write(text)
             file.flush()

@@ -31,18 +31,18 @@ _TRANSFER: Final = "/v3/maintenance/transfer-leadership"
 
 
 async def list_members(client: EtcdClient) -> list[MemberInfo]:
-    """Return all members. Needs no quorum. Raises `Unavailable`."""
+    """Return etcd's member list. This works without a quorum. Raises `Unavailable`."""
     return (await client.read(_LIST, {}, MembersReply)).members
 
 
 async def member_nodes(client: EtcdClient) -> list[NodeAddress]:
-    """Return the peer address of each member's node. Raises `Unavailable`."""
+    """Return the peer address of every node that runs an etcd member. Raises `Unavailable`."""
     urls = [urlsplit(member.urls[0]) for member in await list_members(client)]
     return [NodeAddress(url.hostname or "", (url.port or 0) - MEMBER_OFFSET) for url in urls]
 
 
 async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
-    """Update a member's peer URL if its node has moved. `client` must call only that member. Raises `Unavailable`."""
+    """Update a node's URL in etcd's member list if it changed. `client` must connect only to that node. Raises `Unavailable`."""
     found = await client.read(_LIST, {}, MembersReply)
     own = next((each for each in found.members if each.id == found.header.member_id), None)
     if own is None or node.member_url in own.urls:
@@ -61,7 +61,7 @@ async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
 async def _transfer_leadership(
     client: EtcdClient, own: MemberInfo, members: Sequence[MemberInfo]
 ) -> None:
-    """Transfer etcd leadership away from a moved member. Other moved members know only its old address and would ignore it."""
+    """Transfer etcd leadership away from a member whose address changed, as members that know only the old one ignore it."""
     for other in members:
         with suppress(Unavailable):  # The other member may be unreachable.
             if other is not own and (await client.read(_STATUS, {}, StatusReply)).leader == own.id:
@@ -73,7 +73,7 @@ async def _set_url(client: EtcdClient, member: MemberInfo, url: str) -> None:
 
 
 async def remove_member(client: EtcdClient, member: MemberInfo) -> None:
-    """Remove a member. Raises `Unavailable`, also if the remaining members would have no quorum."""
+    """Remove a member from the etcd cluster. Raises `Unavailable` on failure, including if the removal would lose the quorum."""
     await client.write(_REMOVE, {"ID": str(member.id)}, DeleteReply)
 
 

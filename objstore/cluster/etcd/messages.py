@@ -36,7 +36,7 @@ T = TypeVar("T")
 
 
 class Header(msgspec.Struct, frozen=True):
-    """The response header: the responding member and cluster, and the store's revision."""
+    """The header of an etcd response: the IDs of the responding member and its cluster, and etcd's current revision."""
 
     cluster_id: int = 0
     revision: int = 0
@@ -118,7 +118,7 @@ class MemberInfo(msgspec.Struct, frozen=True):
     name: str = ""
     urls: list[str] = msgspec.field(name="peerURLs", default_factory=list)
     client_urls: list[str] = msgspec.field(name="clientURLs", default_factory=list)
-    """Published by the member when it starts, so empty for one that has never run."""
+    """The URLs at which the member serves clients. Empty if it has never started, because it publishes them at startup."""
 
 
 class MembersReply(msgspec.Struct, frozen=True):
@@ -129,7 +129,7 @@ class MembersReply(msgspec.Struct, frozen=True):
 
 
 class StatusReply(msgspec.Struct, frozen=True):
-    """The response to a status request: the ID of the leader that the member knows, or 0."""
+    """The response to a status request. `leader` is the ID of the etcd leader, or 0 if the responding member knows none."""
 
     leader: int = 0
 
@@ -184,7 +184,7 @@ class _StreamError(msgspec.Struct, frozen=True):
 
 
 class WatchFrame(msgspec.Struct, frozen=True):
-    """A line of the stream of a watch."""
+    """One JSON line of an etcd watch stream: a message or an error."""
 
     result: WatchReply | None = None
     error: _StreamError | None = None

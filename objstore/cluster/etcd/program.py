@@ -1,4 +1,4 @@
-"""The local `etcd` executable: found on PATH, checked for a supported version, and stopped with its parent process."""
+"""The local `etcd` executable: finds it on PATH, checks its version, and builds a command that dies with the node."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class EtcdProgram:
         self._options = options
 
     def command(self, arguments: list[str]) -> list[str]:
-        """Return the command line. Start it from the main thread, because the parent-death signal follows the starting thread."""
+        """Return etcd's command line. Run it from the main thread: the kernel stops etcd when the starting thread exits."""
         return [
             sys.executable,
             "-ISc",

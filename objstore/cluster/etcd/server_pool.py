@@ -49,9 +49,9 @@ class EtcdSettings:
     """The endpoints, credentials and timeouts of an etcd client."""
 
     endpoints: Sequence[str]
-    """The URLs of all members, as `http://host:2379` or `https://host:2379`. The list may change, but must not become empty."""
+    """The URLs of all members, as `http://host:2379` or `https://host:2379`. The caller may change the list but not empty it."""
     key_prefix: str
-    """A printable ASCII prefix for all keys, such as `objstore/<cluster id>/`, so that etcd can be shared."""
+    """A printable ASCII prefix for all keys, such as `objstore/<cluster id>/`, so that several clusters can share an etcd."""
     user: str = ""
     password: str = field(default="", repr=False)
     tls: EtcdTls | ssl.SSLContext | None = None
@@ -60,17 +60,17 @@ class EtcdSettings:
     call_s: float = 6.0
     """The total timeout of a call, including failover."""
     watch_probe_s: float = 10.0
-    """After this long without events, a watch checks that its server still has a quorum."""
+    """After this many seconds without events, a watch checks that its etcd server still has a quorum."""
     watch_retry_s: float = 30.0
     """A watch fails if it cannot reconnect for this long."""
     connections_max: int = 16
-    """The limit on concurrent calls, excluding watches. Further calls wait within their timeout."""
+    """The maximum number of concurrent etcd requests, not counting watches. Further requests queue until their timeout."""
 
 
 _log = structlog.get_logger("objstore.etcd")
 
 Exchange = Callable[[HttpConnection, str, bytes], Awaitable[HttpAnswer]]
-"""Sends an authenticated request. Since etcd 3.6, even the member list requires authentication."""
+"""A function that sends an authenticated request to etcd. Since etcd 3.6, even listing the members needs authentication."""
 
 
 class ServerPool:
@@ -95,13 +95,13 @@ class ServerPool:
             self.forget(endpoint)
 
     def reset(self) -> None:
-        """Forget the etcd cluster ID, so that the next server that responds defines it."""
+        """Forget the expected etcd cluster ID. The pool then adopts the ID of the next server that responds."""
         self._cluster_id = 0
         for endpoint in self._endpoints.values():
             self.forget(endpoint)
 
     def by_preference(self) -> list[Endpoint]:
-        """Return the current servers in order of preference. New ones come last."""
+        """Return the configured etcd servers in the order in which to try them. Newly configured servers come last."""
         urls = dict.fromkeys(self._urls)
         for url in self._endpoints.keys() - urls.keys():
             self.forget(self._endpoints.pop(url))
@@ -143,7 +143,7 @@ class ServerPool:
 
     @asynccontextmanager
     async def using(self, connection: HttpConnection) -> AsyncIterator[HttpConnection]:
-        """Return the connection to the pool after the block, or close it if its response was not fully read."""
+        """Return the connection to the pool when the `async with` block ends, or close it if a response was left unread."""
         try:
             yield connection
         finally:
@@ -190,10 +190,7 @@ def parse_endpoint(url: str) -> Endpoint:
 
 
 def _decoded(response: HttpAnswer, kind: type[T], url: str) -> T:
-    """Decode the response to a compatibility check.
-
-    Raises `OSError` for an HTTP error, `ControlStoreUnfit` if it is not etcd's.
-    """
+    """Decode a server's version or member list. Raises `OSError` for an HTTP error, or `ControlStoreUnfit` if it is not etcd."""
     if response.status != _HTTP_OK:
         reason = response.body[:_REASON_BYTES].decode("utf-8", "replace").strip()
         raise ConnectionAbortedError(

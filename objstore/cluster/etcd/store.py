@@ -62,7 +62,7 @@ class EtcdControlStore:
         self._client.forget_servers()
 
     async def check_servers(self) -> Sequence[str]:
-        """Check all servers at startup, and return those that do not respond. Raises `ControlStoreUnfit` if one is unfit."""
+        """Check each etcd server's version and cluster ID. Return the unreachable servers. Raises `ControlStoreUnfit`."""
         return await self._client.check_servers()
 
     # --- ControlStore
@@ -83,7 +83,7 @@ class EtcdControlStore:
         return items
 
     async def snapshot(self) -> tuple[int, Sequence[Item]]:
-        """Return a revision and all items at that revision. A watch from it neither misses nor repeats a change."""
+        """Return etcd's current revision and all items as of it. A watch from that revision misses and repeats no change."""
         return await self._list("", "", 0)
 
     async def put(
@@ -119,7 +119,7 @@ class EtcdControlStore:
         while_held: Precondition | None = None,
         stamp: Stamp | None = None,
     ) -> int:
-        """Delete an item, with the conditions of `put`. Return the new revision, or 0 if nothing was deleted."""
+        """Delete an item under the same conditions as in `put`. Return etcd's new revision, or 0 if nothing was deleted."""
         conditions = self._conditions(key, expected_revision, while_held)
         if stamp is not None:
             conditions.append(self._compare(key, "GREATER", 0))  # No stamp without a change.
@@ -171,7 +171,7 @@ class EtcdControlStore:
         return self._prefix + key.encode()
 
     def _compare(self, key: str, result: str, revision: int) -> dict[str, Any]:
-        """Return a condition on the revision of an item, which is 0 if it does not exist."""
+        """Return an etcd transaction condition on the revision of a key. A missing key has revision 0."""
         return {"target": "MOD", "result": result, "key": self._key(key), "mod_revision": revision}
 
     def _conditions(
@@ -282,7 +282,7 @@ def _later_than(revision: int, changes: Sequence[Change]) -> Sequence[Change]:
 
 
 class _BackOff:
-    """Exponential backoff with jitter, which fails after `retry_timeout_s` without a success."""
+    """Exponential backoff with jitter for reconnecting a watch. It gives up after `retry_timeout_s` without a success."""
 
     def __init__(self, retry_timeout_s: float, jitter: random.Random) -> None:
         self._retry_timeout_s = retry_timeout_s

@@ -21,13 +21,13 @@ _RELEASE: Final = re.compile(r"(\d+)\.(\d+)\.(\d+)(?:\+[0-9A-Za-z.-]+)?", re.ASC
 _MAJOR: Final = 3
 _MINIMUM: Final = (3, 4, 22)
 _FIRST_GOOD: Final = {(3, 4): 22, (3, 5): 6}
-"""For each minor version, the first patch release without the data inconsistency bug."""
+"""For each minor version of etcd, the first patch release whose members cannot diverge after a crash."""
 _FIRST_CURRENT: Final = {(3, 4): 42, (3, 5): 28, (3, 6): 9}
-"""For each minor version, the first patch release without the stale read bug."""
+"""For each minor version of etcd, the first patch release that cannot return stale reads after a process pause."""
 
 
 def check_server_version(version: str, *, endpoint: str) -> None:
-    """Raise `ControlStoreUnfit`, with the remedy, if this etcd version is not supported."""
+    """Raise `ControlStoreUnfit` if this etcd version is not supported. The message says which version is needed."""
     found = _RELEASE.fullmatch(version)
     if found is None:
         raise ControlStoreUnfit(

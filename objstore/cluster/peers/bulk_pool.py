@@ -1,4 +1,4 @@
-"""A pool of bulk connections to one node, opened on demand.
+"""A pool of bulk connections (for large payloads) to one node, opened on demand.
 
 Guarantees
     * `exchange` returns the response or raises the remote handler's error. If the connection is lost or the deadline passes, it
@@ -37,7 +37,7 @@ __all__ = ["CONNECTIONS_MAX", "BulkPool", "BulkResponse"]
 CONNECTIONS_MAX: Final = 8
 RETRY_TIMEOUT_S: Final = 5.0
 _IDLE_S: Final = IDLE_S / 2
-"""Idle connections are reused for at most this long: half the server's idle timeout, so it never closes one during reuse."""
+"""The longest idle time after which a connection is reused. It is half the server's idle timeout, to avoid racing its close."""
 
 
 class BulkResponse(NamedTuple):
@@ -48,7 +48,7 @@ class BulkResponse(NamedTuple):
 
 
 class BulkPool:
-    """The bulk client for one node. Use it from one event loop, and `close` it afterwards."""
+    """A pool of connections for sending large payloads to one node. Use it from one event loop, and `close` it afterwards."""
 
     def __init__(
         self,
@@ -59,7 +59,7 @@ class BulkPool:
         retry_timeout_s: float = RETRY_TIMEOUT_S,
         expected: Callable[[], str] = str,
     ) -> None:
-        """`expected` returns the ID of the node that must be at this address, or an empty string to accept any node."""
+        """The callback `expected` returns the ID of the node that must be at `address`, or an empty string to accept any node."""
         self._address = address
         self._local = local
         self._allocate = take
@@ -74,7 +74,7 @@ class BulkPool:
     async def exchange(
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> BulkResponse:
-        """Send a request and return the response. The module docstring lists the errors."""
+        """Send a request with its payload and return the response. Raises the remote error, `Unavailable` or `SlowDown`."""
         try:
             async with asyncio.timeout(self._retry_timeout_s):
                 await self._slots.acquire()

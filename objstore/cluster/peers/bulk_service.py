@@ -56,7 +56,7 @@ class BulkService:
         self._is_closing = False
 
     async def take(self, connected: socket.socket, credentials: Credentials) -> None:
-        """Start a thread for a connection, and return when its handshake has succeeded or failed."""
+        """Serve an accepted bulk connection on a new thread. Return as soon as its handshake has succeeded or failed."""
         authenticated = asyncio.Event()
         connected.setblocking(True)
         thread = Thread(

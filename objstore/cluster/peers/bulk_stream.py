@@ -54,7 +54,7 @@ _Frame = TypeVar("_Frame", "BulkRequest", "BulkReply")
 
 
 def fresh_buffer(size: int) -> memoryview:
-    """Allocate a new buffer. This `Allocator` has no pool, so it suits only small or rare payloads."""
+    """Allocate a new buffer for a received payload. Buffers are not reused, so this suits only small or rare payloads."""
     return memoryview(bytearray(size))
 
 
@@ -102,7 +102,7 @@ class BulkStream:
 
     @property
     def is_closed_by_peer(self) -> bool:
-        """Whether the peer has closed an idle connection. It sends nothing else between requests."""
+        """Whether the peer has closed this idle connection. A readable socket means that, as no data arrives between requests."""
         return self._socket.pending() > 0 or bool(select.select([self._socket], (), (), 0)[0])
 
     def send_handshake(self, handshake: Handshake) -> None:

@@ -57,7 +57,7 @@ class Credentials:
     """The client and server TLS contexts for one cluster secret."""
 
     secret_id: bytes
-    """Identifies the secret without revealing it."""
+    """An identifier of the cluster secret that does not reveal the secret."""
     client_context: ssl.SSLContext
     server_context: ssl.SSLContext
 
@@ -68,7 +68,7 @@ def secret_id(secret: ClusterSecret) -> bytes:
 
 
 def credentials_of(secret: ClusterSecret) -> Credentials:
-    """Derive the CA and issue a certificate for this process. Takes a few milliseconds."""
+    """Return TLS contexts with a new certificate, signed by the CA derived from the cluster secret. Takes a few milliseconds."""
     trusted, chain = _authorities([secret], Encoding.DER), _chain([secret])
     client_context, server_context = (
         _context(protocol, trusted, chain)
@@ -94,7 +94,10 @@ def _authorities(secrets: Sequence[ClusterSecret], encoding: Encoding) -> bytes:
 
 
 def _chain(secrets: Sequence[ClusterSecret], hosts: Sequence[str] = ()) -> bytes:
-    """Return a new key, its certificate from the first cluster secret's CA, and the other CAs' cross-signatures of that CA."""
+    """Return a new private key and its certificate chain, as PEM.
+
+    The CA of the first cluster secret signs the certificate. The CAs of the other secrets cross-sign that CA.
+    """
     authority_key, *others = map(_authority_key, secrets)
     own_key = Ed25519PrivateKey.generate()
     cross_signed = (_certificate(_AUTHORITY, authority_key.public_key(), other) for other in others)
@@ -156,7 +159,7 @@ def _context(protocol: int, trusted: bytes, chain: bytes) -> ssl.SSLContext:
 
 
 def _load_chain(context: ssl.SSLContext, chain: bytes) -> None:
-    """Load the key and certificate through an in-memory file. `ssl` requires a path, and the key must not reach a drive."""
+    """Load a private key and certificate through an in-memory file. `ssl` needs a path, and the key must stay off the drives."""
     descriptor = machine.shared_memory(len(chain))
     try:
         os.pwrite(descriptor, chain, 0)

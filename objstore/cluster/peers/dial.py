@@ -53,7 +53,7 @@ class Dialed:
 async def dial(address: str, local: LocalNode) -> AsyncIterator[Dialed]:
     """Open an RPC connection for the duration of the `async with` block.
 
-    Raises `OSError`, which includes `TimeoutError`, or `NodeRefused` if an operator must act first.
+    Raises `OSError`, which includes `TimeoutError`, or `HandshakeRejected` if the nodes are misconfigured.
     """
     stream: FrameStream | None = None
     try:

@@ -48,11 +48,11 @@ _MAGIC: Final = b"objpeer"
 SECRET_ID_BYTES: Final = 8
 PREAMBLE_BYTES: Final = len(_MAGIC) + 1 + SECRET_ID_BYTES
 NAME_FOR_TLS: Final = "objstore"
-"""A placeholder server name. `ssl` requires one, but it is not verified."""
+"""A placeholder TLS server name. `ssl` requires one, but peers do not verify it."""
 HANDSHAKE_BYTES_MAX: Final = 64 * 1024
 LENGTH_BYTES: Final = 4
 CLOCK_ALARM_MS: Final = 1_000
-"""Clock skew above this is reported, because it makes timestamps wrong."""
+"""Clock skew between two nodes above this is reported to the operator, because it makes timestamps wrong."""
 _CLOCK_SKEW_MAX_MS: Final = 60_000
 """A node with this much clock skew cannot join, because signature expiry and object ages would be wrong."""
 
@@ -61,9 +61,9 @@ class ConnectionKind(Enum):
     """The type of a peer connection."""
 
     RPC = b"t"
-    """Many small concurrent requests, as frames."""
+    """A connection that carries many small requests concurrently."""
     BULK = b"b"
-    """One request at a time, with a large payload."""
+    """A connection that carries one request at a time, with a large payload."""
 
 
 def preamble(kind: ConnectionKind, secret_id: bytes) -> bytes:
@@ -83,18 +83,18 @@ def read_preamble(data: bytes) -> tuple[ConnectionKind, bytes]:
 
 
 class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A node's identity, exchanged on every connection. New fields need a default, and existing ones never change meaning."""
+    """The message in which a node identifies itself on a new connection. New fields need a default; old ones must not change."""
 
     protocol_min: int = PROTOCOLS[0]
     protocol_max: int = PROTOCOLS[1]
     level: int = 1
     """The highest cluster feature level that the node supports."""
     node_id: str = ""
-    """Empty for a client that is not a node, such as the command line."""
+    """The sender's node ID. Empty for a client that is not a node, such as the command line."""
     session: int = 0
     """Identifies one run of the node's process. It changes at every restart."""
     connection: int = 0
-    """The connection's sequence number within one run of the node's process. A late connection with a lower number is ignored."""
+    """The sender's sequence number for this connection. It lets the listener ignore a delayed connection after a newer one."""
     clock: Instant = Instant(0)
     address: str = ""
     """The node's peer address, as it appears in the node list."""
@@ -102,7 +102,7 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     version: str = ""
     """The node's objstore version."""
     nodes: tuple[str, ...] = ()
-    """The nodes that bootstrap the cluster (`--join`). Empty once this node knows its cluster, so older ones see no mismatch."""
+    """The sender's `--join` list during bootstrap. It is empty afterwards, so that older releases report no list mismatch."""
     objection: str = ""
     """The reason why the called node rejects the connection, or empty."""
     expels: bool = False
@@ -116,7 +116,7 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.address or "a command"
 
     def is_after(self, other: Handshake) -> bool:
-        """Return whether this handshake and `other` come from the same run of a node's process, and this one is later."""
+        """Return whether this handshake was sent later than `other`, by the same process."""
         return self.session == other.session and self.connection > other.connection
 
 
@@ -143,7 +143,7 @@ def decode_handshake(content: bytes) -> Handshake:
 
 
 def objection(own: Handshake, other: Handshake) -> str:
-    """Return why two nodes must not connect, with the remedy, or an empty string."""
+    """Compare two nodes' handshakes. Return an error message if the nodes must not connect, or else an empty string."""
     newest = min(own.protocol_max, other.protocol_max)
     if newest < max(own.protocol_min, other.protocol_min):
         older = min(own, other, key=lambda handshake: handshake.protocol_max)
@@ -166,7 +166,7 @@ def objection(own: Handshake, other: Handshake) -> str:
 
 
 def lists_differ(own: Handshake, other: Handshake) -> str:
-    """Describe how the `--join` lists of two nodes conflict. They do not conflict if one contains the other."""
+    """Return an error message if two nodes' `--join` lists conflict (neither contains the other), or else an empty string."""
     mine, theirs = set(own.nodes), set(other.nodes)
     if mine <= theirs or theirs <= mine:
         return ""
@@ -191,11 +191,11 @@ class ClockReading:
 
     @property
     def ahead_ms(self) -> int:
-        """A lower bound on how far the peer's clock is ahead; negative if it is behind. 0 if the round trip explains the skew."""
+        """A lower bound on how far the peer's clock is ahead (negative if behind). 0 if network delay could explain the skew."""
         return max(self.theirs - self.received_at, 0) + min(self.theirs - self.sent_at, 0)
 
     def objection(self, own: Handshake, other: Handshake) -> str:
-        """Return an error message if the clock skew is too large for one cluster, or an empty string."""
+        """Return an error message if the two nodes' clocks differ too much to form a cluster, or else an empty string."""
         if abs(self.ahead_ms) < _CLOCK_SKEW_MAX_MS:
             return ""
         how = "ahead of" if self.ahead_ms > 0 else "behind"

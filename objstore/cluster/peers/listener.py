@@ -39,7 +39,7 @@ from objstore.rpc.tcp import HANDSHAKE_S, TLS_SHUTDOWN_S
 __all__ = ["PeerListener", "TakeBulk"]
 
 TakeBulk = Callable[[socket.socket, Credentials], Awaitable[None]]
-"""Serves a bulk connection from its handshake to its end."""
+"""A function that takes over an accepted bulk connection, performs its handshake and serves it."""
 
 _UNAUTHENTICATED_MAX: Final = 64
 _ACCEPT_RETRY_S: Final = 0.1
@@ -65,7 +65,7 @@ class PeerListener:
         self._unauthenticated = asyncio.Semaphore(_UNAUTHENTICATED_MAX)
         self._connections: dict[str, dict[asyncio.Task[None], Handshake]] = {}
         self.on_call: Callable[[Handshake], None] = lambda _handshake: None
-        """Called with the handshake of each accepted RPC connection."""
+        """A callback that receives the caller's handshake whenever an RPC connection is accepted."""
 
     def callers(self) -> list[Handshake]:
         """Return the handshakes of the nodes that have an RPC connection to this one."""
@@ -165,7 +165,7 @@ class PeerListener:
         ]  # the TLS handshake then fails, which informs the caller
 
     async def _serve_rpc(self, stream: FrameStream, handshake: Handshake) -> None:
-        """Serve one node until its connection ends, or it opens another one."""
+        """Serve a node's RPC requests until its connection ends or the node opens a newer connection."""
         connections = self._connections.setdefault(handshake.node_id, {})
         earlier = tuple(connections) if handshake.node_id else ()
         if any(connections[task].is_after(handshake) for task in earlier):
@@ -189,7 +189,7 @@ class PeerListener:
     def _handle(
         self, node_id: str, connection: asyncio.Task[None], method: str, body: bytes
     ) -> Awaitable[bytes]:
-        """Serve a request, or end the connection of a node that was expelled after its handshake."""
+        """Dispatch an RPC request. If the calling node was expelled from the cluster since it connected, disconnect it."""
         if node_id in self._local.expelled:
             connection.cancel()
             raise Unavailable("the caller was expelled from the cluster")

@@ -21,7 +21,7 @@ from objstore.model.names import NodeId
 __all__ = ["LivenessMonitor"]
 
 _POLL_S: Final = 0.2
-"""The longest interval between measurements of event loop lag. A paused process must notice that before it suspects peers."""
+"""The longest interval between checks for event loop lag. Without them, a paused process would blame its peers for silence."""
 
 _log = structlog.get_logger("objstore.peers")
 
@@ -56,7 +56,7 @@ class LivenessMonitor:
         self._wakeup.set()
 
     async def run(self) -> None:
-        """Run the detector's timers until cancelled. Peers are downgraded only here, after the event loop lag was measured."""
+        """Run the failure detector until cancelled. It measures local event loop lag before marking any peer as failing."""
         while True:
             self._wakeup.clear()
             planned = self._clock.monotonic_s() + self._pause_s()

@@ -1,4 +1,4 @@
-"""The identity of this process towards other nodes: its credentials, its handshake, and the checks of theirs."""
+"""The local node's side of peer handshakes: its TLS credentials, the identity that it sends, and its checks of peers."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from objstore.model.instant import Clock
 __all__ = ["DIFFERENT_SECRETS", "HandshakeRejected", "LocalNode", "Route"]
 
 DIFFERENT_SECRETS = "have different cluster secrets"
-"""The text in the error message for two nodes without a common cluster secret. It does not say which one is misconfigured."""
+"""The phrase that identifies the error for two nodes that share no cluster secret."""
 
 Route = Callable[[str], str]
-"""Maps a node's peer address to the address to dial. The two differ only if a proxy is in between."""
+"""A function that maps a node's peer address to the address to dial. The two differ only if a proxy is in between."""
 
 
 class HandshakeRejected(Exception):
@@ -33,7 +33,7 @@ class HandshakeRejected(Exception):
 
 @dataclass(slots=True)
 class LocalNode:
-    """This node's identity in peer handshakes. Its `about` attribute is replaced when the node learns its cluster ID."""
+    """This node's identity in peer handshakes. `about` is the handshake template; it is replaced once the cluster ID is known."""
 
     credentials: Sequence[Credentials]
     about: Handshake
@@ -42,10 +42,10 @@ class LocalNode:
 
     numbers: Iterator[int] = field(default_factory=lambda: count(1))
     expelled: set[str] = field(default_factory=set)
-    """The IDs of nodes that `cluster recover` declared lost. They get no connection."""
+    """The IDs of the nodes that `cluster recover` declared lost. Their connections are rejected."""
 
     def respond_to(self, remote: Handshake) -> Handshake:
-        """Return the handshake for a caller, with this node's objection if it has one."""
+        """Return this node's reply to a caller's handshake. If the caller is rejected, the reply includes the reason."""
         response = self.handshake(self._objection(remote))
         return msgspec.structs.replace(response, expels=remote.node_id in self.expelled)
 

@@ -29,7 +29,7 @@ __all__ = ["BEAT", "Beat", "NodeView", "Peer", "explain"]
 
 _BEAT_S: Final = 0.5
 _SILENT_S: Final = 10.0
-"""A connection with no heartbeat response for this long is closed, because a new one may take another route."""
+"""A connection with no heartbeat response for this long is closed and redialed, in case only its network path has failed."""
 _PAUSE_FIRST_S: Final = 0.1
 _PAUSE_MAX_S: Final = 1.0
 _REJECTED_PAUSE_S: Final = 2.0
@@ -43,29 +43,29 @@ class Beat(msgspec.Struct, frozen=True, omit_defaults=True):
 
     clock: Instant
     control_position: tuple[int, ...] = ()
-    """The position of the node's control store mirror. Older nodes do not report it."""
+    """How far the responding node's etcd mirror has advanced. Older releases do not send this field."""
 
 
 BEAT: Final = Method[None, Beat]("beat", _SILENT_S)
 
 
 class NodeView(msgspec.Struct, frozen=True, kw_only=True):
-    """The status of one node, as the reporting node sees it."""
+    """The status of one cluster node, as seen by the node that answers the status request."""
 
     address: str
     state: str
-    """`self`, `alive`, `suspect`, `down`, `out`, `refused`, or `unreached` if it has never responded."""
+    """The node's health: `self`, `alive`, `suspect`, `down`, `out`, `refused` (at the handshake) or `unreached` (never seen)."""
     node_id: str = ""
     zone: str = ""
     version: str = ""
     clock_ahead_ms: int = 0
-    """Clock skew relative to the reporting node. 0 if the round-trip time explains the difference."""
+    """How far this node's clock is ahead of the observing node's. 0 if network delay could explain the difference."""
     problem: str = ""
     """A problem that needs an operator's attention, or empty."""
 
 
 class Peer:
-    """The connections to one other node. Usable while `keep` runs."""
+    """The connections to one other node. They are usable only while the `keep` coroutine runs."""
 
     def __init__(
         self, address: str, local: LocalNode, watch: LivenessMonitor, take: Allocator
@@ -80,7 +80,7 @@ class Peer:
         self.expels = False
         """Whether the peer rejects this node because `cluster recover` declared this node lost."""
         self.control_position: tuple[int, ...] = ()
-        """The position of the peer's control store mirror, from its last heartbeat."""
+        """How far the peer's etcd mirror has advanced, according to its last heartbeat response."""
         self._local = local
         self._liveness = watch
         self._handshake: Handshake | None = None
@@ -98,12 +98,15 @@ class Peer:
 
     @property
     def announced_address(self) -> str:
-        """The `--peer-address` that the peer sent in its last handshake. It differs from `address` if that is an alias."""
+        """The `--peer-address` that the peer sent in its last handshake. It can differ from the address that was dialed."""
         return "" if self._handshake is None else self._handshake.address
 
     @property
     def objection(self) -> str:
-        """Why this node should not start: a rejected handshake, or a conflicting `--join` list. Empty if there is no reason."""
+        """The configuration conflict with this peer that should stop this node from starting, or an empty string.
+
+        A conflict is a rejected handshake or an incompatible `--join` list.
+        """
         if self.refusal or self._handshake is None:
             return self.refusal
         return lists_differ(self._local.about, self._handshake)
@@ -125,7 +128,7 @@ class Peer:
         return self._bulk.exchange(method, body, payload, deadline_s=deadline_s)
 
     def on_incoming(self) -> None:
-        """Record that the peer has connected to this node, so that it is redialed without delay."""
+        """Record that the peer has connected to this node. It is evidently up, so a pending redial starts immediately."""
         self._redial.set()
 
     def view(self) -> NodeView:
@@ -144,14 +147,14 @@ class Peer:
         )
 
     def drop(self) -> None:
-        """Disconnect permanently, which ends `keep`."""
+        """Disconnect from the peer permanently, and make the `keep` coroutine return."""
         self._is_dropped = True
         self._redial.set()
         if self._connection is not None:
             self._connection.close()
 
     async def keep(self) -> None:
-        """Stay connected until dropped or cancelled."""
+        """Keep the RPC connection to the peer open, redialing after failures, until `drop` is called or the task is cancelled."""
         pause_s = _PAUSE_FIRST_S
         try:
             while not self._is_dropped:

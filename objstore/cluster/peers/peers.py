@@ -36,7 +36,7 @@ _log = structlog.get_logger("objstore.peers")
 
 
 class Peers:
-    """An async context manager that owns the listening sockets and stays connected to every node of the roster.
+    """An async context manager that owns the listening sockets and stays connected to every other cluster node.
 
     An unexpected error in the listener or in a peer cancels the block, because an isolated node must not keep running.
     """
@@ -49,7 +49,7 @@ class Peers:
         take: Allocator = fresh_buffer,
         roster: Roster | None = None,
     ) -> None:
-        """`take` allocates buffers for bulk payloads. Without a `roster`, the node list comes from this node's own handshake."""
+        """`take` is the buffer allocator for large payloads. Without `roster`, the nodes are those of the local `--join` list."""
         about = local.about
         self.local = local
         self.roster = roster or Roster(
@@ -57,22 +57,22 @@ class Peers:
         )
         """The list of nodes that belong to the cluster. Call `refresh` after changing it."""
         self.router = Router()
-        """The methods that other nodes and the command line can call."""
+        """The registry of the RPC methods that other nodes and the command line can call on this node."""
         self.router.register(BEAT, self._beat)
         self.router.register(VIEWS, self._views)
         self.router.register(DISCOVER, self._report)
         self.watch = LivenessMonitor(local.clock, detector)
         self._others: list[Peer] = []
         self.others: Sequence[Peer] = self._others
-        """A `Peer` for each other node. Changes in place when nodes join or leave, so iterate over a copy across an `await`."""
+        """A `Peer` for each other node. The list changes as nodes join or leave, so copy it if a loop over it awaits."""
         self.addresses: Sequence[str] = ()
-        """The addresses of all nodes, including this one. Replaced on each change."""
+        """The peer addresses of all nodes, including this one. A membership change assigns a new list."""
         self.surveyed: Mapping[str, str] = {}
         """The peer address of each node that responded when the `--join` addresses were last queried, by node ID."""
         self.control_position: Callable[[], tuple[int, ...]] = tuple
-        """Returns what heartbeats report about the local control-store mirror."""
+        """A callback that returns how far the local etcd mirror has advanced. Heartbeat responses include the result."""
         self.expelled = local.expelled
-        """The IDs of the nodes that were declared lost. Adding one also ends that node's open connections."""
+        """The IDs of the nodes that `cluster recover` declared lost. Their open connections are closed at the next request."""
         self.callers: Callable[[], Sequence[Handshake]] = tuple
         """Returns the handshakes of the nodes that are connected to the listener."""
         self._allocate = take

@@ -27,17 +27,17 @@ from objstore.cluster.nodes import REMOVED, NodeRecord
 __all__ = ["FOUNDERS_MIN", "DiscoveryReport", "DiscoveryRound", "Roster"]
 
 FOUNDERS_MIN: Final = 3
-"""The minimum number of nodes with directories to bootstrap a cluster, unless `--join` lists each node explicitly."""
+"""The minimum number of nodes with data directories to bootstrap a cluster, unless `--join` lists each node explicitly."""
 
 
 class DiscoveryReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A node's response to a discovery request."""
+    """A node's response to a discovery request, with which a starting node finds an existing cluster or bootstrap partners."""
 
     members: tuple[str, ...] = ()
-    """The addresses of all members, if the node's own directories or control store show that a cluster exists."""
+    """The addresses of all cluster nodes. Empty unless the responding node already belongs to a cluster."""
     founders: tuple[str, ...] = ()
     seen: tuple[str, ...] = ()
-    """The nodes that responded in this node's last complete discovery round, including itself."""
+    """The addresses that responded when this node last queried all of its `--join` entries, including its own."""
     has_directories: bool = False
 
 
@@ -45,14 +45,14 @@ class DiscoveryRound(NamedTuple):
     """The result of one discovery round, which queries every address that the seeds (the `--join` entries) resolve to."""
 
     reports: Mapping[str, DiscoveryReport]
-    """The responses by peer address, including this node's own if a `--join` entry resolves to it."""
+    """The response of each node that was reached, by peer address. This node is included if `--join` resolves to it."""
     failures: Mapping[str, str]
     """The error for each `--join` entry that did not resolve, and for each address that did not respond."""
 
 
 @dataclass(kw_only=True)
 class Roster:
-    """One node's knowledge of the membership."""
+    """The local node's view of which nodes belong to the cluster, or will bootstrap it."""
 
     address: str
     node_id: str
@@ -62,16 +62,16 @@ class Roster:
     provisional: Sequence[str] = ()
     """Addresses that are treated as cluster nodes even if the control store has no node record for them yet."""
     founders: Sequence[str] = ()
-    """The nodes that bootstrap the cluster, in order of precedence."""
+    """The addresses of the nodes that bootstrap the cluster. The first ones in this order run its etcd members."""
     has_cluster: bool = False
-    """This node's directories or control store show that the cluster exists."""
+    """Whether this node's data directories or its control store show that the cluster already exists."""
     is_joining: bool = False
     """Whether a node reached through `--join` has reported that the cluster already exists."""
     _seen: tuple[str, ...] = field(default=(), init=False)
 
     @property
     def knows_cluster(self) -> bool:
-        """Whether the cluster is known to exist. From then on this node never bootstraps one."""
+        """Whether the cluster is known to exist. If so, this node never bootstraps a new one."""
         return self.has_cluster or self.is_joining
 
     def addresses(self, located: Mapping[str, str]) -> list[str]:
@@ -90,7 +90,7 @@ class Roster:
         return listed + _ordered(found.difference(listed))
 
     def drop_absent(self, connected: Mapping[str, str]) -> None:
-        """Forget the addresses that were assumed to be nodes, except those of connected nodes that have no node record yet.
+        """Drop the provisional addresses (assumed members), except for nodes that are connected and have not registered yet.
 
         Call it once the cluster has its first metadata ring. `connected` has the node ID of each connected peer, by address.
         """
@@ -102,7 +102,7 @@ class Roster:
         ]
 
     def report(self, addresses: Sequence[str]) -> DiscoveryReport:
-        """Return the response to another node's discovery request, given the current `addresses`."""
+        """Return this node's response to a discovery request: the cluster's `addresses`, or else its bootstrap progress."""
         if self.has_cluster:
             return DiscoveryReport(members=tuple(addresses))
         return DiscoveryReport(
@@ -112,7 +112,7 @@ class Roster:
         )
 
     def learn(self, survey: DiscoveryRound, *, is_isolated: bool = False) -> str:
-        """Update the roster from a discovery round. Return what this node waits for, or an empty string if it can continue.
+        """Update the roster from the responses of the `--join` nodes. Return why startup must wait, or an empty string.
 
         Node records take precedence unless the node `is_isolated`: all members may have been replaced while it was offline.
         """

@@ -16,7 +16,7 @@ from typing import Final
 __all__ = ["SECRETS_MAX", "ClusterSecret", "new_secret", "read_secrets"]
 
 SECRETS_MAX: Final = 4
-"""The limit on secrets in a file, because a dialing node tries each in turn."""
+"""The maximum number of secrets in a secret file. It is small because a connecting node tries each secret in turn."""
 
 _SECRET_BYTES: Final = 32
 _CHECKSUM_BYTES: Final = 4
@@ -32,7 +32,7 @@ class ClusterSecret:
 
     @property
     def text(self) -> str:
-        """The secret as a line of a secret file."""
+        """The secret, encoded as one line of a secret file."""
         return f"{_PREFIX}{(self.value + _checksum(self.value)).hex()}"
 
 

@@ -7,7 +7,7 @@ import msgspec
 from objstore.cluster.drive_records import DriveRecord, same_directory, slot_of
 
 
-def test_record_without_a_slot_uses_the_drive_id():
+def test_drive_record_without_a_ring_slot_name_falls_back_to_the_drive_id():
     record = msgspec.json.decode(b'{"drive_id":"d","path":"/mnt/a"}', type=DriveRecord)
     assert slot_of(record) == "d"
     assert not record.is_doubted

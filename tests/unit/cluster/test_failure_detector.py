@@ -51,13 +51,13 @@ def test_heartbeat_makes_a_peer_alive_from_any_state(after):
     assert detector.health("p") is Health.ALIVE
 
 
-def test_early_timer_causes_no_transition():
+def test_timer_before_the_deadline_leaves_the_peer_alive():
     detector = regular()
     assert detector.handle_timer(21_499) == []
     assert detector.health("p") is Health.ALIVE
 
 
-def test_irregular_peer_gets_a_longer_but_bounded_timeout():
+def test_peer_with_irregular_heartbeats_gets_a_longer_but_bounded_timeout():
     """A bad link must not cause constant leader changes, but a dead peer must still be detected."""
     steady, unsteady = regular(), FailureDetector(DetectorSettings())
     unsteady.add("p", 0)
@@ -78,7 +78,7 @@ def test_long_round_trip_extends_the_timeout():
     assert near.next_deadline() < far.next_deadline() <= 20_000 + 2_100
 
 
-def test_refused_connection_downgrades_faster_than_silence():
+def test_refused_connections_mark_a_peer_down_sooner_than_missed_heartbeats():
     detector = regular()
     detector.connection_refused("p", 20_100)
     assert step(detector) == (20_100, [(Health.ALIVE, Health.SUSPECT, Reason.REFUSED)])
@@ -99,7 +99,7 @@ def test_peer_that_returns_after_one_refused_connection_is_not_down():
     assert detector.next_deadline() == 20_300 + 3_000
 
 
-def test_local_lag_starts_a_grace_period():
+def test_local_event_loop_lag_suspends_failure_detection():
     """After a local pause all peers look silent, because their heartbeats are still in the socket buffers."""
     detector = regular()
     detector.loop_lag(30_000, 9_500)
@@ -110,7 +110,7 @@ def test_local_lag_starts_a_grace_period():
     assert detector.next_deadline() == 30_200 + 1_500
 
 
-def test_silent_peer_is_downgraded_when_the_grace_period_ends():
+def test_silent_peer_is_marked_down_when_the_grace_period_ends():
     detector = regular()
     detector.loop_lag(30_000, 9_500)
     due, found = step(detector)
@@ -118,7 +118,7 @@ def test_silent_peer_is_downgraded_when_the_grace_period_ends():
     assert [after for _, after, _ in found] == [Health.SUSPECT, Health.DOWN]
 
 
-def test_late_timer_starts_a_grace_period():
+def test_timer_that_fires_late_suspends_failure_detection():
     """After a pause, the detector's timer may run before the lag is measured."""
     detector = regular()
     assert detector.handle_timer(30_000) == []
@@ -126,7 +126,7 @@ def test_late_timer_starts_a_grace_period():
     assert detector.next_deadline() == 31_000
 
 
-def test_small_lag_starts_no_grace_period():
+def test_small_event_loop_lag_does_not_suspend_failure_detection():
     """Otherwise a busy node would never detect a failure."""
     detector = regular()
     detector.loop_lag(21_400, 500)
@@ -141,7 +141,7 @@ def test_refused_connection_has_no_effect_during_a_grace_period():
     assert step(detector) == (21_050, [(Health.ALIVE, Health.SUSPECT, Reason.REFUSED)])
 
 
-def test_outage_does_not_change_the_interval_estimate():
+def test_peer_outage_does_not_change_its_estimated_heartbeat_interval():
     detector = regular()
     for _ in range(2):
         step(detector)
@@ -173,7 +173,7 @@ def test_adding_a_peer_twice_is_not_a_heartbeat():
     assert detector.health("p") is Health.ALIVE
 
 
-def test_phi_is_log10_of_2_at_the_mean_and_grows_without_overflow():
+def test_phi_is_log10_of_2_at_the_mean_heartbeat_interval_and_grows_without_overflow():
     detector = regular()
     assert detector.phi("p", 20_500) == pytest.approx(math.log10(2), rel=0.01)
     assert detector.phi("p", 20_000) < 1e-6

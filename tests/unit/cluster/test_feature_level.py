@@ -99,7 +99,7 @@ def test_old_node_blocks_a_higher_feature_level_until_it_is_removed(run, out):
     run(story)
 
 
-def test_stale_node_record_does_not_hold_back_a_standalone_store(run):
+def test_leftover_node_record_does_not_block_a_standalone_feature_level_increase(run):
     async def story(cluster):
         await cluster.control.delete(CLUSTER_KEY)
         await cluster.start(earlier=1, own=2)
@@ -140,7 +140,7 @@ def test_old_node_starting_during_a_level_increase_blocks_it_or_fails_to_start(r
     run(story)
 
 
-def test_level_increase_is_rejected_although_stale_node_records_would_allow_it(run):
+def test_feature_level_increase_is_rejected_if_a_stale_mirror_hides_an_old_node(run):
     """A node was rolled back, and crashed before it rewrote the level item. The gate's local copy shows neither."""
 
     async def story(cluster):

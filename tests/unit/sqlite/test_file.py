@@ -19,18 +19,18 @@ from objstore.sqlite.file import FullErrorTranslator, check_library, open_reader
 
 
 @pytest.mark.parametrize("version", ["3.40.1", "3.44.5", "3.45.0", "3.50.6", "3.51.2"])
-def test_library_check_with_wal_reset_bug_raises(version):
+def test_sqlite_version_with_the_wal_reset_bug_is_rejected(version):
     """Such a version can lose acknowledged commits."""
     with pytest.raises(InvariantError):
         check_library(version)
 
 
 @pytest.mark.parametrize("version", ["3.44.6", "3.50.7", "3.50.12", "3.51.3", "3.54.1", "4.0.0"])
-def test_library_check_with_fixed_or_backported_version_passes(version):
+def test_sqlite_version_with_the_wal_reset_fix_is_accepted(version):
     check_library(version)
 
 
-def test_library_check_with_bundled_sqlite_passes():
+def test_bundled_sqlite_version_is_accepted():
     check_library()
 
 
@@ -219,7 +219,9 @@ def test_writer_after_crash_syncs_and_evicts_cached_pages_before_recovery(tmp_pa
     killed.close()
 
 
-def test_cache_eviction_is_skipped_if_the_file_may_be_open(tmp_path, monkeypatch):
+def test_page_cache_eviction_is_skipped_if_this_process_may_have_the_database_open(
+    tmp_path, monkeypatch
+):
     """Closing a second descriptor drops SQLite's locks. Without /proc, it is unknown whether the first is still open."""
     monkeypatch.setattr(machine, "descriptors", lambda: None)
     opened = []

@@ -86,7 +86,7 @@ def test_interrupted_migration_resumes_at_the_failed_step(path):
     assert path.with_name("x.sqlite.format-1").read_bytes() == copy
 
 
-def test_migration_without_space_for_the_copy_changes_nothing(path, monkeypatch):
+def test_migration_without_space_for_the_backup_copy_changes_nothing(path, monkeypatch):
     """The previous release can still open the file, and no partial copy is left."""
 
     class Full(apsw.Connection):

@@ -125,7 +125,7 @@ def test_reclaim_before_checkpoint_does_nothing(path, connection, scribbled):
     assert scribbled == []
 
 
-def test_reclaim_without_hole_punching_reports_the_space_and_stops_trying(
+def test_reclaim_without_hole_punching_reports_reclaimable_bytes_and_does_not_retry(
     path, connection, monkeypatch
 ):
     """Small objects can still use the space."""

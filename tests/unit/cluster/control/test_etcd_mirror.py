@@ -68,7 +68,7 @@ def test_get_of_a_missing_item_calls_etcd_once(tmp_path):
     run_in_virtual_time(scenario())
 
 
-def test_failed_compare_and_set_waits_until_the_mirror_has_the_conflict(tmp_path):
+def test_failed_compare_and_set_waits_until_the_mirror_has_the_conflicting_write(tmp_path):
     """A retry with the stale value would fail forever."""
 
     async def scenario():
@@ -199,7 +199,7 @@ def test_drive_failure_stops_the_mirror_and_calls_on_fatal(tmp_path):
     run_in_virtual_time(scenario())
 
 
-def test_view_follows_items_whose_revisions_a_recovery_lowered(tmp_path):
+def test_cached_view_is_updated_after_etcd_recovery_lowers_item_revisions(tmp_path):
     async def scenario():
         etcd = MemoryEtcd()
         await etcd.put(CLUSTER_KEY, b"own")

@@ -26,7 +26,7 @@ def run(tmp_path, scenario):
     asyncio.run(play())
 
 
-def test_cached_item_is_dropped_when_the_store_changes(tmp_path):
+def test_cached_item_is_dropped_when_the_control_store_changes(tmp_path):
     """A revoked permission must not survive in one worker."""
 
     async def scenario(store, owned, words, asked):
@@ -44,7 +44,7 @@ async def begin_to_write(words):
     words[STATE_WORD] = 0
 
 
-def test_nothing_is_cached_during_a_write(tmp_path):
+def test_proxy_caches_nothing_while_a_control_store_write_is_in_flight(tmp_path):
     """Such a read may return the old value after other processes have seen the new one."""
 
     async def scenario(store, owned, words, _asked):

@@ -31,7 +31,7 @@ class Away:
         return call
 
 
-def test_write_is_retried_while_the_store_is_unavailable(tmp_path, monkeypatch):
+def test_write_is_retried_while_the_control_store_is_unavailable(tmp_path, monkeypatch):
     """Otherwise a node would exit when several machines start after a power failure."""
     monkeypatch.setattr(patient_store, "RETRY_S", 0.0)
 

@@ -52,7 +52,7 @@ def test_watch_from_a_pruned_revision_raises_history_forgotten(tmp_path, monkeyp
     asyncio.run(scenario())
 
 
-def test_history_of_large_values_is_limited_by_size(tmp_path, monkeypatch):
+def test_change_history_of_large_values_is_pruned_to_its_byte_limit(tmp_path, monkeypatch):
     """Metrics records are rewritten hourly, and their old values would fill the drive and memory."""
     monkeypatch.setattr(writer, "LARGE_BYTES", 10)
     monkeypatch.setattr(writer, "HISTORY_BYTES", 50)

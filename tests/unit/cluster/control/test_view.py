@@ -104,7 +104,7 @@ def test_view_loads_existing_items_and_follows_changes(tmp_path):
     asyncio.run(scenario())
 
 
-def test_view_keeps_its_items_during_an_outage(tmp_path):
+def test_view_keeps_its_cached_items_during_a_control_store_outage(tmp_path):
     """Requests continue (trap T14). After the outage, only the differences are reported."""
 
     async def scenario():
@@ -128,7 +128,7 @@ def test_view_keeps_its_items_during_an_outage(tmp_path):
     asyncio.run(scenario())
 
 
-def test_view_reloads_after_the_history_is_pruned(tmp_path, monkeypatch):
+def test_view_reloads_after_the_control_store_prunes_its_change_history(tmp_path, monkeypatch):
     monkeypatch.setattr(sqlite_store, "HISTORY_COUNT", 5)
     monkeypatch.setattr(writer, "PRUNE_EVERY", 10)
 
@@ -148,7 +148,7 @@ def test_view_reloads_after_the_history_is_pruned(tmp_path, monkeypatch):
     asyncio.run(scenario())
 
 
-def test_changes_during_the_listing_are_reported_exactly_once(tmp_path):
+def test_change_during_the_initial_load_reaches_the_callback_exactly_once(tmp_path):
 
     async def scenario():
         async with following(tmp_path) as (store, faulty, view, told):
@@ -165,7 +165,7 @@ def test_changes_during_the_listing_are_reported_exactly_once(tmp_path):
     asyncio.run(scenario())
 
 
-def test_view_follows_a_store_restored_to_a_lower_revision(tmp_path):
+def test_view_is_updated_after_the_control_store_is_restored_to_an_older_revision(tmp_path):
 
     async def scenario():
         async with following(tmp_path) as (store, faulty, view, told):

@@ -141,7 +141,7 @@ def test_write_goes_to_the_first_reachable_server():
     assert [script.count("kv/put") for script in scripts] == [0, 1]
 
 
-def test_server_with_a_bad_version_gets_no_request():
+def test_etcd_server_with_an_unsupported_version_gets_no_reads_or_writes():
     """Even its reads may be wrong. The error names the remedy."""
     bad = Script(version={"etcdserver": "3.5.4"})
 
@@ -158,7 +158,7 @@ def test_server_with_a_bad_version_gets_no_request():
     assert {path for path, _ in bad.asked} == {"version"}
 
 
-def test_startup_check_covers_every_server():
+def test_startup_checks_the_version_of_every_etcd_server():
     """An unfit member takes part in every quorum. An offline one does not prevent the start."""
     good, away = Script(), Script(version=HANG)
     bad = Script(version={"etcdserver": "3.5.0"})
@@ -175,7 +175,7 @@ def test_startup_check_covers_every_server():
     asyncio.run(scenario())
 
 
-def test_server_is_checked_again_after_a_reconnect():
+def test_etcd_server_compatibility_is_checked_again_after_a_reconnect():
     """It may have been downgraded during the restart."""
     script = Script()
 
@@ -212,7 +212,7 @@ def test_member_of_another_etcd_cluster_is_skipped():
 
 @pytest.mark.parametrize("code", [14, 9])
 @pytest.mark.parametrize("path", ["cluster_member_list", "auth_authenticate"])
-def test_learner_is_skipped(path, code):
+def test_requests_fail_over_from_a_non_voting_etcd_learner(path, code):
     """A learner rejects all requests until it is promoted."""
     refused = refusal(code, "etcdserver: rpc not supported for learner")
     token = {"auth_authenticate": {"token": "t"}}
@@ -254,7 +254,7 @@ def test_server_that_is_not_etcd_is_rejected():
     asyncio.run(scenario())
 
 
-def test_full_server_raises_storage_full():
+def test_etcd_database_over_its_quota_raises_storage_full():
     full = refusal(8, "etcdserver: mvcc: database space exceeded", 429)
 
     async def scenario():
@@ -396,7 +396,7 @@ def test_interrupted_watch_resumes_after_its_last_change(end):
     assert [request["start_revision"] for request in asked] == [6, 7]
 
 
-def test_idle_watch_leaves_a_server_without_quorum():
+def test_idle_watch_fails_over_when_its_etcd_server_loses_quorum():
     """Such a server stays silent forever. A linearizable read detects it."""
     created = {"result": {"created": True}}
     cut_off = Script(watch=[created])

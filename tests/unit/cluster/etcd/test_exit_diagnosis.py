@@ -45,7 +45,7 @@ def test_exit_cause_is_found_among_stack_traces_in_the_etcd_log(log, code, cause
     assert diagnosis.is_external(code) == is_external
 
 
-def test_data_is_rebuilt_after_three_unexplained_exits_and_only_once():
+def test_etcd_data_is_rebuilt_once_after_three_unexplained_exits():
     failures = FailedStarts()
 
     def fail(times, *, is_explained=False):

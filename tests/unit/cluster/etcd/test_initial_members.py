@@ -40,7 +40,9 @@ def test_initial_members_are_an_odd_number_of_the_first_nodes(nodes, members):
         (2, [0, 1, 2], [], 3),  # a member whose drive was replaced
     ],
 )
-def test_node_joins_etcd_only_below_the_target_size(node, members, candidates, seats):
+def test_node_joins_etcd_only_if_it_has_fewer_members_than_its_target_size(
+    node, members, candidates, seats
+):
     members, candidates = ([NODES[n] for n in numbers] for numbers in (members, candidates))
     assert target_size_for(NODES[node], members, candidates) == seats
 
@@ -86,12 +88,14 @@ def test_node_without_data_bootstraps_etcd_only_if_no_cluster_can_already_exist(
     ("count", "serving", "missing"),
     [(3, 3, 0), (3, 2, 1), (5, 4, 0), (5, 3, 2), (2, 1, 0)],
 )
-def test_member_is_reported_missing_if_another_failure_would_lose_quorum(count, serving, missing):
+def test_offline_etcd_member_is_reported_if_one_more_failure_would_lose_quorum(
+    count, serving, missing
+):
     nodes = NODES[:count]
     assert len(missing_members(nodes, first_members(nodes), nodes[:serving])) == missing
 
 
-def test_nodes_with_different_lists_do_not_bootstrap():
+def test_nodes_that_disagree_on_the_initial_etcd_members_do_not_bootstrap():
     """A typo must be reported, instead of leaving members that wait for each other forever."""
     nodes, others = NODES[:3], [*NODES[:2], NODES[4]]
     told = {node: MemberReport(BLANK, initial_cluster_option(nodes)) for node in nodes}

@@ -38,7 +38,7 @@ def test_member_with_a_changed_address_cannot_serve(tmp_path):
     assert moved.can_serve()
 
 
-def test_recovery_keeps_the_old_data_and_uses_a_new_cluster_token(tmp_path):
+def test_disaster_recovery_keeps_the_old_etcd_data_and_uses_a_new_cluster_token(tmp_path):
     """An operator can inspect the old data, and the old members are rejected."""
     files = MemberFiles(tmp_path / "etcd", OWN)
     for number in range(2):

@@ -36,7 +36,7 @@ def test_missing_or_unsupported_etcd_is_reported_with_the_remedy(tmp_path, words
         asyncio.run(find_program(path))
 
 
-def test_supported_etcd_is_found_with_the_options_of_its_version(tmp_path):
+def test_supported_etcd_is_found_and_gets_the_command_line_flags_for_its_version(tmp_path):
     program = asyncio.run(find_program(program_that_says(tmp_path, "etcd Version: 3.5.28")))
     assert (program.version, program.path) == ("3.5.28", tmp_path / "etcd")
     assert program.skip_san_option == "--experimental-peer-skip-client-san-verification"
@@ -44,7 +44,7 @@ def test_supported_etcd_is_found_with_the_options_of_its_version(tmp_path):
     assert newer.skip_san_option == "--peer-skip-client-san-verification"
 
 
-def test_proxy_and_etcd_variables_are_not_inherited():
+def test_etcd_process_does_not_inherit_proxy_or_etcd_environment_variables():
     kept = {"PATH": "/bin", "GOMAXPROCS": "2", "ETCD_UNSUPPORTED_ARCH": "arm64"}
     dropped = ["https_proxy", "HTTP_PROXY", "ALL_PROXY", "Https_Proxy", "ETCD_DATA_DIR"]
     assert child_environment(kept | dict.fromkeys(dropped, "x")) == kept

@@ -73,7 +73,7 @@ def test_payloads_round_trip_into_the_callers_buffer() -> None:
     asyncio.run(scenario())
 
 
-def test_remote_error_is_raised_and_keeps_the_connection() -> None:
+def test_remote_error_is_raised_and_the_connection_stays_open() -> None:
     """A missing shard is a normal response, and its rebuild must not wait for a new connection."""
 
     async def scenario():
@@ -98,7 +98,7 @@ def test_remote_error_is_raised_and_keeps_the_connection() -> None:
     asyncio.run(scenario())
 
 
-def test_full_pool_makes_callers_wait_and_then_raises_slow_down() -> None:
+def test_request_waits_and_then_raises_slow_down_if_all_connections_are_busy() -> None:
     """Memory and threads stay bounded, and `SlowDown` means that nothing was sent."""
 
     async def scenario():

@@ -30,7 +30,7 @@ def test_nodes_with_overlapping_protocol_versions_may_connect() -> None:
 
 
 @pytest.mark.parametrize("is_own_older", [True, False])
-def test_incompatible_protocol_versions_are_rejected_with_both_names(is_own_older) -> None:
+def test_error_for_incompatible_protocol_versions_names_both_nodes(is_own_older) -> None:
     """The log of either node must show which one to upgrade."""
     newer = msgspec.structs.replace(OTHER, protocol_min=2, protocol_max=3)
     text = objection(OWN, newer) if is_own_older else objection(newer, OWN)

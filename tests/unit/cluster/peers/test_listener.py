@@ -22,7 +22,7 @@ async def echo(body):
     return body
 
 
-def test_node_with_the_secret_is_served() -> None:
+def test_node_with_the_cluster_secret_can_connect_and_make_rpc_calls() -> None:
     """Covers the preamble, TLS, handshakes, requests and remote errors."""
 
     async def scenario():
@@ -123,7 +123,7 @@ def test_unauthenticated_client_receives_no_data() -> None:
     asyncio.run(scenario())
 
 
-def test_new_connection_ends_the_earlier_one_before_it_is_served() -> None:
+def test_earlier_connection_from_a_node_is_closed_before_its_new_one_is_served() -> None:
     """A request from before a restart must not run after a request from after it."""
 
     async def scenario():
@@ -160,7 +160,7 @@ def test_new_connection_ends_the_earlier_one_before_it_is_served() -> None:
     asyncio.run(scenario())
 
 
-def test_late_connection_does_not_end_a_newer_one() -> None:
+def test_delayed_connection_does_not_replace_a_newer_one_from_the_same_node() -> None:
     """A node that was paused accepts both in any order."""
 
     async def scenario():

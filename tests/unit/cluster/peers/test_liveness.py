@@ -35,7 +35,7 @@ async def wake(watch):
         await asyncio.sleep(0)
 
 
-def test_refused_connections_downgrade_a_peer_immediately() -> None:
+def test_refused_connections_mark_a_peer_suspect_and_then_down() -> None:
 
     async def scenario():
         clock = SetClock()
@@ -55,7 +55,7 @@ def test_refused_connections_downgrade_a_peer_immediately() -> None:
     asyncio.run(scenario())
 
 
-def test_paused_process_does_not_downgrade_its_peers() -> None:
+def test_local_process_pause_does_not_mark_peers_as_failed() -> None:
     """Otherwise a machine that was suspended would reassign all their partitions."""
 
     async def scenario():

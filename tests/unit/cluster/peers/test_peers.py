@@ -45,7 +45,7 @@ async def changed(peers):
     return await change
 
 
-def test_nodes_report_the_same_list_and_detect_a_failure() -> None:
+def test_nodes_report_the_same_members_and_mark_a_stopped_node_down() -> None:
 
     async def scenario():
         cluster = Cluster()
@@ -99,7 +99,7 @@ def test_requests_work_over_rpc_and_bulk_connections() -> None:
         ({}, "use the same --join on all nodes"),
     ],
 )
-def test_first_contact_reports_configuration_errors(wrong, why) -> None:
+def test_first_connection_to_peers_reports_configuration_errors(wrong, why) -> None:
     """A starting node must learn of them before it formats any drive."""
 
     async def scenario(right, typo):
