@@ -50,7 +50,7 @@ __all__ = ["PartitionLog"]
 _NO_EPOCH = Epoch(0)
 
 _RESPONSES = frozenset((PromiseReply, FetchReply, AppendReply, EpochRefused, StateHash))
-"""Message types that are responses. They are never rejected for a stale epoch; their handlers ignore late ones."""
+"""The response message types. A response from an old epoch is ignored by its handler, not answered with a rejection."""
 
 _HANDLERS: dict[type[object], str] = {
     PromiseRequest: "_on_promise_request",
@@ -101,7 +101,7 @@ class PartitionLog(Candidate):
             getattr(self, _HANDLERS[kind])(message, now)
 
     def observe_leader(self, epoch: Epoch, leader: ReplicaId) -> None:
-        """Step down if the control store has made another replica leader in a higher epoch. This is not a vote for it."""
+        """Learn from the control store that another replica leads a higher epoch, and become a follower. This casts no vote."""
         if epoch > self._epoch and leader != self.replica:
             self._hint = (epoch, leader)
             self._become_follower("another leader was assigned")
@@ -109,13 +109,13 @@ class PartitionLog(Candidate):
     # --- timers
 
     def next_deadline(self) -> Instant | None:
-        """Return when `handle_timer` is next due, or None if no response is outstanding."""
+        """Return the time at which the caller must next call `handle_timer`, or None if nothing awaits a response."""
         if self._role is CANDIDATE:
             return self._retry_at
         return self._resend_at
 
     def handle_timer(self, now: Instant) -> None:
-        """Retransmit unacknowledged messages. Does nothing before the deadline."""
+        """Resend the messages that peers have not answered. Does nothing before the time that `next_deadline` returns."""
         deadline = self.next_deadline()
         if deadline is None or now < deadline:
             return
@@ -128,13 +128,13 @@ class PartitionLog(Candidate):
 
     @property
     def has_ready(self) -> bool:
-        """Whether `take_ready` would return any work. False until the previous `Ready` is acknowledged with `advance`."""
+        """Whether there is work to persist, send or apply. False until the caller ends the previous batch with `advance`."""
         if self._out is not None:
             return False
         return self._has_effects() or (self._role is LEADER and self._has_something_to_send())
 
     def _has_effects(self) -> bool:
-        """Return whether the next `Ready` has any work, not counting the append requests that a leader builds on demand."""
+        """Return whether there is work to persist, send or apply. Ignores append requests that the leader has not built yet."""
         if (
             self._messages
             or self._commit > self._applying
@@ -160,7 +160,7 @@ class PartitionLog(Candidate):
         return self._has_new_soft_state()
 
     def next_ready(self) -> Ready | None:
-        """Return the next Ready, or None if there is no work. Cheaper than `has_ready` followed by `take_ready`."""
+        """Return the next batch of work to persist, send and apply, or None. Cheaper than `has_ready` plus `take_ready`."""
         if self._out is not None:
             return None
         if self._may_send and self._role is LEADER:
@@ -280,7 +280,7 @@ class PartitionLog(Candidate):
         return self._soft_state
 
     def _take_committed(self, entries: Sequence[Entry]) -> Sequence[Entry]:
-        """Return the next committed entries to apply, in order and exactly once. May return `entries` itself."""
+        """Return the next batch of committed entries to apply, each once and in order. Reuses `entries` if it is that batch."""
         after, upto = self._applying, self._commit
         if self._is_replicated:
             bound = after + self.config.apply_entries_max
@@ -303,7 +303,7 @@ class PartitionLog(Candidate):
             del memberships[0]
 
     def _compact(self) -> None:
-        """Drop applied entries from memory. Those that live followers need stay, unless the log exceeds the in-flight limit."""
+        """Drop old applied entries from memory. Keep those that responsive followers need, unless the log is too large."""
         config = self.config
         upto = self._applied
         if self._log.size_bytes <= config.inflight_bytes_max:

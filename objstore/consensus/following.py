@@ -31,7 +31,7 @@ from objstore.model.instant import Instant
 __all__ = ["Follower"]
 
 STATE_HASHES_MAX = 8
-"""Number of local state digests to retain for comparison with the leader's, which may be ahead or behind."""
+"""How many recent checksums of its applied state a replica keeps, because the leader's checksum may be for an older index."""
 
 
 class Follower(ReplicaState):
@@ -43,14 +43,14 @@ class Follower(ReplicaState):
         super().__init__(config, state)
         self._state_hashes: dict[int, bytes] = {}
         self._may_be_stale = config.expects_rollback and state.hard_state.epoch > 0
-        """True from a restart until this replica has caught up with a leader. Its store may have been rolled back meanwhile."""
+        """True from a restart until this replica has caught up with a leader, since its disk may have been rolled back."""
         self.is_diverged = False
-        """Whether this replica's state digest has differed from a peer's. An operator must investigate."""
+        """Whether this replica's applied state has ever had a different checksum than a peer's. An operator must investigate."""
 
     # --- rule 1: promise
 
     def _may_promise(self) -> bool:
-        """Return whether this replica may vote. One with an empty store may not, as it may have forgotten earlier votes."""
+        """Return whether this replica may vote. One without stored state may not, because it may have forgotten a vote."""
         return self.membership != NO_MEMBERSHIP
 
     def _on_promise_request(self, message: PromiseRequest, now: Instant) -> None:  # noqa: ARG002 common handler signature
@@ -80,7 +80,7 @@ class Follower(ReplicaState):
         return True
 
     def _reject_epoch(self, message: Addressed) -> None:
-        """Reply to a message from a stale epoch with the promised epoch and its leader."""
+        """Reject a message from an old epoch, and tell its sender the current epoch and leader."""
         self._send(EpochRefused(self.replica, message.source, self._epoch, self._leader))
 
     # --- rule 4: append
@@ -99,7 +99,7 @@ class Follower(ReplicaState):
             self._reject_append(message)
 
     def _append_overlapping(self, message: AppendRequest) -> None:
-        """Handle an append that starts below the local commit index. Committed entries must match; the rest is appended."""
+        """Handle an append request that overlaps committed entries: check that those match, and append only the newer entries."""
         for entry in message.entries:
             held = self._log.epoch_at(entry.index) if entry.index <= self._commit else None
             check(held in {None, entry.epoch}, "a leader contradicts a committed entry")
@@ -113,7 +113,7 @@ class Follower(ReplicaState):
         return self._log.epoch_at(index) == epoch
 
     def _accept_entries(self, entries: Sequence[Entry]) -> None:
-        """Skip entries that are already in the log, truncate it at the first conflict, and append the rest."""
+        """Append a peer's entries to the local log. Skip duplicates, and truncate the log at the first conflicting entry."""
         last_index = self._log.last_index
         for position, entry in enumerate(entries):
             if entry.index > last_index or not self._has_entry(entry):
@@ -164,7 +164,7 @@ class Follower(ReplicaState):
         )
 
     def _conflict_hint(self, index: int, epoch: int) -> tuple[int, int]:
-        """Return the last (index, epoch) at which this log may match the peer's. It is never below the commit index."""
+        """After a log mismatch, return the last (index, epoch) where both logs may agree; never below the commit index."""
         found = self._log.find_conflict(index=index, epoch=epoch)
         if found is None or found[0] < self._commit:
             return self._commit, self._log.epoch_at(self._commit) or 0
@@ -173,7 +173,7 @@ class Follower(ReplicaState):
     # --- rule 7: snapshots
 
     def _on_install_snapshot(self, message: InstallSnapshot, now: Instant) -> None:  # noqa: ARG002 common handler signature
-        """Install a snapshot from the leader, or from the replica that this candidate fetches from. A late one is ignored."""
+        """Install a snapshot from the leader or, during an election, from the most up-to-date voter. Ignore an outdated one."""
         snapshot = message.snapshot
         if message.epoch == self._epoch and self._leader == self.replica:
             if self._role is CANDIDATE:
@@ -207,7 +207,7 @@ class Follower(ReplicaState):
     # --- serving fetches during a takeover
 
     def _on_fetch_request(self, message: FetchRequest, now: Instant) -> None:  # noqa: ARG002 common handler signature
-        """Send log entries to the candidate that this replica voted for. That vote keeps the log from changing meanwhile."""
+        """Send log entries to the candidate that this replica voted for, so that it can catch up before it becomes leader."""
         if message.epoch != self._epoch or message.source != self._leader:
             return
         index, epoch = message.previous_index, message.previous_epoch
@@ -236,7 +236,7 @@ class Follower(ReplicaState):
             del self._state_hashes[min(self._state_hashes)]
 
     def _on_state_hash(self, message: StateHash, now: Instant) -> None:  # noqa: ARG002 common handler signature
-        """Compare a peer's state digest with the local one for that index. A follower reports a mismatch to its leader."""
+        """Compare a peer's state checksum with the local one at the same log index. A follower reports a mismatch back."""
         own = self._state_hashes.get(message.index)
         if own is None or own == message.digest:
             return

@@ -128,7 +128,7 @@ class Leader(Follower):
         return NotLeader(leader=self.leader)
 
     def _is_overloaded(self, entries: int, size_bytes: int) -> bool:
-        """Return whether a proposal would exceed the limits on unapplied entries. If there are none, the byte limit is waived."""
+        """Return whether a proposal would exceed the limits on unapplied entries. With none pending, any size is allowed."""
         waiting = self._log.last_index - self._applied
         return waiting + entries > self.config.inflight_entries_max or (
             self._inflight_bytes > 0
@@ -138,7 +138,7 @@ class Leader(Follower):
     # --- rule 5: commit
 
     def _match_of(self, replica: ReplicaId) -> int:
-        """Return a replica's match index. For the leader itself, that is its last durable index."""
+        """Return the highest log index known to be durable on a replica, which may be the leader itself."""
         if replica == self.replica:
             return self._durable
         progress = self._progress.get(replica)
@@ -150,18 +150,18 @@ class Leader(Follower):
             self._commit_to(index)
 
     def _may_commit(self, index: int) -> bool:
-        """Return whether a majority suffices to commit an entry: only in the current epoch. Older entries commit indirectly."""
+        """Return whether an entry is from the current epoch. As in Raft, only those are committed by counting replicas."""
         return self._log.epoch_at(index) == self._epoch
 
     @property
     def _has_committed_no_op(self) -> bool:
-        """Whether this leader has committed the no-op entry of its epoch (`DESIGN.md` rule 3)."""
+        """Whether this replica is leader and has committed the no-op entry that starts its epoch (`DESIGN.md` rule 3)."""
         return self._role is LEADER and self._commit >= self._no_op_index
 
     # --- replication
 
     def _reset_progress(self, *, probe_next: int) -> None:
-        """Track the peers of the current membership. Existing peers keep their progress; new ones are probed at `probe_next`."""
+        """Update the per-follower replication state to the current membership. A new peer starts at log index `probe_next`."""
         peers = self.membership.peers_of(self.replica)
         self._progress = {
             peer: self._progress.get(peer) or Progress(next_index=probe_next) for peer in peers
@@ -177,14 +177,14 @@ class Leader(Follower):
         return False
 
     def _fill_appends(self) -> None:
-        """Build an append request for each follower that is due new entries, a leadership check for reads, or a heartbeat."""
+        """Queue an append request for each follower that needs new entries, a heartbeat, or a leadership check for reads."""
         last, current = self._log.last_index, self._round
         for peer, progress in self._progress.items():
             if progress.next <= last or progress.round_sent < current or progress.needs_heartbeat:
                 self._fill_append(peer, progress)
 
     def _needed_after(self) -> int:
-        """Return the highest applied index that all followers have, counting only those in REPLICATE that memory can serve."""
+        """Return the index up to which entries may be dropped from memory without removing any that an in-sync follower needs."""
         needed, held = self._applied, self._log.compacted_index
         for progress in self._progress.values():
             if progress.state is REPLICATE and held <= progress.match < needed:
@@ -205,7 +205,7 @@ class Leader(Follower):
             self._send_append(peer, progress, 0)
 
     def _send_append(self, peer: ReplicaId, progress: Progress, entries_max: int) -> None:
-        """Send up to `entries_max` entries to a follower. With 0, the append is a heartbeat."""
+        """Send a follower an append request with up to `entries_max` entries. A request without entries is a heartbeat."""
         log, config = self._log, self.config
         previous = progress.next - 1
         if previous < log.compacted_index:  # noqa: PLR1730 the hot path
@@ -297,7 +297,7 @@ class Leader(Follower):
     # --- timers
 
     def _wake(self, now: Instant) -> None:
-        """Mark that appends may be due, and update the retransmission timer."""
+        """Note that the leader may have append requests to send, and start or stop the retransmission timer as needed."""
         self._now = now
         self._may_send = True
         self._arm_timer()
@@ -310,7 +310,7 @@ class Leader(Follower):
             self._resend_at = Instant(self._now + self.config.resend_ms)
 
     def _wake_for_request(self, now: Instant) -> None:
-        """Mark that appends are due, and start the retransmission timer. A cheaper `_wake` for new proposals and reads."""
+        """After a new proposal or read, note that append requests must be sent, and start the retransmission timer."""
         self._now = now
         self._may_send = True
         if self._resend_at is None and self._progress:
@@ -328,7 +328,7 @@ class Leader(Follower):
         return False
 
     def _resend(self, now: Instant) -> None:
-        """Handle the retransmission timer: probe lagging followers, repeat read rounds, and expire snapshots and transfers."""
+        """Handle a retransmission timeout: resend to lagging followers, and abort overdue snapshot and leadership transfers."""
         armed_at = (self._resend_at or now) - self.config.resend_ms
         for progress in self._progress.values():
             if progress.state is SNAPSHOT and now >= progress.snapshot_deadline:
@@ -346,7 +346,7 @@ class Leader(Follower):
     # --- rule 6: reads
 
     def request_read(self, context: object, now: Instant) -> NotLeader | SlowDown | None:
-        """Start the quorum check for a linearizable read. `context` is returned in `Ready.reads` or `Ready.reads_dropped`."""
+        """Start confirming leadership for a linearizable read. `context` comes back in `Ready.reads` or `.reads_dropped`."""
         if self._role is not LEADER:
             return self._not_leader()
         if self._is_only_voter:
@@ -359,7 +359,7 @@ class Leader(Follower):
         return None
 
     def _read_index(self) -> int:
-        """Return the index that a read must wait for: the commit index, but at least this leader's first (no-op) entry."""
+        """Return the log index to apply before serving a read: the commit index, or this leader's first entry if later."""
         return max(self._commit, self._no_op_index)
 
     def _open_round(self) -> None:
@@ -381,7 +381,7 @@ class Leader(Follower):
         self._confirm_reads()
 
     def _is_confirmed(self, round_number: int) -> bool:
-        """Return whether a majority has acknowledged this leader since the reads' heartbeat round began (`DESIGN.md` rule 6)."""
+        """Return whether a majority has answered this round of heartbeats, which confirms leadership (`DESIGN.md` rule 6)."""
         agreed = [self.replica]
         for peer, progress in self._progress.items():
             if progress.round_acked >= round_number:
@@ -391,7 +391,7 @@ class Leader(Follower):
     # --- rule 7: membership and snapshots
 
     def propose_change(self, change: MembershipChange, now: Instant) -> int | Rejection:
-        """Append a membership change. It takes effect immediately, and becomes permanent when it is committed."""
+        """Append a membership change to the log. It takes effect immediately, but can be undone until it is committed."""
         if self._role is not LEADER or self._transfer_target:
             return self._not_leader()
         reason = self._change_error(change)
@@ -429,7 +429,10 @@ class Leader(Follower):
         return ""
 
     def _request_older(self, peer: ReplicaId, progress: Progress) -> None:
-        """Request from disk the entries that a follower needs, or else a snapshot. An unresponsive follower is only probed."""
+        """Ask the caller for entries that a follower needs but that are no longer in memory.
+
+        They are read from disk if it keeps them, unless the follower is unresponsive. Otherwise a snapshot is requested.
+        """
         if not self.config.has_history:
             self._request_snapshot(peer, progress)
             return
@@ -441,7 +444,7 @@ class Leader(Follower):
     def send_entries(
         self, wanted: EntriesWanted, epoch: int, entries: Sequence[Entry], now: Instant
     ) -> None:
-        """Send the entries that `Ready.entries_wanted` requested. `epoch` is the epoch of the entry before them.
+        """Send a lagging follower the entries that the caller read from disk. `epoch` is the epoch of the entry before them.
 
         They must be applied entries, which are the same in every log. If there are none, the follower needs a snapshot.
         """
@@ -489,7 +492,7 @@ class Leader(Follower):
         self._send(InstallSnapshot(self.replica, target, self._epoch, snapshot))
 
     def report_snapshot_failed(self, target: ReplicaId, now: Instant) -> None:
-        """Report that a snapshot transfer failed, so that the follower is probed again."""
+        """Tell the leader that sending a snapshot to a follower failed, so that it checks the follower's log position again."""
         progress = self._progress.get(target)
         if progress is not None and progress.state is SNAPSHOT:
             progress.end_snapshot()
@@ -516,7 +519,7 @@ class Leader(Follower):
         return None
 
     def _announce_transfer(self) -> None:
-        """Set `Ready.transfer_to`, once, when the target of a leadership transfer has the whole log and it is committed."""
+        """Signal, once, that a leadership transfer can proceed: the target has the whole log, and all of it is committed."""
         progress = self._progress.get(self._transfer_target)
         if progress is None or self._transfer_announced:
             return
@@ -533,7 +536,7 @@ class Leader(Follower):
     # --- state digests
 
     def report_state_hash(self, index: int, digest: bytes) -> None:
-        """Record the digest of the applied state at an index, to detect divergence. A leader sends it to its followers."""
+        """Record the checksum of this replica's applied state at a log index. A leader sends it to its followers to compare."""
         self._store_state_hash(index, digest)
         if self._role is LEADER:
             for peer in self._progress:

@@ -22,7 +22,7 @@ __all__ = ["ReplicaLog"]
 
 
 class ReplicaLog:
-    """The contiguous log entries that follow the compaction point."""
+    """The log entries that one replica holds in memory: a contiguous run that starts after the last compacted entry."""
 
     __slots__ = (
         "_compacted_epoch",
@@ -39,12 +39,12 @@ class ReplicaLog:
         self, *, compacted_index: int, compacted_epoch: int, entries: Sequence[Entry]
     ) -> None:
         self.compacted_index = compacted_index
-        """Index of the last compacted entry; the log starts after it. Read-only for callers."""
+        """Index of the last entry that was dropped from memory; the in-memory log starts after it. Callers must not modify it."""
         self.last_index = compacted_index
         """Index of the last entry. Read-only for callers."""
         self.size_bytes = 0
         self.has_unemitted = False
-        """Whether new entries or a truncation have yet to be handed out for persisting. Read-only for callers."""
+        """Whether the log has changes (new entries or a truncation) that `emit` has not yet returned for writing to disk."""
         self._compacted_epoch = compacted_epoch
         self._entries: list[Entry] = []
         self._truncated = 0
@@ -73,7 +73,7 @@ class ReplicaLog:
         return self._entries[after - compacted : upto - compacted]
 
     def batch_after(self, after: int, entries_max: int, bytes_max: int) -> tuple[Entry, ...]:
-        """Return the entries after an index, up to a count and size limit. The first one may exceed `bytes_max`."""
+        """Return the entries after an index, within a count and a byte limit. The first entry may exceed the byte limit."""
         if entries_max <= 0 or after == self.last_index:
             return ()
         begin = after - self.compacted_index
@@ -119,7 +119,7 @@ class ReplicaLog:
         self._compacted_epoch = snapshot.epoch
 
     def compact_to(self, index: int) -> None:
-        """Drop the entries up to an index from memory. They must already have been handed out for persisting."""
+        """Drop the entries up to an index from memory. `emit` must already have returned them for writing to disk."""
         count = index - self.compacted_index
         if count == 0:
             return
@@ -135,7 +135,7 @@ class ReplicaLog:
         self.compacted_index, self._compacted_epoch = index, epoch
 
     def emit(self) -> tuple[int, list[Entry]]:
-        """Return the index to truncate the stored log from (0 for none) and the entries to persist, each only once."""
+        """Return the log changes not yet given out for writing to disk: the index to truncate from (or 0) and new entries."""
         truncated, self._truncated = self._truncated, 0
         self.has_unemitted = False
         entries = self._entries[self._emitted - self.compacted_index :]
@@ -143,7 +143,7 @@ class ReplicaLog:
         return truncated, entries
 
     def retention_point(self, *, upto: int, entries_max: int, bytes_max: int) -> int:
-        """Return the index to compact to, at most `upto`, so that the remaining entries fit `entries_max` and `bytes_max`."""
+        """Return up to which index (at most `upto`) to drop entries from memory so that the rest fit the given limits."""
         point = upto - entries_max
         if point < self.compacted_index:  # noqa: PLR1730 the hot path
             point = self.compacted_index

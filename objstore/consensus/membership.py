@@ -29,7 +29,7 @@ __all__ = [
 ]
 
 ReplicaId = NewType("ReplicaId", str)
-"""The ID of one incarnation of a replica store. A wiped or restored store gets a new ID."""
+"""The ID of a replica. A replica that was wiped or restored from a copy gets a new ID, since it may have forgotten votes."""
 
 NO_REPLICA = ReplicaId("")
 """The empty replica ID, for example while the leader is unknown."""
@@ -56,7 +56,7 @@ class Membership(msgspec.Struct, frozen=True, array_like=True):
 
 
 NO_MEMBERSHIP = Membership()
-"""The membership of a replica whose store is empty. Such a replica never votes for a leader."""
+"""The empty membership, held by a replica that has no stored state yet. Such a replica never votes for a leader."""
 
 
 class ChangeKind(Enum):
@@ -74,7 +74,7 @@ class MembershipChange(msgspec.Struct, frozen=True):
     replica: ReplicaId
 
     def applied_to(self, membership: Membership) -> Membership | None:
-        """Return the resulting membership, or None if the change is not valid for this one."""
+        """Return the membership after this change, or None if the change is invalid, such as removing the last voter."""
         return _STEPS[self.kind](membership, self.replica)
 
 

@@ -43,7 +43,7 @@ class EntryKind(IntEnum):
     """The type of a log entry."""
 
     COMMAND = 0
-    """A payload proposed by the application."""
+    """An entry whose payload is a command for the replicated state machine."""
     NO_OP = 1
     """The first entry of a new leader's epoch (`DESIGN.md` rule 3). It changes no state."""
     MEMBERSHIP = 2
@@ -51,7 +51,7 @@ class EntryKind(IntEnum):
 
 
 COMMAND, NO_OP, MEMBERSHIP = EntryKind.COMMAND, EntryKind.NO_OP, EntryKind.MEMBERSHIP
-"""Aliases for the hot path: a module global is ten times faster to read than an enum attribute."""
+"""Module-level aliases of the `EntryKind` members. Hot paths use them, as a global is ten times faster to read."""
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -68,7 +68,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True):
-    """Describes the applied state up to the entry (`epoch`, `index`). `data` is the application's opaque handle to that state."""
+    """A snapshot of the state machine as of one log entry. `data` is an opaque handle to the contents, set by the application."""
 
     index: int
     epoch: int
@@ -85,7 +85,7 @@ class Addressed(msgspec.Struct, frozen=True, tag=True, array_like=True, gc=False
 
 
 class PromiseRequest(Addressed, frozen=True):
-    """The assigned leader's request that a voter durably promise its epoch (`DESIGN.md` rule 1), like RequestVote in Raft."""
+    """A candidate's request that a voter accept it as leader for an epoch, like RequestVote in Raft (`DESIGN.md` rule 1)."""
 
 
 class PromiseReply(Addressed, frozen=True):
@@ -97,14 +97,17 @@ class PromiseReply(Addressed, frozen=True):
 
 
 class FetchRequest(Addressed, frozen=True):
-    """A candidate's request to the most up-to-date voter for the entries after (`previous_epoch`, `previous_index`)."""
+    """A candidate's request for the log entries that it lacks, sent to the voter with the most up-to-date log."""
 
     previous_index: int
     previous_epoch: int
 
 
 class FetchReply(Addressed, frozen=True):
-    """The response to a `FetchRequest`: the entries if `matched`, else an index to retry at or notice of a snapshot."""
+    """A voter's response to a candidate's request for log entries.
+
+    If the logs `matched`, it has the entries. Otherwise it gives an earlier index to retry from, or announces a snapshot.
+    """
 
     matched: bool
     previous_index: int
@@ -141,19 +144,19 @@ class AppendReply(Addressed, frozen=True):
 
 
 class InstallSnapshot(Addressed, frozen=True):
-    """Replaces the receiver's state and log with a snapshot. The driver transfers the data that `snapshot.data` refers to."""
+    """Tells a replica to replace its state and log with a snapshot. The transport layer sends the snapshot's data."""
 
     snapshot: Snapshot
 
 
 class EpochRefused(Addressed, frozen=True):
-    """Rejects a message from a stale epoch: the sender has promised the higher `epoch` to `leader`."""
+    """The reply to a message from an outdated epoch. It names the higher epoch and the leader that the replier has voted for."""
 
     leader: ReplicaId
 
 
 class StateHash(Addressed, frozen=True):
-    """A digest of the sender's applied state at `index`, used to detect diverged replicas."""
+    """A checksum of the sender's state after applying the log up to `index`. Replicas compare these to detect divergence."""
 
     index: int
     digest: bytes
@@ -173,7 +176,7 @@ Message = (
 
 
 def payload_size(payload: object) -> int:
-    """Return a payload's size in bytes. Other objects than `bytes` are never sent and count as 0."""
+    """Return the size of a log entry's payload. One that is not `bytes` counts as 0, since it never goes over the network."""
     return len(payload) if isinstance(payload, bytes) else 0
 
 

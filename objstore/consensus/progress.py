@@ -30,7 +30,7 @@ class ProgressState(Enum):
 
 
 PROBE, REPLICATE, SNAPSHOT = ProgressState.PROBE, ProgressState.REPLICATE, ProgressState.SNAPSHOT
-"""Aliases for the hot path: a module global is ten times faster to read than an enum attribute."""
+"""Module-level aliases of the `ProgressState` members. Hot paths use them, as a global is ten times faster to read."""
 
 
 class Progress:
@@ -58,10 +58,10 @@ class Progress:
         self.paused = False
         """Whether an append that probes the follower's log position is in flight, so that no other may be sent yet."""
         self.needs_heartbeat = False
-        """An append is due even without entries, because the follower lags behind or has not responded."""
+        """Whether the leader must send this follower an append even without new entries, because it lags or is silent."""
         self.heard_at = Instant(0)
         self.is_unresponsive = False
-        """The follower has not responded since the last timeout, so no older entries are read from disk for it."""
+        """Whether the follower has been silent since the last timeout. If so, no old entries are read from disk for it."""
         self.round_sent = 0
         self.round_acked = 0
         self.commit_known = 0
@@ -82,7 +82,7 @@ class Progress:
             self.paused = True
 
     def accepted(self, index: int) -> bool:
-        """Record an acknowledgement up to an index. Return whether it advanced `match`."""
+        """Record that the follower has acknowledged the log up to `index`. Return whether that is further than before."""
         has_advanced = index > self.match
         if has_advanced:
             self.match = index
@@ -98,7 +98,7 @@ class Progress:
         return has_advanced
 
     def rejected(self, *, probe_next: int) -> None:
-        """Handle a rejected append: probe from `probe_next`, but never at or below `match`."""
+        """Record that the follower rejected an append. Sending restarts at `probe_next`, but after all acknowledged entries."""
         self.is_unresponsive = False
         if self.state is SNAPSHOT:
             return
@@ -107,7 +107,7 @@ class Progress:
         self.paused = False
 
     def timed_out(self) -> None:
-        """Handle a timeout: the entries in flight may be lost, so probe again."""
+        """Record that the follower did not respond in time. Unacknowledged entries may be lost, so they are sent again."""
         if self.state is REPLICATE:
             self.state = PROBE
             self.next = self.match + 1
@@ -126,7 +126,7 @@ class Progress:
         self.snapshot_deadline = deadline
 
     def end_snapshot(self) -> None:
-        """Return to probing after a snapshot has failed or timed out."""
+        """Record that a snapshot transfer to the follower failed or timed out, and go back to probing its log position."""
         self.state = PROBE
         self.next = self.match + 1
         self.paused = False

@@ -24,7 +24,7 @@ def has_majority(voters: Collection[ReplicaId], agreed: Collection[ReplicaId]) -
 
 
 def majority_index(voters: Collection[ReplicaId], match_of: Callable[[ReplicaId], int]) -> int:
-    """Return the highest index that a majority of the voters has reached."""
+    """Return the highest log index that a majority of the voters has stored. `match_of` gives each voter's last index."""
     if not voters:
         raise InvariantError("a majority needs voters")
     reached = sorted(map(match_of, voters))

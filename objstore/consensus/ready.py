@@ -40,43 +40,43 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     replica: ReplicaId
     inflight_entries_max: int = 8_192
-    """Maximum number of proposed but unapplied entries on the leader. Beyond it, `propose` returns `SlowDown`."""
+    """Maximum number of entries that the leader has accepted but not yet applied. Further proposals get `SlowDown`."""
     inflight_bytes_max: int = 32 * 1024 * 1024
-    """Maximum total size of the proposed but unapplied payloads. Only payloads of type `bytes` count."""
+    """Maximum total payload size of the entries that the leader has accepted but not yet applied. Only `bytes` payloads count."""
     pending_reads_max: int = 8_192
     """Maximum number of reads that wait for a majority to confirm the leader. Beyond it, `request_read` returns `SlowDown`."""
     message_entries_max: int = 512
     message_bytes_max: int = 1024 * 1024
-    """Size limit of one append or fetch message. A larger entry is sent by itself."""
+    """Maximum payload bytes in one message that carries log entries. An entry that is larger is sent alone."""
     window_entries: int = 2_048
     """Maximum number of unacknowledged entries in flight to one follower."""
     apply_entries_max: int = 1_024
-    """Maximum number of committed entries per Ready. It bounds the transactions of a follower that is catching up."""
+    """Maximum number of committed entries to apply in one batch. It limits transaction size while a follower catches up."""
     retained_entries: int = 1_024
     retained_bytes: int = 1024 * 1024
-    """Size limit of the applied entries that stay in memory for lagging followers."""
+    """Maximum total size of the already applied log entries that stay in memory, so that lagging followers can catch up."""
     has_history: bool = False
-    """Whether entries dropped from memory can be read from disk. If so, a lagging follower gets those instead of a snapshot."""
+    """Whether log entries dropped from memory remain on disk. If so, lagging followers get them instead of a snapshot."""
     expects_rollback: bool = False
     """Whether a replica may return with an older state under the same ID, as after restoring a VM snapshot. See `DESIGN.md`."""
     resend_ms: int = 500
-    """Retransmission timeout. An idle log runs no timer."""
+    """How long a leader or candidate waits for a response before it sends again. No timer runs while nothing is outstanding."""
     snapshot_ms: int = 60_000
-    """Timeout of a snapshot transfer, after which the follower is probed again."""
+    """How long a snapshot transfer may take. After that, the leader checks the follower's log position again."""
     transfer_ms: int = 2_000
-    """Timeout of a leadership transfer, during which proposals are rejected."""
+    """How long a leadership transfer may take before it is aborted. The leader rejects proposals during a transfer."""
     state_hash_every: int = 10_000
-    """Replicas compare digests of their state at every multiple of this index."""
+    """Replicas compare checksums of their applied state once every this many log entries, to detect divergence."""
 
     def is_hash_point(self, index: int) -> bool:
-        """Return whether replicas compare digests of their state at this index, so one must be computed after applying it."""
+        """Return whether the caller must checksum its state after applying this log index, so that replicas can compare."""
         return index > 0 and index % self.state_hash_every == 0
 
 
 class HardState(msgspec.Struct, frozen=True, array_like=True):
     """State that must be durable before any message is sent: the promised epoch, its leader and the commit index.
 
-    A Ready carries it when the epoch or leader has changed. A new commit index alone needs no write, because a restart can
+    It is written only when the epoch or leader has changed. A new commit index alone needs no write, because a restart can
     begin from the applied index, which is stored with the state.
     """
 
@@ -101,7 +101,7 @@ class LogState(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def initial(cls, *voters: ReplicaId) -> LogState:
-        """Return the initial state of one of a new partition's first voters.
+        """Return the state with which each initial voter of a new partition starts.
 
         A store that joins later, or returns empty, starts as `LogState()` under a new ID, because it may have forgotten its
         votes.
@@ -114,12 +114,12 @@ class Role(Enum):
 
     FOLLOWER = "follower"
     CANDIDATE = "candidate"
-    """Assigned as leader, but still collecting promises or fetching the most up-to-date log."""
+    """The control store has assigned this replica as leader, but it is still collecting votes or fetching missing entries."""
     LEADER = "leader"
 
 
 FOLLOWER, CANDIDATE, LEADER = Role.FOLLOWER, Role.CANDIDATE, Role.LEADER
-"""Aliases for the hot path: a module global is ten times faster to read than an enum attribute."""
+"""Module-level aliases of the `Role` members. Hot paths use them, as a global is ten times faster to read."""
 
 
 class SoftState(msgspec.Struct, frozen=True):
@@ -134,21 +134,21 @@ class SoftState(msgspec.Struct, frozen=True):
 
 
 class ReadState(msgspec.Struct, frozen=True):
-    """A read that has passed the quorum check. It may be served once `index` is applied."""
+    """A linearizable read for which a majority has confirmed the leader. Serve it once the log is applied up to `index`."""
 
     context: object
     index: int
 
 
 class Trace(msgspec.Struct, frozen=True):
-    """An event for the caller to write to the server log, since the consensus state machine does no I/O."""
+    """An event that the caller should write to the server's diagnostic log. The consensus code does no I/O itself."""
 
     event: str
     detail: dict[str, str | int]
 
 
 class EntriesWanted(msgspec.Struct, frozen=True):
-    """A request to read the log entries after an index from disk, because a lagging follower needs them and memory lacks them."""
+    """A request that the caller read old log entries from disk, because a lagging follower needs them and they left memory."""
 
     target: ReplicaId
     after: int
@@ -159,30 +159,30 @@ class Ready(msgspec.Struct, frozen=True):
 
     hard_state: HardState | None = None
     snapshot: Snapshot | None = None
-    """A snapshot to install first. It replaces the state, the applied index and the whole log."""
+    """A snapshot that the caller must install before anything else. It replaces the replica's applied state and whole log."""
     truncate_from: int = 0
-    """Delete log entries from this index on before writing `entries`; 0 for no truncation."""
+    """The caller must delete stored log entries from this index on before it writes the new ones; 0 means delete none."""
     entries: Sequence[Entry] = ()
-    """Contiguous entries to persist. In a single-replica log, this is the same list as `committed`."""
+    """New log entries for the caller to persist. With a single replica they commit at once, so they are also in `committed`."""
     messages: Sequence[Message] = ()
     committed: Sequence[Entry] = ()
     reads: Sequence[ReadState] = ()
     reads_dropped: Sequence[object] = ()
-    """Contexts of the reads that failed because leadership was lost."""
+    """The `context` values, as passed to `request_read`, of the reads that failed because this replica lost leadership."""
     snapshots_wanted: Sequence[ReplicaId] = ()
     """Replicas that need a snapshot. The caller creates one and passes it to `PartitionLog.send_snapshot`."""
     compact_to: int = 0
-    """Log entries up to this index may be deleted; 0 if that index has not changed."""
+    """The caller may delete stored log entries up to this index; 0 if there is nothing new to delete."""
     transfer_to: ReplicaId = NO_REPLICA
-    """The target of a leadership transfer, once it has caught up. The caller then makes it leader through the control store."""
+    """The replica that has caught up for a leadership transfer. The caller must now assign it as leader in the control store."""
     soft_state: SoftState | None = None
     trace: Sequence[Trace] = ()
     entries_wanted: Sequence[EntriesWanted] = ()
-    """Older entries that the caller must read from disk and pass to `PartitionLog.send_entries`."""
+    """Requests for old log entries that lagging followers need. The caller reads them from disk and calls `send_entries`."""
 
     @property
     def may_send_appends_early(self) -> bool:
-        """Whether append requests may be sent before this batch is synced: only if it has no vote, snapshot or truncation."""
+        """Whether append requests may be sent before this batch is synced to disk: true if only new entries need persisting."""
         return self.hard_state is None and self.snapshot is None and not self.truncate_from
 
     @property

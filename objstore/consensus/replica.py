@@ -96,10 +96,10 @@ class ReplicaState:
         self._hard_state_changed = False
         self._soft_state = self._current_soft_state()
         self._soft_state_touched = False
-        """Whether the role, epoch or leader was set since the last `Ready` was taken, possibly to the same value."""
+        """Whether the role, epoch or leader may have changed since the caller last took a `Ready`."""
         self._snapshot: Snapshot | None = None
         self._may_have_rare_output = False
-        """Whether the next Ready may contain rare output: anything other than messages, entries and confirmed reads."""
+        """Whether the next `Ready` may hold infrequent output, such as a role change. If not, it is built on a fast path."""
         self._messages: list[Message] = []
         self._reads: list[ReadState] = []
         self._reads_dropped: list[object] = []
@@ -111,12 +111,12 @@ class ReplicaState:
 
     @property
     def epoch(self) -> Epoch:
-        """The highest epoch that this replica has promised."""
+        """The highest epoch (leadership term) in which this replica has accepted a leader."""
         return self._epoch
 
     @property
     def leader(self) -> ReplicaId:
-        """The last known leader. Callers may use it only as a routing hint."""
+        """The partition's leader as far as this replica knows. It may be outdated, so use it only as a routing hint."""
         hinted_epoch, hinted = self._hint
         return hinted if hinted_epoch > self._epoch else self._leader
 
@@ -131,7 +131,7 @@ class ReplicaState:
 
     @property
     def applied_index(self) -> int:
-        """The highest index that the caller has applied and acknowledged with `advance`."""
+        """The highest log index that the caller has applied to the state machine and confirmed by calling `advance`."""
         return self._applied
 
     @property
@@ -144,12 +144,12 @@ class ReplicaState:
 
     @property
     def membership(self) -> Membership:
-        """The current membership: that of the latest membership entry, committed or not (`DESIGN.md` rule 7)."""
+        """The voters and learners in the log's latest membership entry, even if it is uncommitted (`DESIGN.md` rule 7)."""
         return self._membership
 
     @property
     def is_replicated(self) -> bool:
-        """Whether the partition has other members. If so, payloads must be `bytes`."""
+        """Whether the partition has more than one replica. If so, entry payloads must be `bytes`, so that they can be sent."""
         return self._is_replicated
 
     def snapshot_point(self, data: object = None) -> Snapshot:
@@ -194,7 +194,6 @@ class ReplicaState:
         self._cache_membership()
 
     def _cache_membership(self) -> None:
-        """Cache the current membership and the flags derived from it, for the hot path."""
         self._membership = self._memberships[-1][1]
         self._is_replicated = len(self._membership.members) > 1
         self._is_only_voter = self._membership.voters == (self.replica,)

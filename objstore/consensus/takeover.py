@@ -38,7 +38,7 @@ __all__ = ["Candidate"]
 
 
 class Candidate(Leader):
-    """The candidate side of a replica: the takeover from its assignment as leader until it can serve."""
+    """The election logic of a replica: once assigned as leader, it collects votes and missing entries before it serves."""
 
     __slots__ = ("_awaits_all", "_promises", "_retry_at", "_source")
 
@@ -48,10 +48,10 @@ class Candidate(Leader):
         self._source = NO_REPLICA
         self._retry_at: Instant | None = None
         self._awaits_all = False
-        """Whether the candidate waits for all voters until its next retry, as a majority may include a rolled-back replica."""
+        """Whether the candidate waits (for one timeout) for all voters, not just a majority, as one may have lost entries."""
 
     def become_leader(self, epoch: Epoch, now: Instant) -> NotLeader | None:
-        """Start the takeover for an epoch that the control store has assigned to this replica. Idempotent.
+        """Start the election for an epoch that the control store has assigned to this replica. Idempotent.
 
         Returns `NotLeader` if this replica is not a voter, or has already promised this epoch or a higher one. A leader that
         restarts therefore needs a new epoch.
@@ -109,13 +109,13 @@ class Candidate(Leader):
         self._try_open(now)
 
     def _has_promises(self) -> bool:
-        """Return whether a majority of the current voters has durably promised this epoch (`DESIGN.md` rule 1)."""
+        """Return whether a majority of the voters has durably voted for this candidate in its epoch (`DESIGN.md` rule 1)."""
         return has_majority(self.membership.voters, self._promises)
 
     # --- rule 2: the best log
 
     def _rank(self, last_epoch: int, last_index: int) -> tuple[int, int]:
-        """Rank logs by the epoch of their last entry, then by length (`DESIGN.md` rule 2), like Raft's up-to-date check."""
+        """Return a sort key for how up to date a log is: the epoch of its last entry, then its length (`DESIGN.md` rule 2)."""
         return last_epoch, last_index
 
     def _best_source(self) -> ReplicaId:
@@ -128,7 +128,7 @@ class Candidate(Leader):
         return best
 
     def _try_open(self, now: Instant) -> None:
-        """Once enough voters have promised, fetch the most up-to-date log, or become leader if this replica has it.
+        """Once the candidate has enough votes, become leader, or first fetch entries from a voter whose log is ahead.
 
         A majority is enough, except while `_awaits_all` is set.
         """
@@ -163,7 +163,7 @@ class Candidate(Leader):
         return self._role is CANDIDATE and epoch == self._epoch and replica == self._source
 
     def _accept_fetched(self, message: FetchReply, now: Instant) -> None:
-        """Append fetched entries, which keep their original epochs, and continue the fetch."""
+        """Append the entries that the candidate fetched from a voter, with their original epochs, and request any that remain."""
         self._accept_entries([entry for entry in message.entries if entry.index > self._commit])
         self._continue_fetch(now)
 
@@ -178,7 +178,7 @@ class Candidate(Leader):
             self._fetch(self._log.last_index, self._log.last_epoch, now)
 
     def _on_install_snapshot(self, message: InstallSnapshot, now: Instant) -> None:
-        """Install a snapshot. If it was the response to a fetch, continue fetching the entries after it."""
+        """Install a snapshot. If this candidate got it while catching up from a voter, go on to fetch the entries after it."""
         super()._on_install_snapshot(message, now)
         if self._is_from_source(message.source, message.epoch):
             self._continue_fetch(now)
@@ -208,7 +208,7 @@ class Candidate(Leader):
     # --- timers
 
     def _retry(self, now: Instant) -> None:
-        """Handle a takeover timeout: drop an unresponsive fetch source, and request the missing promises again."""
+        """Handle an election timeout: give up on a voter that did not send its entries, and request the missing votes again."""
         self._awaits_all = False
         if self._source:
             self._trace("source_silent", epoch=self._epoch, source=self._source)

@@ -31,8 +31,6 @@ class _Directory(Protocol):
 
 
 class _Directories(Protocol):
-    """The part of `DataDirectories` that capacity measurement needs."""
-
     @property
     def listed(self) -> Sequence[_Directory]: ...
 
@@ -41,7 +39,10 @@ class _Directories(Protocol):
 
 
 async def record_capacities(control: ControlStore, directories: _Directories) -> None:
-    """Record each online drive's capacity. Drives on one filesystem share its size equally; offline drives keep their records."""
+    """Record the capacity of each online drive in the control store.
+
+    Drives on one filesystem each get an equal share of its size. An offline drive keeps its last recorded capacity.
+    """
     sizes = await asyncio.gather(*map(_filesystem_bytes, directories.listed))
     online = [(one, size) for one, size in zip(directories.listed, sizes, strict=True) if size]
     mounts = await asyncio.to_thread(read_mounts)

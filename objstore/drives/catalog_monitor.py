@@ -33,7 +33,7 @@ class CatalogDriveMonitor(Job):
         *,
         on_fatal: Callable[[Exception], None],
     ) -> None:
-        """`others` are the data directories without the catalog, which hold only shards."""
+        """`drive` holds the catalog. `others` are the node's remaining drives, which hold only shards."""
         super().__init__()
         self.interval_s = POLL_INTERVAL_S
         self._drive = drive

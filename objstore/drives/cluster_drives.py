@@ -29,12 +29,12 @@ from objstore.storage.offline_drive import OfflineDrive
 __all__ = ["DIRECTORIES", "ClusterDrives", "register_drives"]
 
 DIRECTORIES: Final = Method[str, list[PublishedDirectory]]("store.sites", 5.0, request=TEXT)
-"""RPC that lists a node's drives. The request is the store ID."""
+"""The RPC that lists a node's drives. The request is the caller's store ID; a node with a different one lists none."""
 _POLL_S: Final = 1.0
 _OFFLINE_POLL_S: Final = 0.2
-"""Interval for polling a node's drive list while one of its drives is offline. Writes may need that drive once it returns."""
+"""Interval for polling a node's drive list while one of its drives is offline. It is short, so that writes can soon resume."""
 _HEALTH_S: Final = 0.1
-"""The interval for checking the set of peers and their liveness."""
+"""Interval for checking which nodes are in the cluster and whether each is reachable."""
 
 
 _DISTANCES: Final = {Health.ALIVE: 1, Health.SUSPECT: 2, Health.DOWN: 3, Health.OUT: 4}
@@ -54,7 +54,7 @@ class _FailureDetector(Protocol):
 
 
 class ClusterDrives(Mapping[DriveId, Drive]):
-    """The drives of all cluster nodes, keyed by slot (a drive's name in the placement ring). `follow` keeps it up to date."""
+    """The local and remote drives of a cluster, by their names in the placement ring. The `follow` method keeps it current."""
 
     def __init__(
         self,
@@ -63,7 +63,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         detector: _FailureDetector,
         local: Mapping[DriveId, Drive],
     ) -> None:
-        """The caller may modify `peers` and `local` at any time."""
+        """`peers` (the other nodes) and `local` (this node's drives) are not copied, so later changes to them take effect."""
         self._store = store
         self._peers = peers
         self._detector = detector
@@ -83,14 +83,17 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         return sum(1 for _ in self)
 
     def distance(self, slot: DriveId) -> int:
-        """Rank a drive for reads: 0 if it is local, otherwise 1 to 4 as its node is alive, suspect, down or marked out."""
+        """Return a drive's rank as a source for reads; lower is better.
+
+        A local drive has rank 0. A remote drive has 1 if its node is alive, 2 if suspect, 3 if down and 4 if marked out.
+        """
         if slot in self._local:
             return 0
         known = self._remote.get(slot)
         return _DISTANCES[Health.OUT if known is None else known[1].health]
 
     def others(self) -> list[PublishedDirectory]:
-        """Return the drives that other nodes have published. Each path is prefixed with its node's address."""
+        """Return the data directories of all other nodes, for display. Each path is prefixed with its node's address."""
         return [entry for node in self._nodes.values() for entry in node.describe()]
 
     def remote_in_service(self) -> set[DriveId]:
@@ -99,7 +102,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         return {drive.drive_id for drive in drives if isinstance(drive, RemoteDrive)}
 
     async def poll(self) -> None:
-        """Poll every node once for its drives. `follow` retries nodes that do not respond."""
+        """Fetch the drive list of every other node once. Errors are ignored, because the `follow` loop polls again."""
         self._track_peers()
         await asyncio.gather(*map(self._refresh, self._nodes.values()))
 
@@ -139,7 +142,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
                 self._merge()
 
     def _merge(self) -> None:
-        """Rebuild the map of remote drives from each node's list. If two nodes list a drive, prefer the one serving it."""
+        """Rebuild the map of remote drives from the nodes' drive lists. If two nodes list a drive, use the online one."""
         remote: dict[DriveId, tuple[Drive, _Node]] = {}
         for node in self._nodes.values():
             for slot, drive in node.drives().items():
@@ -149,8 +152,6 @@ class ClusterDrives(Mapping[DriveId, Drive]):
 
 
 class _Node:
-    """A remote node and the drives that it has published."""
-
     def __init__(self, store: str, peer: RemoteNode, detector: _FailureDetector) -> None:
         self._store = store
         self._peer = peer
@@ -166,7 +167,7 @@ class _Node:
 
     @property
     def has_changed(self) -> bool:
-        """Whether the node has become reachable or unreachable since the last call of `drives`."""
+        """Whether the node's reachability has changed since `drives()` was last called."""
         return self.is_reachable != self._was_reachable
 
     @property

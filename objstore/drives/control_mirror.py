@@ -1,4 +1,4 @@
-"""Locates a cluster node's local mirror of the control store, from which startup learns its cluster without any peer."""
+"""Reads a node's on-disk copy of the cluster's control store, so that startup learns the cluster ID without asking a peer."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from objstore.model.errors import ObjstoreError
 __all__ = ["FOLDER", "cluster_known_in"]
 
 FOLDER: Final = "cluster"
-"""Name of the mirror's folder in the node's first data directory."""
+"""Name of the folder, in a node's first data directory, that holds its local copy of the cluster's control store."""
 
 
 def cluster_known_in(directory: Path) -> str:

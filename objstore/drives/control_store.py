@@ -1,4 +1,4 @@
-"""The control store of a standalone node with three or more directories."""
+"""Opens the control store of a standalone node with three or more data directories, across which it is replicated."""
 
 from __future__ import annotations
 

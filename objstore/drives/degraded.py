@@ -17,7 +17,7 @@ __all__ = ["Availability", "degraded_state", "offline_count", "unavailable_reaso
 
 
 class Availability(NamedTuple):
-    """Counts of the directories and catalog partitions of a store, and of those that are offline, readable or writable."""
+    """Counts for the readiness check: data directories (all, offline) and catalog partitions (all, readable, writable)."""
 
     directories: int
     offline: int
@@ -28,7 +28,7 @@ class Availability(NamedTuple):
 
 
 def unavailable_reason(state: Availability) -> str:
-    """Return why no object can be read or no object can be written, or "" if some can."""
+    """Return why the node is not ready, which is when all reads or all writes fail. Return "" if it is ready."""
     if not state.readable:
         return "no catalog partition is available"
     if not state.writable:

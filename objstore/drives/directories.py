@@ -87,26 +87,26 @@ class DataDirectory(Struct):
     slot: DriveId = _NO_DRIVE
     drive: PosixDrive | None = None
     cause: str = ""
-    """Why the directory is offline."""
+    """Why the directory is offline; empty while it is in service."""
     device: int = 0
     inode: int = 0
     replaces: DriveId = _NO_DRIVE
-    """ID of the drive that this one is replacing; empty once the replacement is complete."""
+    """ID of the old drive that this directory's drive is replacing; empty once the replacement is complete."""
     failed_mount: FailedMount | None = None
     """Decides when to retry the directory while it is offline because of a filesystem error."""
     failures: int = 0
     probe_at: float = 0.0
-    """Monotonic time of the next write probe."""
+    """The monotonic time at which the drive monitor next writes a test file to this directory."""
     is_damaged: bool = False
     """The catalog on this drive is corrupt."""
     is_suspect: bool = False
-    """The filesystem has failed since the drive got its ID, so the last acknowledged writes may be missing."""
+    """Whether the drive may have lost acknowledged writes, for example because its filesystem has failed."""
     databases: Sequence[str] = _DATABASES
-    """Database files that must exist in the directory."""
+    """Names of the SQLite files that the directory must contain. If one is missing, its catalog counts as lost."""
 
     @property
     def path(self) -> str:
-        """The absolute path, as recorded in the control store."""
+        """The directory's absolute path, in the form in which the control store records it."""
         return str(self.directory.absolute())
 
 
@@ -125,9 +125,9 @@ class DataDirectories:
         self.node_id = plan.node or NodeId(os.urandom(8).hex())
         """ID of this node, generated at its first startup."""
         self.unlisted = dict(plan.unlisted)
-        """Last known paths of the store's drives that are in none of the configured directories."""
+        """The last known path of each drive that belongs to this node but was not found in any configured directory."""
         self.is_replicated = plan.is_replicated
-        """Whether the catalog is replicated. If not, it is in the first directory."""
+        """Whether the catalog is replicated across drives. Otherwise its only copy is in the first data directory."""
         self.is_live_copy = plan.is_live_copy
         self._plan = plan
         self._is_bootstrap = plan.is_bootstrap
@@ -148,7 +148,7 @@ class DataDirectories:
         wanted: str = "",
         keeps_layout: bool = False,
     ) -> Self:
-        """Probe the directories and compute the startup plan. Blocks; raises `StartupError`."""
+        """Inspect the data directories and plan how to open them. Raises `StartupError` if that is unsafe. This call blocks."""
         seen, known = discover_directories(directories)
         plan = decide(seen, known, wanted=wanted)
         return cls(without_layout_changes(plan) if keeps_layout else plan, clock, settings, system)
@@ -171,7 +171,7 @@ class DataDirectories:
     # --- startup
 
     def open(self) -> None:
-        """Open the store's existing drives, or format all drives of a new store. Raises `StartupError`."""
+        """Open the existing drives or, at the very first startup, format all directories as drives. Raises `StartupError`."""
         for data_dir, planned in zip(self.listed, self._plan.places, strict=True):
             if planned.action is Action.OPEN:
                 self._open(data_dir)
@@ -213,7 +213,7 @@ class DataDirectories:
         return fresh
 
     def _assign_slot(self, data_dir: DataDirectory, known: DriveRecord | None) -> None:
-        """Set a directory's slot (its name in the placement ring), and enter its drive or an offline placeholder in `drives`."""
+        """Set a directory's name in the placement ring, and map that name to its drive, or to a placeholder if it is offline."""
         if data_dir.drive is not None:
             data_dir.is_suspect = (
                 known is not None and known.drive_id == data_dir.drive_id and known.is_doubted
@@ -284,7 +284,7 @@ class DataDirectories:
         return mark.run < recorded or (is_copied and not mark.is_closed)
 
     def record_clean_shutdown(self) -> None:
-        """Record a clean shutdown on all online drives. Nothing may be written to them afterwards."""
+        """Record a clean shutdown in each online data directory. The caller must not write to the drives afterwards."""
         with suppress(OSError):
             for data_dir in self.listed:
                 if data_dir.drive is not None and self._has_run:
@@ -297,7 +297,7 @@ class DataDirectories:
         write_mark(data_dir.directory, StoreMark(data_dir.drive_id, self._run, is_closed, paths))
 
     def finish_bootstrap(self) -> None:
-        """Remove the marker of an unfinished first startup from all drives, before any data is stored. Raises `StartupError`."""
+        """Remove each drive's marker file for an unfinished first startup. Call before storing data. Raises `StartupError`."""
         for data_dir in self.listed:
             try:
                 if data_dir.drive is not None:
@@ -307,11 +307,11 @@ class DataDirectories:
         self._is_bootstrap = False
 
     async def records(self, control: ControlStore) -> dict[DriveId, DriveRecord]:
-        """Return the drive records of the control store by drive ID, the most recently written last."""
+        """Return the control store's record of each drive, by drive ID, ordered from least to most recently written."""
         return records_in(await control.list(DRIVES))
 
     async def _claim_records(self, control: ControlStore) -> dict[DriveId, DriveRecord]:
-        """Return the drive records, after assigning those without a node ID to this node. Such records predate clusters."""
+        """Return the control store's drive records. Those from before cluster support lack a node ID and get this node's."""
         records = await self.records(control)
         for drive, record in records.items():
             if not record.node:
@@ -353,7 +353,7 @@ class DataDirectories:
             drive.close(cancels=False)
 
     def format(self, data_dir: DataDirectory) -> None:
-        """Format a blank directory as a new drive and open it. Blocks; raises `StartupError` or `DriveUnavailable`."""
+        """Format a blank directory as a new drive and open it. Raises `StartupError` or `DriveUnavailable`. This call blocks."""
         identity = DriveIdentity(self.cluster_id, DriveId(os.urandom(8).hex()), self.clock.now())
         format_drive(data_dir.directory, identity, is_bootstrap=self._is_bootstrap)
         data_dir.is_suspect = False
@@ -362,7 +362,7 @@ class DataDirectories:
             raise DriveUnavailable(data_dir.cause, drive=data_dir.path)
 
     def reinitialize(self, data_dir: DataDirectory) -> None:
-        """Start a new incarnation of a drive: assign a new ID, keep the shards and discard the databases. Blocks.
+        """Start a new incarnation of a drive: assign a new ID, keep the shards and discard the databases. This call blocks.
 
         A corrupt catalog is quarantined for the operator. A merely suspect one is deleted, because the other drives hold all
         of it and the new copy may need the space.
@@ -385,7 +385,7 @@ class DataDirectories:
         data_dir.is_damaged = False
 
     def reopen(self, data_dir: DataDirectory) -> None:
-        """Reopen an offline drive and verify its ID. Blocks; raises `DriveUnavailable`."""
+        """Reopen an offline drive. Raises `DriveUnavailable` if that fails or the drive ID has changed. This call blocks."""
         expected = data_dir.drive_id
         self._open(data_dir)
         if data_dir.drive is None or data_dir.drive_id != expected:
@@ -426,7 +426,7 @@ async def _runs(control: ControlStore) -> Runs:
 
 
 async def _record_run(control: ControlStore, run: int, drives: Sequence[DriveId]) -> None:
-    """Record that these drives took part in server start number `run`, by compare-and-swap: other nodes write there too."""
+    """Record in the control store that these drives were online at server start number `run`. Retries on a write conflict."""
     is_recorded = False
     while not is_recorded:
         item = await control.get(RUNS)

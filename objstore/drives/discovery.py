@@ -1,4 +1,4 @@
-"""Directory discovery: read-only probes of the data directories and their surroundings, as input for the `startup_plan`."""
+"""Read-only inspection of the data directories, their neighbors and their mounts. `startup_plan` decides from the results."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class ControlCopy(NamedTuple):
 
 
 class _Drive(NamedTuple):
-    """The identity and the control store copy found in a directory, or the reason why it is unusable."""
+    """The result of inspecting one data directory: its drive identity, its control store copy, and any reason it is unusable."""
 
     identity: DriveIdentity | None
     cause: str
@@ -71,9 +71,9 @@ class _Drive(NamedTuple):
 def discover_directories(
     directories: Sequence[Path], remote: ControlCopy | None = None, *, own: NodeId = NO_NODE
 ) -> tuple[list[DirectoryProbe], RecordedLayout | None]:
-    """Probe each directory, and read the store's recorded state from the newest control store copy among them. Blocks.
+    """Inspect each data directory, and read the recorded drive layout from the newest control store copy among them.
 
-    A cluster node passes the contents of the cluster's control store as `remote`, and its node ID as `own`.
+    A cluster node passes the contents of the cluster's control store as `remote`, and its node ID as `own`. This call blocks.
     """
     drives = {directory: _inspect(directory) for directory in directories}
     copies = [drive.copy for drive in drives.values() if drive.copy is not None]
@@ -102,7 +102,7 @@ def discover_directories(
 
 
 def _local_node(drives: Mapping[Path, _Drive], newest: ControlCopy | None) -> NodeId:
-    """Return the node ID that the directories record. Restored backups have none, so fall back to the drive records."""
+    """Return the node ID stored in the data directories. A restored backup has none, so fall back to the control store."""
     named = most_common_node(_node_in(directory, drive) for directory, drive in drives.items())
     if named or newest is None:
         return named
@@ -119,7 +119,7 @@ def _node_in(directory: Path, drive: _Drive) -> NodeId:
 def _served_by(
     node: NodeId, records: Mapping[DriveId, DriveRecord]
 ) -> Mapping[DriveId, DriveRecord]:
-    """Return the drive records that do not belong to another node. Paths cannot show this: machines may use the same ones."""
+    """Return the drive records that have this node's ID or none. Paths are not compared, as two nodes may use the same path."""
     return {drive: record for drive, record in records.items() if record.node in (NO_NODE, node)}
 
 
@@ -171,7 +171,7 @@ def _copy_in(directory: Path) -> ControlCopy | None:
 
 
 async def read_remote_control(control: ControlStore) -> ControlCopy:
-    """Read the startup values from a cluster's control store, which needs no local directory."""
+    """Read the drive records and server start counters that startup needs from a cluster's shared control store."""
     runs = await control.get(RUNS)
     return ControlCopy(
         term=0,
@@ -201,7 +201,7 @@ def _read_copy(reader: ControlReader) -> ControlCopy:
 
 
 def _voter_sets(directories: Iterable[Path]) -> frozenset[frozenset[DriveId]]:
-    """Return the replica sets of all catalog partitions, each taken from the partition's most up-to-date log."""
+    """Return the sets of drives that vote for the catalog partitions, according to each partition's most up-to-date log."""
     members = PartitionMembers({})
     for directory in directories:
         path = directory / CATALOG_FILE_NAME
@@ -289,7 +289,7 @@ def _has_content(path: Path) -> bool:
 
 
 def _neighbours(directories: Iterable[Path]) -> dict[Path, tuple[str, frozenset[str]]]:
-    """Find drives in unconfigured directories beside the configured ones. Map each to its store's ID and directory paths."""
+    """Find other data directories next to the configured ones. Map each to its store ID and that store's directory paths."""
     named = {directory.absolute() for directory in directories}
     found = {}
     for parent in {directory.parent for directory in named}:
@@ -358,7 +358,7 @@ def _is_empty(path: Path) -> bool:
 
 
 def _is_filesystem(path: str) -> bool:
-    """Return whether the root of a filesystem is mounted at this path, which rules out a missing mount."""
+    """Return whether the root of a filesystem is mounted at this path. If so, an empty directory is not a missing mount."""
     try:
         lines = _MOUNTS.read_text(errors="surrogateescape").splitlines()
     except OSError:

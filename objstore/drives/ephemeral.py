@@ -17,7 +17,7 @@ from objstore.drives.mounts import MOUNTS, Mount, mount_of, read_mounts
 __all__ = ["ephemeral_directories"]
 
 _LAYERS: Final = frozenset({"overlay", "aufs", "fuse.fuse-overlayfs"})
-"""Filesystem types of a container's writable layer."""
+"""The filesystem types that container runtimes use for a container's writable layer."""
 _IN_MEMORY: Final = frozenset({"tmpfs", "ramfs"})
 
 _NAMELESS_VOLUME: Final = re.compile(r"/volumes/[0-9a-f]{64}/_data(/|$)")
@@ -25,7 +25,7 @@ _NAMELESS_VOLUME: Final = re.compile(r"/volumes/[0-9a-f]{64}/_data(/|$)")
 
 
 def ephemeral_directories(directories: Sequence[Path], mounts: Path = MOUNTS) -> dict[Path, str]:
-    """Return the directories whose data will not last, each with the reason. Without a mount table, return none."""
+    """Return the directories on ephemeral storage, such as tmpfs, each with the reason. Empty without a mount table."""
     found = read_mounts(mounts)
     reasons = {path: _why(mount_of(path, found)) for path in directories}
     return {path: why for path, why in reasons.items() if why}

@@ -19,20 +19,20 @@ __all__ = ["FailedMount"]
 BACKOFF_S: Final = 60.0
 BACKOFF_S_MAX: Final = 3_600.0
 NEEDED_BACKOFF_S: Final = 2.0
-"""Retry delay for a failed drive without which there is no quorum. The delay lets in-flight operations finish."""
+"""Delay before retrying a failed drive that is needed for a quorum. It is just long enough for in-flight I/O to finish."""
 
 
 class FailedMount:
     """Records a filesystem failure and decides when the directory may be retried."""
 
     def __init__(self, directory: Path, *, failures: int) -> None:
-        """`failures` counts the filesystem failures including this one, and sets the backoff. May block on the filesystem."""
+        """`failures` is how often the directory's filesystem has failed; the retry delay grows with it. This call may block."""
         self._mount = MountMonitor(directory)
         self._failed_at = monotonic()
         self._backoff_s = min(BACKOFF_S_MAX, BACKOFF_S * 2.0 ** min(failures - 1, 10))
 
     def may_retry(self, directory: Path, *, is_needed: bool) -> bool:
-        """Return whether the backoff has passed or the filesystem was remounted. May block on the filesystem."""
+        """Return whether the failed directory may be tried again: its retry delay has passed or it was remounted. May block."""
         elapsed_s = monotonic() - self._failed_at
         backoff_s = NEEDED_BACKOFF_S if is_needed else self._backoff_s
         return elapsed_s >= backoff_s or self._mount.was_unmounted(directory)

@@ -43,7 +43,7 @@ def raise_file_limit(connections_max: int, directories: int) -> None:
 
 
 def connections_that_fit(directories: int) -> int:
-    """Return how many connections fit in the open file limit; 0 or less if the directories alone use it up."""
+    """Return how many client connections the open file limit allows, after reserving descriptors for the data directories."""
     return _granted() - _needed(0, max(1, directories))
 
 
@@ -55,7 +55,7 @@ def _granted() -> int:
 
 
 def drive_settings(settings: Settings) -> DriveSettings:
-    """Return `DriveSettings` that divide the process's unreserved file descriptors among the drives' caches of open shards."""
+    """Return the drive settings. Each drive's cache of open shard files gets an equal share of the spare file descriptors."""
     storage, directories = settings.storage, max(1, len(settings.storage.dirs))
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     granted = NO_LIMIT if soft == resource.RLIM_INFINITY else soft

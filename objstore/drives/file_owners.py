@@ -1,4 +1,4 @@
-"""Detection of store files that this process cannot access, such as those left by a restore or a run as root."""
+"""Detects files in data directories that this process may not access, such as those left by a restore or a run as root."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def foreign_files(directories: Sequence[Path]) -> dict[Path, str]:
 
 
 def require_readable(directories: Sequence[Path]) -> None:
-    """Raise `StartupError` if this user cannot read a directory or its control store."""
+    """Raise `StartupError` if the current user cannot read one of the data directories or the control store file in it."""
     for directory in directories:
         for path, how in ((directory, os.R_OK | os.X_OK), (directory / CONTROL_FILE_NAME, os.R_OK)):
             if path.exists() and not _may(path, how):

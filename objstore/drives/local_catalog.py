@@ -1,4 +1,4 @@
-"""The replicated catalog of a standalone node with three or more directories: one replica store on each.
+"""The replicated catalog of a standalone node with three or more directories: each holds one catalog file (`ReplicaStore`).
 
 The metadata ring assigns three drives to each partition. It changes when a drive is added or permanently removed, and the
 local coordinator then moves the replicas.
@@ -35,7 +35,7 @@ _log = structlog.get_logger("objstore.replicas")
 
 
 class NodeReplicas(ReplicaStores):
-    """Opens, bootstraps and replaces the catalog replica stores of a standalone node."""
+    """Manages the replicated catalog of a standalone node: creates, opens and replaces the catalog file on each drive."""
 
     def __init__(
         self,
@@ -46,7 +46,7 @@ class NodeReplicas(ReplicaStores):
         clock: Clock | None = None,
         keeps_ring: bool = False,
     ) -> None:
-        """`unlisted` are drives of this node that hold replicas but are in none of the configured directories."""
+        """`unlisted` are this node's drives that hold catalog replicas but were not found in any configured directory."""
         self._control = control
         self._node = node
         self._clock = clock
@@ -59,7 +59,7 @@ class NodeReplicas(ReplicaStores):
         super().__init__(self.coordinator, LocalTransport())
 
     async def open(self, data_dirs: Sequence[DataDirectory], *, fresh: Collection[DriveId]) -> None:
-        """Open the replica stores of the online directories and assign leaders. `fresh` are newly initialized drives."""
+        """Open the catalog file on each online drive, creating it on the new drives in `fresh`. Then assign leaders."""
         await self.place([data_dir.drive_id for data_dir in data_dirs])
         is_bootstrapped = await self._control.get(_BOOTSTRAPPED) is not None
         stores = {
@@ -77,7 +77,7 @@ class NodeReplicas(ReplicaStores):
         await self.coordinator.open()
 
     async def place(self, drives: Sequence[DriveId]) -> None:
-        """Publish a ring for the catalog replicas on these drives and those of other nodes, unless the current ring matches.
+        """Place the catalog replicas on these drives and those of other nodes. Publishes a new metadata ring if needed.
 
         If there are fewer drives than replicas, this node's drives that are no longer configured stay in the ring.
         """
@@ -94,7 +94,7 @@ class NodeReplicas(ReplicaStores):
             store.stamp_by(self.stamp)
 
     async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
-        """Return whether the other drives hold all committed catalog entries, waiting up to `retry_timeout_s` for them to."""
+        """Return whether all committed catalog entries also exist on drives other than `drive`. Waits up to `retry_timeout_s`."""
         return await can_do_without(
             self.coordinator, ReplicaId(drive), retry_timeout_s=retry_timeout_s
         )
@@ -106,7 +106,10 @@ class NodeReplicas(ReplicaStores):
     async def _bootstrap(
         self, data_dirs: Sequence[DataDirectory], stores: dict[DriveId, ReplicaStore]
     ) -> None:
-        """Create the first replicas of all catalog partitions, once. An unreplicated catalog's drive becomes the sole voter."""
+        """Create the initial replicas of all catalog partitions, unless that was done before.
+
+        If a drive already holds a partition of an unreplicated catalog, that drive starts as the partition's only voter.
+        """
         if await self._control.get(_BOOTSTRAPPED) is not None:
             return
         ring = self._ring

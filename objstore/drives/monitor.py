@@ -68,13 +68,13 @@ _Step: TypeAlias = Callable[[DataDirectory], Awaitable[None]]
 POLL_INTERVAL_S: Final = 0.5
 FAST_POLL_S: Final = 0.05
 NEAR_RESERVE_BYTES: Final = 32 * MIB
-"""A drive is polled faster when its free space is within this of its reserve, since small objects could use that up quickly."""
+"""A drive with less than this much space above its free-space reserve is polled faster, because it could fill up quickly."""
 FAST_POLLS: Final = 100
-"""Number of fast polls after a drive is down to its free-space reserve. The whole store is full once another drive is too."""
+"""For how many polls a drive that has just become full is still polled fast. One more full drive would stop all writes."""
 SETTLED_POLLS: Final = 3
-"""Consecutive unchanged polls before a blank or catalog-less directory is reused, because a wipe may still be running."""
+"""A wiped directory is reused only after it has looked the same for this many polls, because the wipe may still be running."""
 RETRY_TIMEOUT_S: Final = 12.0
-"""How long the recovery of a drive that may have lost writes waits for the other drives to hold all committed entries."""
+"""Before it discards a suspect drive's catalog, the monitor waits this long for other drives to hold all committed entries."""
 STALLED_S: Final = 1.0
 """A drive counts as hung if none of its pending operations has completed for this long."""
 GUARD_EVERY_S: Final = 0.2
@@ -99,7 +99,7 @@ class DriveState(Enum):
 class _Health(NamedTuple):
     state: DriveState
     changed_ns: int = 0
-    """Latest directory mtime of a blank or catalog-less drive. It shows whether files are still being deleted."""
+    """The latest mtime in a drive that was wiped or lost its catalog. While it changes, files are still being deleted."""
     lacks_room: bool = False
     is_near_reserve: bool = False
     """Whether the drive's free space is only slightly above its free-space reserve."""
@@ -109,11 +109,11 @@ _FAILED: Final = (DriveState.READ_ONLY, DriveState.FAILING)
 
 
 class ControlOnDrives(ControlStore, Protocol):
-    """A control store that keeps copies on drives. In a cluster, each node has a copy on one drive."""
+    """The interface through which the drive monitor manages the control store's copies on this node's drives."""
 
     @property
     def has_majority(self) -> bool:
-        """Whether enough copies are online to accept writes."""
+        """Whether enough copies of the control store are online for it to accept writes."""
         ...
 
     def lose(self, name: str) -> None:
@@ -130,7 +130,7 @@ class ControlOnDrives(ControlStore, Protocol):
 
 
 class ReplicasOnDrives(Protocol):
-    """The catalog replicas on the drives of a node, as the drive monitor controls them. See `ReplicaStores`."""
+    """The interface through which the drive monitor manages the catalog replicas on this node's drives."""
 
     def growth_bytes(self, drive: DriveId) -> int: ...
     def limit(self, drive: DriveId, *, lacks_room: bool) -> None: ...
@@ -140,16 +140,16 @@ class ReplicasOnDrives(Protocol):
     def join(self, data_dir: DataDirectory, *, is_new: bool) -> None: ...
 
     async def place(self, drives: Sequence[DriveId]) -> None:
-        """Assign this node's catalog replicas to these drives."""
+        """Distribute this node's catalog replicas over the given drives."""
         ...
 
     async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
-        """Return whether the other drives hold all committed catalog entries, waiting up to `retry_timeout_s` for them to."""
+        """Return whether all committed catalog entries also exist on drives other than `drive`. Waits up to `retry_timeout_s`."""
         ...
 
 
 class DriveMonitor:
-    """Probes all data directories, and takes their drives out of service and back. Runs until cancelled."""
+    """Checks the health of all data directories, takes failed drives offline, and returns recovered ones to service."""
 
     def __init__(
         self,
@@ -167,7 +167,7 @@ class DriveMonitor:
         self._recorded: set[DriveId] = set()
         """Drives that the control store already lists as suspect, meaning that a filesystem failure may have lost writes."""
         self._logged: dict[str, str] = {}
-        """The last logged recovery error of each path, to avoid repeating it."""
+        """The last recovery error that was logged for each directory, so that the same error is not logged at every poll."""
 
     async def run(self) -> None:
         data_dirs = self._dirs.listed
@@ -202,7 +202,7 @@ class DriveMonitor:
             thread.shutdown(wait=False)
 
     def _check(self, data_dir: DataDirectory, growth_bytes: int) -> _Health:
-        """Check a directory's health and whether its catalog has space to grow. Blocks."""
+        """Check a data directory's health, and whether its drive has space for the catalog to grow. This call blocks."""
         state = check_directory(data_dir)
         if (
             state is DriveState.FINE
@@ -251,7 +251,7 @@ class DriveMonitor:
     async def _recovery_step(
         self, data_dir: DataDirectory, state: DriveState, polls: int
     ) -> _Step | None:
-        """Return the recovery step for an offline directory, or None if it cannot return yet."""
+        """Return how to recover an offline directory (reformat, reinitialize or reopen), or None if it must stay offline."""
         if not self._replicas.is_released(data_dir.drive_id):
             return None
         if state is DriveState.BLANK:
@@ -396,7 +396,7 @@ async def suspend_hung_drives(
 
 
 def check_directory(data_dir: DataDirectory) -> DriveState:
-    """Check the health of a data directory. Blocks if the drive hangs."""
+    """Return the state of a data directory, such as healthy, wiped or missing. This call blocks if the drive hangs."""
     try:
         return _state(data_dir)
     except (DriveUnavailable, OSError) as error:
@@ -433,7 +433,7 @@ def _exists(path: Path) -> bool:
 
 
 def _state_of(error: Exception) -> DriveState:
-    """Classify an error as a failing filesystem or as unexpected directory contents."""
+    """Map an error from a health check to `FAILING` if it indicates a filesystem failure, and otherwise to `DAMAGED`."""
     reason = error if isinstance(error, OSError) else error.__cause__
     has_failed = isinstance(reason, OSError) and reason.errno in FAILURES
     return DriveState.FAILING if has_failed else DriveState.DAMAGED
@@ -449,7 +449,7 @@ def _last_change(directory: Path) -> int:
 
 
 def _probe(data_dir: DataDirectory) -> DriveState:
-    """Run the periodic write probe, which detects filesystem failures on an idle drive."""
+    """Write and sync a test file, so that a filesystem failure is detected even on an idle drive."""
     data_dir.probe_at = monotonic() + PROBE_EVERY_S
     try:
         verify_writable(data_dir)
@@ -460,7 +460,7 @@ def _probe(data_dir: DataDirectory) -> DriveState:
 
 
 def verify_writable(data_dir: DataDirectory, *, is_needed: bool = False) -> None:
-    """Verify that a directory is usable by writing and syncing a file. Blocks; raises `DriveUnavailable`.
+    """Verify that a directory is usable by writing and syncing a file. Raises `DriveUnavailable`. This call blocks.
 
     A filesystem that became read-only after an error does not always show that in its mount flags.
     """

@@ -19,16 +19,16 @@ __all__ = ["MountMonitor"]
 _EVENT: Final = struct.Struct("iIII")
 """`struct inotify_event`: watch descriptor, mask, cookie and name length."""
 _DELETE_SELF: Final = 0x400
-"""A watch needs at least one event in its mask. `IN_UNMOUNT` is always delivered."""
+"""The inotify flag `IN_DELETE_SELF`. It is set only because a watch needs some event; unmounts are always reported."""
 _UNMOUNT: Final = 0x2000
 _EVENTS_BYTES: Final = 4096
 
 
 class MountMonitor:
-    """Watches for the unmount of the filesystem that currently holds a directory. The constructor blocks."""
+    """Detects when the filesystem that holds a directory is unmounted. Creating an instance may block on that filesystem."""
 
     def __init__(self, directory: Path) -> None:
-        """Start watching. Where inotify is unavailable, an unmount is detected only by a change of the device number."""
+        """Start an inotify watch on the directory. Without inotify, only a changed device number reveals an unmount."""
         self._was_unmounted = False
         self._device = _device_of(directory)
         library = ctypes.CDLL(None, use_errno=True)
@@ -43,7 +43,7 @@ class MountMonitor:
             os.close(self._descriptor)
 
     def was_unmounted(self, directory: Path) -> bool:
-        """Return whether the filesystem was unmounted, or the directory is now on another device. Blocks."""
+        """Return whether the watched filesystem was unmounted, or the directory is now on another device. This call may block."""
         self._was_unmounted = (
             self._was_unmounted
             or self._has_unmount_event()
@@ -60,7 +60,7 @@ class MountMonitor:
 
 
 def _device_of(directory: Path) -> int | None:
-    """Return a directory's device number, or None if `stat` fails. Recovery from such a failure thus counts as a remount."""
+    """Return a directory's device number, or None if `stat` fails. A later success then looks like a remount, as intended."""
     try:
         return directory.stat().st_dev
     except OSError:

@@ -33,7 +33,7 @@ def read_mounts(table: Path = MOUNTS) -> dict[Path, Mount]:
 
 
 def mount_of(directory: Path, mounts: Mapping[Path, Mount]) -> Mount:
-    """Return the mount that contains a directory. Its fields are empty if it is unknown."""
+    """Return the mount table entry of the filesystem that holds a directory, or a placeholder for `/` if none matches."""
     path = directory.resolve()
     found = (mounts[above] for above in (path, *path.parents) if above in mounts)
     return next(found, Mount(Path("/")))

@@ -1,4 +1,4 @@
-"""Detection of files in a newer format, which this version must neither interpret nor change."""
+"""Detects files that a newer release wrote in a newer format. This release must neither interpret nor change them."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class _Formatted(msgspec.Struct):
 
 
 def newer_file(directory: Path) -> str:
-    """Return the name of a file in a newer format, or "" if there is none. Unreadable files are ignored."""
+    """Return the name of a file in a data directory whose format is too new for this release, or "". Skips unreadable files."""
     for name in (IDENTITY_NAME, MARK_NAME, NODE_NAME):
         with suppress(OSError, msgspec.DecodeError):
             record = msgspec.json.decode((directory / name).read_bytes(), type=_Formatted)

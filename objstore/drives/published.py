@@ -1,4 +1,4 @@
-"""The drives that a node has in service, as it publishes them to its workers and peers."""
+"""The list of data directories and their state that a node sends to its worker processes and to other nodes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ OFFLINE: Final = "offline"
 
 
 class PublishedDirectory(msgspec.Struct, frozen=True, array_like=True):
-    """A data directory's slot (its name in the placement ring) and current drive, as the node's main process reports them."""
+    """One data directory as reported to worker processes and other nodes. `slot` is its name in the placement ring."""
 
     slot: DriveId
     drive_id: DriveId

@@ -1,4 +1,4 @@
-"""The catalog replica stores on a node's drives. Each is opened under its drive's ID, and closed before its files are reused."""
+"""Opens and closes the catalog file (`ReplicaStore`) on each drive of a node. The drive ID serves as the replica ID."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _log: Final = structlog.get_logger("objstore.replicas")
 
 
 class ReplicaStores:
-    """The catalog replica stores of a node's drives, which `DriveMonitor` closes and reopens as drives fail and recover."""
+    """The open catalog files of a node, one per drive. `DriveMonitor` closes and reopens them as drives fail and recover."""
 
     def __init__(self, host: ReplicaHost, transport: LocalTransport) -> None:
         self.stamp: Clock | None = None
@@ -35,7 +35,7 @@ class ReplicaStores:
         self._left: dict[DriveId, ReplicaStore] = {}
 
     def join(self, data_dir: DataDirectory, *, is_new: bool) -> None:
-        """Open a drive's replica store and put it into service. It then copies the partitions assigned to it that it lacks."""
+        """Open a drive's catalog file and put it into service. Partitions that it lacks are then copied from other drives."""
         store = self.open_store(data_dir, is_new=is_new)
         if store is not None:
             self._host.add(store)
@@ -48,7 +48,7 @@ class ReplicaStores:
             self._left[drive] = store
 
     def is_released(self, drive: DriveId) -> bool:
-        """Return whether a removed replica store has finished all I/O on its file."""
+        """Return whether all I/O on an offline drive's catalog file has finished, so that it may be reopened or replaced."""
         store = self._left.get(drive)
         if store is None or store.is_over:
             self._left.pop(drive, None)
@@ -56,7 +56,7 @@ class ReplicaStores:
         return False
 
     def growth_bytes(self, drive: DriveId) -> int:
-        """Return how much more space a drive's catalog will take without new writes; negative if it has reusable space."""
+        """Return by how many bytes a drive's catalog file will grow without further writes; negative if it has spare space."""
         stores = (store for store in self._host.stores if store.replica == ReplicaId(drive))
         return sum(store.growth_bytes for store in stores)
 
@@ -71,7 +71,7 @@ class ReplicaStores:
             await store.close()
 
     def open_store(self, data_dir: DataDirectory, *, is_new: bool) -> ReplicaStore | None:
-        """Open a directory's replica store, or return None if it is unusable.
+        """Open the catalog file in a data directory, or return None if it is unusable.
 
         A drive whose catalog file has disappeared or is empty must not restart under the same ID, because it has forgotten its
         votes. So the monitor reinitializes it. A file in a newer format, or one that fails to open for another reason, is left

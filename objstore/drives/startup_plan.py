@@ -50,7 +50,7 @@ _MISSING = "its drive is missing: is it mounted? To replace a lost drive, mount 
 
 
 class Freshness(Enum):
-    """Whether a drive has all writes that it acknowledged, judged by its last recorded server start and by signs of copying."""
+    """Whether a directory is its drive's current state, an outdated copy, or a copy made while the server was running."""
 
     CURRENT = "up to date"
     LIVE_COPY = "a copy that was made while the server was running"
@@ -58,44 +58,47 @@ class Freshness(Enum):
 
 
 class DirectoryProbe(Struct, frozen=True, kw_only=True):
-    """The result of probing one configured directory."""
+    """What startup found in one configured data directory, before it changed anything."""
 
     path: str
     real: str
     cause: str = ""
     """Why the directory is unusable; empty if it is usable."""
     newer: str = ""
-    """Name of a file that a newer release wrote; empty if there is none."""
+    """Name of a file in the directory whose format is too new for this release; empty if there is none."""
     store: str = ""
     """ID of the store that the directory belongs to; empty for a blank directory."""
     drive: DriveId = NO_DRIVE
     node: NodeId = NO_NODE
-    """The node that last served the drive."""
+    """ID of the node that last used this directory; empty if none is recorded."""
     run: int = 0
     """The sequence number of the last server start that used this drive; 0 if none is recorded."""
     is_closed: bool = True
-    """The drive recorded a clean shutdown at the end of its last server run."""
+    """Whether the server shut down cleanly when it last used this drive. Also true if the drive has no record of that."""
     is_copied: bool = False
     """The directory is a copy: its files have other inode numbers than when the server last used them."""
     has_control: bool = False
     """The directory holds a readable copy of the control store."""
     has_catalog: bool = False
     is_bootstrap: bool = False
-    """The drive was formatted by a bootstrap that did not finish."""
+    """Whether the drive was formatted during a first startup that did not finish, so that it holds no data yet."""
     is_of_other_user: bool = False
     """The directory is unusable because it or its identity file belongs to another user."""
     is_prepared: bool = False
-    """The directory is blank, but not for lack of a mount: it is the old drive's directory, wiped, or a filesystem's root."""
+    """Whether a blank directory is safe to format.
+
+    It is if it was wiped in place or is the root of a mounted filesystem. Any other blank directory may be a missing mount.
+    """
     missing_mount_hint: str = ""
-    """Evidence that a blank directory should hold a drive; empty if there is none."""
+    """A message that explains why this blank directory is probably a missing mount; empty if nothing suggests that."""
     siblings: tuple[str, ...] = ()
-    """Paths of the store's other directories, according to this drive and its sibling directories."""
+    """Paths of all known data directories of the same store, as recorded on this drive or found next to it."""
     cluster: str = ""
-    """The cluster ID in the directory's control store mirror; empty if there is none."""
+    """The cluster ID from the directory's local copy of a cluster's control store; empty if it has no such copy."""
 
 
 class RecordedLayout(Struct, frozen=True, kw_only=True):
-    """The store's layout as recorded in the newest copy of the control store."""
+    """The drives and replica sets that startup expects to find, according to the newest copy of the control store."""
 
     node: NodeId = NO_NODE
     """The node that the directories belong to."""
@@ -103,11 +106,11 @@ class RecordedLayout(Struct, frozen=True, kw_only=True):
     members: Mapping[DriveId, str]
     """The last known path of each drive of this node."""
     control: frozenset[DriveId] = frozenset()
-    """Drives whose control store copies count toward a majority."""
+    """The drives that hold a copy of the control store. Startup needs a majority of them."""
     groups: frozenset[frozenset[DriveId]] = frozenset()
-    """The replica sets of the catalog partitions."""
+    """The sets of drives that replicate a catalog partition. Startup needs a majority of each set."""
     is_complete: bool = True
-    """Bootstrap has finished, so a catalog exists."""
+    """Whether the first startup has finished, so that a catalog must exist."""
     run: int = 0
     """The sequence number of the latest recorded server start."""
     runs: Mapping[DriveId, int] = field(default_factory=dict)
@@ -132,9 +135,9 @@ class DirectoryPlan(Struct, frozen=True, kw_only=True):
     path: str
     action: Action
     drive: DriveId = NO_DRIVE
-    """The drive that is in the directory, or is expected there."""
+    """ID of the drive that is in the directory or, if the directory is offline, is expected there."""
     replaces: DriveId = NO_DRIVE
-    """The ID of the drive that this one replaces, and whose place in the data placement ring it takes over."""
+    """ID of the recorded drive whose place in the placement ring this directory gets: its own, a lost one's, or none if added."""
     cause: str = ""
 
 
@@ -142,28 +145,28 @@ class StartupPlan(Struct, frozen=True, kw_only=True):
     """The plan for opening a store, with an action for each directory."""
 
     store: str = ""
-    """The store ID; empty for a new store."""
+    """ID of the object store that the directories belong to; empty if they are all blank."""
     node: NodeId = NO_NODE
     """This node's ID; empty if it has none yet."""
     run: int = 1
-    """Lower bound for the sequence number of this server start."""
+    """The lowest sequence number that this server start may use: one more than any number recorded so far."""
     is_bootstrap: bool = False
-    """The store is being bootstrapped and has never held data."""
+    """Whether this is the first startup, or resumes an interrupted one. No data has been stored yet."""
     is_replicated: bool
     places: tuple[DirectoryPlan, ...]
     """The plan for each configured directory. If the catalog is not replicated, the first directory holds it."""
     unlisted: Mapping[DriveId, str] = field(default_factory=dict)
-    """Last known paths of the store's drives that are in none of the configured directories."""
+    """The last known path of each drive that belongs to this node but was not found in any configured directory."""
     is_live_copy: bool = False
-    """All drives are copies that were made while the store was running, so objects may be missing."""
+    """Whether every drive is a file copy that was made while the server was running. Objects may then be missing."""
 
 
 def decide(
     probes: Sequence[DirectoryProbe], known: RecordedLayout | None, *, wanted: str = ""
 ) -> StartupPlan:
-    """Compute the startup plan, or raise `StartupError`.
+    """Decide how to open each data directory, or raise `StartupError`.
 
-    `known` is None if no directory has a control store. If `wanted` is set, only the store with that ID is accepted.
+    `known` is the recorded drive layout, or None if no directory has a control store. `wanted` is a required store ID, if set.
     """
     _reject_newer(probes)
     _reject_overlaps(probes)
@@ -190,7 +193,10 @@ def decide(
 
 
 def without_layout_changes(plan: StartupPlan) -> StartupPlan:
-    """Restrict a plan for an admin command, which never adds, formats or reinitializes a drive. Raises `StartupError`."""
+    """Adapt a startup plan for an admin command, which must not change drives.
+
+    Drives that would be replaced or reinitialized stay offline instead. Raises `StartupError` if a drive would be added.
+    """
     if new := [
         planned.path for planned in plan.places if plan.is_bootstrap or not planned.replaces
     ]:
@@ -210,7 +216,7 @@ def without_layout_changes(plan: StartupPlan) -> StartupPlan:
 
 
 def most_common_node(nodes: Iterable[NodeId]) -> NodeId:
-    """Return the most frequent node ID, or the first in a tie. So a drive moved here from another node adopts this node's ID."""
+    """Return the most frequent node ID (the first in a tie), so that one drive moved from another node cannot change the ID."""
     counts = Counter(node for node in nodes if node)
     return max(counts, key=counts.__getitem__, default=NO_NODE)
 
@@ -228,7 +234,7 @@ def _reject_newer(probes: Iterable[DirectoryProbe]) -> None:
 
 
 def _reject_overlaps(probes: Sequence[DirectoryProbe]) -> None:
-    """Reject duplicate directories, and nested ones unless both are already drives."""
+    """Raise `StartupError` if a directory is listed twice, or is inside another one (allowed only if both are already drives)."""
     for one, other in combinations(probes, 2):
         if one.real == other.real:
             raise StartupError(
@@ -244,7 +250,7 @@ def _reject_overlaps(probes: Sequence[DirectoryProbe]) -> None:
 
 
 def _one_store(probes: Sequence[DirectoryProbe], wanted: str) -> str:
-    """Return the ID of the one store that the directories belong to, or "" if all are blank."""
+    """Return the store ID that all directories share, or "" if all are blank. Raises `StartupError` if they disagree."""
     for drive, count in Counter(s.drive for s in probes if s.drive).items():
         if count > 1:
             raise StartupError(
@@ -271,7 +277,7 @@ def _one_store(probes: Sequence[DirectoryProbe], wanted: str) -> str:
 def _bootstrap(
     probes: Sequence[DirectoryProbe], store: str, known: RecordedLayout | None
 ) -> StartupPlan:
-    """Plan the bootstrap of a new store, or resume one that was interrupted before any data was stored."""
+    """Plan the first startup of a new object store, or resume a first startup that was interrupted before it stored data."""
     _reject_unusable(probes)
     if known is None:
         _reject_partial_store(probes)
@@ -287,7 +293,7 @@ def _bootstrap(
 
 
 def _reject_partial_store(probes: Sequence[DirectoryProbe]) -> None:
-    """Reject drives of an existing store whose control store is in none of the directories."""
+    """Raise `StartupError` if some directories hold drives that were in use, although none holds the control store."""
     lost = [s for s in probes if s.drive and not s.is_bootstrap]
     if not lost:
         return
@@ -356,7 +362,7 @@ def _reject_unmounted(probes: Iterable[DirectoryProbe]) -> None:
 def _assign(
     probes: Sequence[DirectoryProbe], known: RecordedLayout
 ) -> tuple[tuple[DirectoryPlan, ...], dict[DriveId, str]]:
-    """Return the action for each directory, and the recorded drives that match no directory."""
+    """Match directories to the recorded drives. Return the action for each directory, and the drives that were not found."""
     present = {s.drive for s in probes}
     missing = {drive: path for drive, path in known.members.items() if drive not in present}
     places: dict[str, DirectoryPlan] = {}
@@ -385,7 +391,7 @@ def _missing_at(
     known: RecordedLayout,
     missing: Mapping[DriveId, str],
 ) -> DriveId | None:
-    """Return the missing drive that belongs at a path, or None.
+    """Return the ID of the recorded drive that was expected at a path but was not found anywhere, or None.
 
     If the drive last seen at the path is now elsewhere, drives may have swapped paths, so another missing drive is returned.
     """
@@ -430,7 +436,7 @@ def _is_live_copy(s: DirectoryProbe) -> bool:
 
 
 def _plan_missing(s: DirectoryProbe, was_here: DriveId) -> DirectoryPlan:
-    """Plan a directory whose recorded drive is missing: either a replacement, or offline."""
+    """Plan a directory whose expected drive is absent: use it as a replacement if that is safe, or else leave it offline."""
     if s.drive or s.is_prepared:
         return _plan_new(s, was_here)
     cause = s.cause or _MISSING
@@ -440,7 +446,7 @@ def _plan_missing(s: DirectoryProbe, was_here: DriveId) -> DirectoryPlan:
 
 
 def _plan_new(s: DirectoryProbe, replaced: DriveId) -> DirectoryPlan:
-    """Plan adding a directory as a new drive. If it already holds a replaced or partly added drive, its shards are kept."""
+    """Plan to add a directory as a new drive. Shards that it still holds from an earlier use are kept."""
     action = Action.FORMAT
     if s.drive:
         action = Action.REINITIALIZE if s.has_catalog else Action.OPEN
@@ -453,7 +459,7 @@ def _plan_new(s: DirectoryProbe, replaced: DriveId) -> DirectoryPlan:
 def _plan_unreplicated(
     probes: Sequence[DirectoryProbe], known: RecordedLayout, plan: StartupPlan
 ) -> StartupPlan:
-    """Plan a store with an unreplicated catalog. With three or more directories, the catalog becomes replicated."""
+    """Plan the startup for a catalog that has only one copy. With three or more directories, the plan makes it replicated."""
     primaries = [s for s in probes if s.has_control]
     if len(primaries) > 1:
         raise StartupError(
@@ -495,7 +501,7 @@ def _plan_unreplicated(
 def _require_majorities(
     probes: Sequence[DirectoryProbe], known: RecordedLayout, places: Sequence[DirectoryPlan]
 ) -> None:
-    """Raise `StartupError` if acknowledged writes might exist only on missing drives."""
+    """Raise `StartupError` unless a majority of every replica set is present. Otherwise acknowledged writes could be missing."""
     trusted = {planned.drive for planned in places if planned.action is Action.OPEN}
     controls = {s.drive for s in probes if s.has_control} & trusted
     catalogs = {s.drive for s in probes if s.has_catalog} & trusted

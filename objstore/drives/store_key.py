@@ -58,7 +58,7 @@ __all__ = [
 
 FINGERPRINT_KEY: Final = "keys/store-fingerprint"
 RESET_FILE: Final = f"{STORE_KEY_FILE}.reset"
-"""An operator creates this file in a data directory to let the next start replace a key that is lost."""
+"""An operator creates this file in a data directory to let the next startup replace a lost secret-encryption key."""
 
 _MISSING: Final = "is missing"
 _CODECS: Final[dict[Kind | None, RecordCodec[Any]]] = {
@@ -72,12 +72,12 @@ _log = structlog.get_logger("objstore.keys")
 
 
 class _Copy(NamedTuple):
-    """The key file of one directory."""
+    """One data directory's copy of the store key, which encrypts the secrets of access keys."""
 
     path: Path
     key: bytes | None
     problem: str = "does not hold the key of this store"
-    """The message to report if this file does not hold the store key."""
+    """The problem to report if this key file turns out to be missing, damaged or different from the correct key."""
     is_unreadable: bool = False
 
     def __repr__(self) -> str:
@@ -92,7 +92,7 @@ class KeyReport(NamedTuple):
 
 
 async def open_store_key(control: ControlStore, directories: Sequence[Path]) -> Secret:
-    """Return the key of a standalone store, with its copies repaired and its fingerprint recorded. Raises `StartupError`."""
+    """Load the key that encrypts access key secrets, repair its copies and record its fingerprint. Raises `StartupError`."""
     key = await find_store_key(control, directories)
     if not await adopt_store_key(control, directories, key):
         raise StartupError(
@@ -108,7 +108,7 @@ async def open_store_key(control: ControlStore, directories: Sequence[Path]) -> 
 
 
 async def find_store_key(control: ControlStore, directories: Sequence[Path]) -> Secret:
-    """Find the store key in the directories, or generate one if that is safe. Writes no file.
+    """Find the key that encrypts access key secrets, or generate one if that is safe. Writes no file.
 
     Raises `StartupError` if the key is lost and no reset is requested.
     """
@@ -165,7 +165,7 @@ def is_reset_requested(directories: Iterable[Path]) -> bool:
 
 
 def inspect_store_key(control_file: Path, directories: Sequence[Path]) -> KeyReport:
-    """Report the key file problems that the next startup would find. Read-only; blocks."""
+    """Check the key file in each data directory, and return the problems that startup would find. Changes nothing; may block."""
     try:
         with closing(ControlReader(control_file)) as reader:
             recorded = reader.get(FINGERPRINT_KEY)
@@ -279,7 +279,7 @@ def _open_with(key: bytes, one: AccessKey) -> str | None:
 async def _change_access_keys(
     control: ControlStore, change: Callable[[AccessKey], AccessKey]
 ) -> None:
-    """Apply an idempotent change to every access key; other nodes may change the same records meanwhile."""
+    """Apply `change` to every access key in the control store. It must be idempotent, as a write conflict causes a retry."""
     try:
         pending = list(await control.list(PREFIX))
         while pending:

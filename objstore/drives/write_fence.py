@@ -23,7 +23,7 @@ _CACHE_KIB: Final = 64
 
 
 def write_fence(directories: Iterable[Path], now: Instant) -> Instant:
-    """Return the earliest time that new data IDs may carry: the latest limit that any catalog sets, or `now` if later. Blocks."""
+    """Return the earliest timestamp that the catalog accepts in new data IDs, or `now` if that is later. This call blocks."""
     found = [now]
     for directory in directories:
         path = directory / CATALOG_FILE_NAME

@@ -1,4 +1,4 @@
-"""A stored reference to the principal that saved a configuration, so that its permissions can be checked again later."""
+"""Records which principal saved a configuration, so that this principal's permissions can be checked again later."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ __all__ = ["Author", "author_of"]
 
 
 class Author(Struct, frozen=True, array_like=True):
-    """Identifies an account, user, role or service account. Unlike an access key or session, it does not expire."""
+    """The account, user, role or service account that saved a configuration. It stays valid after the credentials expire."""
 
     account: CanonicalId
     name: str
-    """The name of the account or user when it saved the configuration, or `<role>/<session>`."""
+    """The account or user name at the time when the configuration was saved; `<role>/<session>` for an assumed role."""
     entity_id: str = ""
-    """The ID of the user or the role; empty for an account."""
+    """The unique ID of the IAM user or role that saved the configuration; empty if an account's root user saved it."""
     service_account: str = ""
-    """The access key, if the caller used a service account."""
+    """The access key ID of the service account that saved the configuration; empty if no service account was used."""
 
 
 def author_of(caller: Caller) -> Author:

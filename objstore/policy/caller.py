@@ -28,7 +28,7 @@ __all__ = [
 
 @dataclass(frozen=True, slots=True)
 class Temporary:
-    """Properties of temporary credentials, which sessions created from them inherit."""
+    """The lifetime and other properties of temporary credentials. A session created with such credentials inherits them."""
 
     issued: Instant
     expires: Instant
@@ -36,7 +36,7 @@ class Temporary:
     """The access key, roles and policies that these temporary credentials depend on (see `objstore.iam.anchors`)."""
     transitive_tags: Tags = ()
     is_service_account: bool = False
-    """The credentials are a stored access key without a session token, but with the restrictions of a session."""
+    """Whether the credentials are a service account: a stored access key that is restricted like a session but has no token."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,12 +46,12 @@ class Caller:
     identity: Identity
     principal: Principal
     facts: Mapping[str, tuple[str, ...]]
-    """Values of the principal's condition keys, such as `aws:userid`, by lower-case key."""
+    """The values of the condition keys that describe the caller, such as `aws:userid`, indexed by lower-case key name."""
     policies: tuple[Policy, ...] = ()
     boundary: Policy | None = None
     session: tuple[Policy, ...] | None = None
     temporary: Temporary | None = None
-    """None for a long-term access key."""
+    """The properties of the caller's temporary credentials; None if it uses a long-term access key."""
     has_limits: bool = field(init=False, repr=False, compare=False)
     """Whether an identity policy, a permissions boundary or a session policy applies to the caller."""
     _unconditional: dict[str, tuple[tuple[str, ...], frozenset[str]]] = field(
@@ -65,7 +65,7 @@ class Caller:
     def rights(
         self, owner_account: str | None, resource: Policy | None = None
     ) -> ApplicablePolicies:
-        """Return the policies that apply when this caller acts on a resource of an account."""
+        """Return all policies to evaluate when this caller accesses a resource, given the resource's owner and its policy."""
         return ApplicablePolicies(
             owner_account, self.policies, self.boundary, self.session, resource
         )
@@ -82,7 +82,7 @@ class Caller:
         return resource.startswith(prefixes) or resource in literals
 
     def _always_allowed(self, action: str) -> tuple[tuple[str, ...], frozenset[str]]:
-        """Return the ARN prefixes and exact ARNs on which an action is always allowed; none if any policy could deny it."""
+        """Return the ARN prefixes and ARNs on which the caller may always perform an action; none if a policy might deny it."""
         prefixes: list[str] = []
         literals: set[str] = set()
         statements = [statement for policy in self.policies for statement in policy.on(action)]
@@ -129,7 +129,7 @@ def user_caller(
     policies: tuple[Policy, ...],
     boundary: Policy | None,
 ) -> Caller:
-    """Return the caller for an IAM user. `identity` carries the IDs of the user's account."""
+    """Build the `Caller` for an IAM user. The account IDs in `identity` are those of the account that the user belongs to."""
     account = identity.account_id
     arn = f"arn:aws:iam::{account}:user{path}{identity.name}"
     principal = Principal(
@@ -193,7 +193,7 @@ def role_caller(
 def _facts(
     kind: str, arn: str, account: str, user_id: str, more: Mapping[str, str]
 ) -> dict[str, tuple[str, ...]]:
-    """Return the condition keys that every authenticated principal has, plus those in `more`."""
+    """Return the values of the condition keys that every authenticated principal has, merged with those in `more`."""
     facts = {
         "aws:principaltype": kind,
         "aws:principalarn": arn,
@@ -205,7 +205,7 @@ def _facts(
 
 
 def federated_caller(account: CanonicalId, account_id: str, *, provider: str) -> Caller:
-    """Return the caller for an OIDC token. It can only assume roles of the given account."""
+    """Build the `Caller` for a client that presents an OIDC token. It can do nothing but assume roles in the given account."""
     return Caller(
         identity=Identity(provider.partition("/")[2].lower(), "", account, AccountId(account_id)),
         principal=Principal(account="", names={EVERYONE: Reach.EVERYONE, provider: Reach.ITSELF}),
@@ -216,7 +216,10 @@ def federated_caller(account: CanonicalId, account_id: str, *, provider: str) ->
 def with_claims(
     caller: Caller, provider: str, values: Mapping[str, tuple[str, ...]], unknown: Sequence[str]
 ) -> Caller:
-    """Add an OIDC token's claims as condition keys `<issuer>:<claim>`. Looking up an unknown claim raises `UnknownClaim`."""
+    """Return the caller with its OIDC claims added as condition keys, named `<issuer>:<claim>`.
+
+    `unknown` lists claims whose values are ambiguous or too large to keep. Looking one of them up raises `UnknownClaim`.
+    """
     prefix = provider.partition("/")[2].lower() + ":"
     claims = {prefix + name: found for name, found in values.items()}
     facts = {**claims, **caller.facts, "aws:federatedprovider": (provider,)}
@@ -226,7 +229,7 @@ def with_claims(
 
 
 class _PartialFacts(Mapping[str, tuple[str, ...]]):
-    """A mapping of condition keys in which looking up an unknown claim, or a path below it, raises `UnknownClaim`."""
+    """Condition key values that lack some OIDC claims. Looking up such a claim, or one nested in it, raises `UnknownClaim`."""
 
     def __init__(self, known: Mapping[str, tuple[str, ...]], unknown: Sequence[str]) -> None:
         self._known = known

@@ -48,7 +48,7 @@ GLOBAL_KEYS: Final = _keys(
     """,
     SERVED_ACTIONS,
 )
-"""Condition keys that every request has. A name that ends with a slash is a prefix, which a tag name completes."""
+"""Condition keys that apply to every action. A name that ends in `/` is a prefix, and is followed by a tag name in policies."""
 
 _KEYS: Final[Mapping[str, frozenset[str]]] = {
     **GLOBAL_KEYS,
@@ -123,7 +123,7 @@ _CLAIM: Final = re.compile(
 
 
 def actions_with(key: str) -> frozenset[str] | None:
-    """Return the actions whose requests can carry a lower-case condition key, or None if this server does not evaluate it."""
+    """Return the actions for which a condition key (in lower case) can have a value, or None if the key is not supported."""
     group, slash, tag = key.partition("/")
     found = _KEYS.get(group + slash)
     if found is not None:

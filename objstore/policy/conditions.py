@@ -25,7 +25,7 @@ __all__ = ["Condition", "UnknownOperator", "compile_condition"]
 _Matcher: TypeAlias = Callable[[str, Lookup], bool]
 """Returns whether a request value matches any of the condition's values."""
 _Factory: TypeAlias = Callable[[Sequence[str], bool], _Matcher]
-"""Builds a matcher from the condition's values and whether variables are enabled. Raises `ValueError` for an invalid value."""
+"""A function that compiles a condition's values into a matcher. Raises `ValueError` if one does not suit the operator."""
 _Test: TypeAlias = Callable[["tuple[str, ...] | None", Lookup], bool]
 
 _ARN_PARTS: Final = 6
@@ -151,7 +151,7 @@ def _arns(values: Sequence[str], has_variables: bool) -> _Matcher:  # noqa: FBT0
 
 
 def _any_key_id(matches: _Matcher, values: Sequence[str]) -> _Matcher:
-    """Wrap a matcher so that the name, the alias and the ARNs of one KMS key all count as equal."""
+    """Wrap a condition matcher so that it matches a KMS key whether that key is given by name, alias or ARN."""
     names = {key_name(value) for value in values}
 
     def matches_key(value: str, lookup: Lookup) -> bool:
@@ -168,7 +168,7 @@ def _any_key_id(matches: _Matcher, values: Sequence[str]) -> _Matcher:
 def _ordered(
     read: Callable[[str], Decimal | None], compare: Callable[[Any, Any], bool]
 ) -> _Factory:
-    """Return a matcher factory for a numeric or date comparison. An unparsable request value never matches."""
+    """Return the matcher factory for a numeric or date operator. A request value that cannot be parsed never matches."""
 
     def make(values: Sequence[str], _: bool) -> _Matcher:  # noqa: FBT001 - signature of the operator table
         expected = [read(value) for value in values]
@@ -267,4 +267,4 @@ _POSITIVE: Final = {
     "arnnotequals": "arnequals",
     "arnnotlike": "arnlike",
 }
-"""The positive form of each negated operator."""
+"""Maps each negated condition operator, such as `StringNotEquals`, to its positive form. Names are in lower case."""

@@ -43,9 +43,9 @@ class ApplicablePolicies(NamedTuple):
     """All policies that apply to one principal's request for one resource."""
 
     owner_account: str | None = None
-    """The account that owns the resource; None for resources without an owner, such as the bucket list."""
+    """The account that owns the requested resource; None if the request has no owned resource, as in `ListBuckets`."""
     identity: tuple[Policy, ...] = ()
-    """The identity policies of the user and its groups, or of the role."""
+    """The policies attached to the calling user and its groups, or to the assumed role."""
     boundary: Policy | None = None
     session: tuple[Policy, ...] | None = None
     """The session policies, one of which must allow the request; None if the session is unrestricted."""
@@ -62,11 +62,11 @@ class Decision(NamedTuple):
     is_allowed: bool
     source: Source
     statement: Statement | None
-    """The deciding statement; None for an implicit deny, or an implicit permission of the owner or administrator."""
+    """The policy statement that decided the request; None for an implicit deny, or for an owner's or root's implicit access."""
 
 
 class _Match(Struct, frozen=True):
-    """The matching Deny or Allow statement among the policies of one kind."""
+    """The Deny or Allow statement that matches a request within one group of policies, such as the identity policies."""
 
     deny: Statement | None = None
     allow: Statement | None = None
@@ -77,7 +77,7 @@ _NO_MATCH: Final = _Match()
 
 
 def decide(request: AuthorizationRequest, rights: ApplicablePolicies) -> Decision:
-    """Allow or deny a request. This runs for every request, so it must be fast."""
+    """Evaluate the applicable policies and return whether they allow the request. This is a hot path."""
     principal = request.principal
     of_resource = rights.lists if rights.resource is None else (rights.resource, *rights.lists)
     resource = _match(of_resource, request) if of_resource else _NO_MATCH
@@ -129,7 +129,7 @@ def _cross_account(
 
 
 def _limit(request: AuthorizationRequest, rights: ApplicablePolicies) -> Decision | None:
-    """Return the denial by the permissions boundary or the session policies, if any. Only an explicit Deny has a statement."""
+    """Return a denial if the permissions boundary or session policies deny the request or fail to allow it; otherwise None."""
     denial = None
     for source, policies in (
         (Source.BOUNDARY, None if rights.boundary is None else (rights.boundary,)),
@@ -146,7 +146,7 @@ def _limit(request: AuthorizationRequest, rights: ApplicablePolicies) -> Decisio
 
 
 def _match(policies: Iterable[Policy], request: AuthorizationRequest) -> _Match:
-    """Return the first matching Deny, or else the matching Allow that names the principal most directly."""
+    """Return the first Deny statement that matches the request, or else the Allow that names the caller most directly."""
     allow: Statement | None = None
     closest = _NO_MATCH.reach
     for policy in policies:

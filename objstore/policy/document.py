@@ -60,7 +60,7 @@ _SYNTAX: Final = "Invalid policy syntax."
 
 
 def compile_bucket_policy(text: bytes, bucket: str, *, is_list: bool = False) -> Policy:
-    """Compile a bucket policy. `is_list` marks one converted from an ACL, which has no size limit. Raises `MalformedPolicy`."""
+    """Compile a bucket policy. Raises `MalformedPolicy`. `is_list` skips the size limit, for a policy generated from an ACL."""
     if not is_list and len(text) > BUCKET_POLICY_BYTES_MAX:
         _fail("Policy exceeds the maximum allowed document size.", f"{len(text)} bytes")
     document = _read(text)
@@ -81,7 +81,7 @@ def compile_trust_policy(text: bytes) -> Policy:
 
 
 def require_supported(policy: Policy) -> Policy:
-    """Validate a policy before it is saved, and return it. Raises `MalformedPolicy` if a part of it would not be enforced."""
+    """Return a policy that is about to be saved, or raise `MalformedPolicy` if this server could not enforce all of it."""
     for part in policy.unsupported:
         element, _, problem = part.partition(": ")
         _fail(problem, element)
@@ -101,7 +101,7 @@ def _quotable(text: str) -> str:
 
 
 def _read(text: bytes) -> dict[str, Any]:
-    """Parse the JSON. A member name that occurs twice is an error, because either value could be meant."""
+    """Parse a policy's JSON text. A duplicate key in a JSON object is an error, because it is unclear which value is meant."""
     try:
         document = json.loads(text.decode("utf-8"), object_pairs_hook=_members)
     except json.JSONDecodeError as error:
@@ -156,7 +156,7 @@ def _compile(
 
 
 class _StatementReader:
-    """Parses and validates one statement of an identity policy. Subclasses handle resource policies."""
+    """Parses and validates one statement of an identity policy. Subclasses do the same for bucket and trust policies."""
 
     def __init__(self, statement: Any, number: int, has_variables: bool) -> None:  # noqa: FBT001 - called by `_compile` only
         self._number = number
@@ -198,7 +198,7 @@ class _StatementReader:
         )
 
     def unsupported(self, statement: Statement) -> Iterable[str]:
-        """Describe the parts of the compiled statement that would not be enforced."""
+        """Return a message for each part of the statement that this server would not enforce."""
         found = unenforceable_parts(
             self._statement,
             statement,
@@ -217,7 +217,7 @@ class _StatementReader:
         return self._statement[name]
 
     def _texts(self, name: str) -> tuple[list[str], bool]:
-        """Read an element such as `Action`, or its inverse `NotAction`. Return its strings and whether it is the inverse."""
+        """Read a statement element such as `Action`, or its `Not` form. Return its strings and whether it is negated."""
         inverse = f"Not{name}"
         if inverse in self._statement and name in self._statement:
             _fail(_SYNTAX, self._element(inverse))
@@ -303,7 +303,7 @@ class _StatementReader:
                 _fail(_UNKNOWN_RESOURCE, f"{self._element('Resource')}: {resource}")
 
     def _check_combination(self, actions: Sequence[str], resources: Sequence[str]) -> None:
-        """Check that the actions apply to the resources. Identity policies may cover any service, so they skip this."""
+        """Hook to check that the actions suit the resources. A no-op for identity policies, which may name any service."""
 
 
 class _BucketStatement(_StatementReader):

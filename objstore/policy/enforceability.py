@@ -44,7 +44,7 @@ def actions_matching(pattern: str) -> frozenset[str]:
 
 
 def fits(action: str, resources: Sequence[str]) -> bool:
-    """Return whether any resource is of the kind, bucket or object, that an S3 action pattern needs."""
+    """Return whether an S3 action can apply to any of the resource ARNs: a bucket ARN for a bucket action, and so on."""
     actions = actions_matching(action)
     has_bucket = any("/" not in resource for resource in resources)
     has_objects = any("/" in resource or resource.endswith("*") for resource in resources)
@@ -56,7 +56,7 @@ def fits(action: str, resources: Sequence[str]) -> bool:
 def unenforceable_parts(
     written: Mapping[str, Any], statement: Statement, *, has_variables: bool, is_trust: bool
 ) -> Iterator[_Finding]:
-    """Yield the element and a message for each unenforceable part of a statement, given its JSON and its compiled form."""
+    """Yield (element name, message) for each part of a policy statement that this server could not enforce as written."""
     yield from _principals(written, statement, is_trust=is_trust)
     yield from _actions(written, statement)
     named = frozenset().union(*map(actions_matching, _texts(written, "Action")))
@@ -111,7 +111,7 @@ def _principals(
 
 
 def _actions(written: Mapping[str, Any], statement: Statement) -> Iterator[_Finding]:
-    """Find misspelled actions in statements where the typo would permit more than intended."""
+    """Report unknown action names in a Deny's `Action` or an Allow's `NotAction`, where a typo would grant extra access."""
     if statement.is_allow != statement.excludes_actions:
         return
     for action in _texts(written, "Action"):
@@ -121,7 +121,7 @@ def _actions(written: Mapping[str, Any], statement: Statement) -> Iterator[_Find
 
 
 def _denied_resources(written: Mapping[str, Any]) -> Iterator[_Finding]:
-    """Find S3 actions in a Deny that none of its resources can match."""
+    """Report the S3 actions in a Deny statement that can never apply, such as an object action with only bucket resources."""
     resources = [form for text in _texts(written, "Resource") for form in _s3_forms(text)]
     for action in _texts(written, "Action"):
         is_storage = action != "*" and not actions_matching(action).isdisjoint(_STORAGE_ACTIONS)
@@ -134,7 +134,7 @@ def _denied_resources(written: Mapping[str, Any]) -> Iterator[_Finding]:
 
 
 def _s3_forms(resource: str) -> list[str]:
-    """Return sample S3 ARNs that show whether a resource pattern can name a bucket, an object or both; none if it is not S3's."""
+    """Return example bucket and object ARNs that a resource pattern could match; none if the pattern is for another service."""
     literal, *rest = re.split(r"[*?$]", resource, maxsplit=1)
     if not (literal.startswith(_S3_ARN) or (rest and _S3_ARN.startswith(literal))):
         return []
@@ -154,7 +154,7 @@ def _key(
 
 
 def _issuers(statement: Statement) -> tuple[str, ...]:
-    """If all principals of a statement are OIDC providers, return the `<issuer>:` prefixes of their condition keys."""
+    """Return the prefixes (`<issuer>:`) of the claim condition keys, if all of a statement's principals are OIDC providers."""
     names = statement.principals or ()
     if not all(map(_OIDC_PROVIDER.fullmatch, names)):
         return ()

@@ -39,12 +39,12 @@ def is_admin_action(action: object) -> bool:
 
 
 def with_admin_resources(text: str) -> str:
-    """Return a policy in which MinIO's admin statements apply to `*`. Any other text is returned unchanged."""
+    """Return the policy text with `Resource` set to `*` in statements on MinIO's `admin:` actions, which take no resource."""
     return _rewritten(text, _with_resource) if "admin:" in text.lower() else text
 
 
 def from_minio(text: str) -> str:
-    """Convert a policy that was sent to the MinIO admin API. Text that needs no conversion is returned unchanged."""
+    """Convert a policy from MinIO's dialect to valid AWS syntax. Text that needs no conversion is returned unchanged."""
     with_unique_sid = partial(_with_unique_sid, set())
     for convert in (with_unique_sid, _without_principal, _with_resource, _with_wider_restrictions):
         text = _rewritten(text, convert)
@@ -56,7 +56,7 @@ def from_minio(text: str) -> str:
 
 
 def buckets_without_allow(text: str) -> list[str]:
-    """Return the ARNs of buckets on which a valid policy allows `s3:ListBucket` only as `BUCKET/*`, which only MinIO honors."""
+    """Return the ARNs of the buckets whose `s3:ListBucket` Allow names only `BUCKET/*`. That works in MinIO, but not here."""
     resources = [
         resource
         for statement in listed(json.loads(text)["Statement"])
@@ -88,7 +88,7 @@ def _rewritten(text: str, convert: Callable[[dict[str, Any]], list[Any]]) -> str
 
 
 def _with_unique_sid(seen: set[str], statement: dict[str, Any]) -> list[Any]:
-    """Remove a `Sid` that an earlier statement has. MinIO accepts duplicates."""
+    """Remove a statement's `Sid` if an earlier statement has the same one. MinIO accepts duplicates, but AWS does not."""
     sid = statement.get("Sid")
     if not isinstance(sid, str) or not sid:
         return [statement]
@@ -106,7 +106,10 @@ def _without_principal(statement: dict[str, Any]) -> list[Any]:
 
 
 def _with_wider_restrictions(statement: dict[str, Any]) -> list[Any]:
-    """Widen a Deny, or an Allow's exclusions, to their meaning in MinIO: add the version actions and the buckets."""
+    """Make a Deny, or an Allow's `NotAction` and `NotResource`, restrict as much as it does in MinIO.
+
+    There, an object action also covers the action on versions, and `BUCKET/*` also covers the bucket, so both are added.
+    """
     negation = "" if statement.get("Effect") == "Deny" else "Not"
     action, resource = f"{negation}Action", f"{negation}Resource"
     named = _actions(statement, action)
@@ -124,7 +127,7 @@ def _with_wider_restrictions(statement: dict[str, Any]) -> list[Any]:
 
 
 def _missing_buckets(resources: list[str]) -> list[str]:
-    """Return the bucket ARN for each resource `BUCKET/*` whose bucket is not listed too."""
+    """For each resource `BUCKET/*` in the list, return the ARN of the bucket itself, unless the list already has it."""
     buckets = (found[1] for found in map(_WHOLE_BUCKET.fullmatch, resources) if found)
     present = set(resources)
     return [bucket for bucket in dict.fromkeys(buckets) if bucket not in present]

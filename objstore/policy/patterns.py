@@ -16,15 +16,15 @@ from typing import Final, NamedTuple, TypeAlias
 __all__ = ["Lookup", "Patterns", "example_of", "no_values", "split_arn", "variables_in"]
 
 Lookup: TypeAlias = Callable[[str], "tuple[str, ...] | None"]
-"""Returns the request's values for a lower-case condition key, or None if the request has none."""
+"""A function that returns a request's values for a condition key (in lower case), or None if the request has none."""
 
 
 def no_values(_key: str) -> None:
-    """A `Lookup` that has no value for any key."""
+    """A condition key lookup that always returns None, for matching patterns without a request."""
 
 
 class _Any:
-    """A wildcard token. It is a plain object because enum members are slow to hash."""
+    """The token for `*` or `?` in a parsed pattern. It is a plain object because enum members are slow to hash."""
 
     __slots__ = ()
 
@@ -101,17 +101,17 @@ class Patterns:
 
     @property
     def literals(self) -> frozenset[str]:
-        """The patterns without wildcards and variables."""
+        """The patterns that contain neither wildcards nor variables, and so match only one exact string."""
         return self._equal
 
     def allowed_prefixes(self, lookup: Lookup) -> list[str]:
-        """Return the prefix of each `PREFIX*` pattern. Variables are substituted; patterns with unknown ones are skipped."""
+        """Return `PREFIX`, with variables filled in, for each pattern `PREFIX*`. Skips patterns with an unset variable."""
         found = [template.prefix(lookup) for template in self._templates]
         return [*self._prefixes, *(text for text in found if text is not None)]
 
 
 class _Template:
-    """A pattern with policy variables. The common forms, no wildcard or one trailing `*`, need no glob matching."""
+    """A pattern that contains policy variables. Without wildcards, or with just a trailing `*`, it is matched as plain text."""
 
     __slots__ = ("_folds_case", "_is_open", "_is_plain", "_tokens")
 
@@ -123,7 +123,7 @@ class _Template:
         self._folds_case = folds_case
 
     def prefix(self, lookup: Lookup) -> str | None:
-        """Return the substituted prefix of a `PREFIX*` pattern; None for other patterns, or if a variable is unknown."""
+        """Return `PREFIX`, with variables filled in, if the pattern is `PREFIX*`. None otherwise, or if a variable is unset."""
         names = [token.name for token in self._tokens if type(token) is _Variable]
         if not (self._is_plain and self._is_open) or any(lookup(name) is None for name in names):
             return None
@@ -131,7 +131,7 @@ class _Template:
         return None if resolved is None else "".join(map(str, resolved))
 
     def resolve(self, lookup: Lookup) -> list[_Token] | None:
-        """Substitute the request's values for the variables. Return None if one has neither a single value nor a default."""
+        """Fill in the pattern's variables from the request. Return None if one has neither a single value nor a default."""
         resolved: list[_Token] = []
         for token in self._tokens:
             if type(token) is _Variable:
@@ -174,7 +174,7 @@ class _Piece:
         return self._expression.match(text, start) is not None
 
     def find(self, text: str, start: int, end: int) -> int:
-        """Return the index of the first match within the range, or -1."""
+        """Return the position at which this pattern fragment first matches in `text[start:end]`, or -1."""
         if self._expression is None:
             return text.find(self._text, start, end)
         found = self._expression.search(text, start, end)
@@ -231,14 +231,14 @@ def _tokens(text: str, *, has_wildcards: bool, has_variables: bool) -> tuple[_To
 
 
 def example_of(pattern: str, lookup: Lookup) -> str | None:
-    """Return a text that matches a pattern, with its wildcards left in. None if a variable has no single value."""
+    """Return a string that the pattern matches, made by substituting its variables. None if a variable has no single value."""
     tokens = _tokens(pattern, has_wildcards=False, has_variables=True)
     resolved = _Template(tokens, folds_case=False).resolve(lookup) if tokens else []
     return None if resolved is None else "".join(map(str, resolved))
 
 
 def variables_in(text: str) -> list[str]:
-    """Return the lower-case names of the variables in a text. One that lacks its closing brace is returned as `${`."""
+    """Return the lower-case names of the policy variables in a string. An unterminated variable is reported as `${`."""
     variables = [_variable(inner) for inner in _VARIABLE.findall(text)]
     names = [variable.name for variable in variables if isinstance(variable, _Variable)]
     return [*names, "${"] if "${" in _VARIABLE.sub("", text) else names

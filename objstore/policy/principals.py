@@ -22,7 +22,7 @@ def names_in(policy: Policy) -> frozenset[str]:
 
 
 def bind_principals(policy: Policy, ids: Iterable[tuple[str, str]]) -> Policy:
-    """Return the policy with the user and role names in `Principal` replaced by their IDs. Names that `ids` lacks are kept."""
+    """Return the policy with the user and role names in `Principal` replaced by their IDs. Names without a known ID are kept."""
     known = dict(ids)
     if not known:
         return policy
@@ -38,7 +38,7 @@ def bind_principals(policy: Policy, ids: Iterable[tuple[str, str]]) -> Policy:
 
 
 def renamed(text: str, names: Mapping[str, str]) -> str:
-    """Return a policy document with its `AWS` principals renamed. If `names` is empty, the text is unchanged."""
+    """Return the policy text with each `AWS` principal replaced according to the mapping `names`."""
     if not names:
         return text
     document = json.loads(text)

@@ -27,21 +27,21 @@ EVERYONE: Final = "*"
 
 
 _ACTIONS_MAX: Final = 256
-"""Size limit of a policy's per-action cache. It exceeds the number of S3 actions, and bounds memory for invented ones."""
+"""Maximum number of actions for which a policy caches its matching statements. It bounds memory if clients invent actions."""
 
 
 class UnknownClaim(AccessDenied):
-    """A policy needs a claim whose value is not known. Treating it as absent could skip a Deny."""
+    """Raised when a policy tests an OIDC claim whose value is unknown. Treating the claim as absent could bypass a Deny."""
 
 
 class Reach(IntEnum):
-    """How directly a resource policy names a principal (`docs/s3-rules.md` rule 7.4.2)."""
+    """How directly a resource policy names the caller: by account, by wildcard or in person (`docs/s3-rules.md` rule 7.4.2)."""
 
     NOT = 0
     ACCOUNT = 1
     """The policy names the principal's account. An identity policy must allow the request as well."""
     EVERYONE = 2
-    """The policy names everyone, or the session's role. The permissions boundary and the session policy still apply."""
+    """The policy names `*`, or the role that the caller assumed. The permissions boundary and session policy still apply."""
     PARENT = 3
     """The policy names the user or account that created the session. The permissions boundary and session policy still apply."""
     ITSELF = 4
@@ -58,13 +58,13 @@ class Principal(Struct, frozen=True):
     account: str
     """Canonical ID of the principal's account; empty for an anonymous request."""
     names: Mapping[str, Reach]
-    """The names by which a resource policy can refer to the principal, and how directly each one does."""
+    """Maps each name by which a resource policy can refer to this principal (ARN, ID, `*`) to how specific that name is."""
     is_account: bool = False
     """The principal is the account's root user, which has full access to the account's resources."""
     is_administrator: bool = False
     """The principal is the server's administrator, which has full access to every account."""
     has_boundary: bool = False
-    """As on AWS, `NotPrincipal` never exempts a principal with a permissions boundary from a Deny."""
+    """Whether the principal has a permissions boundary. If so, as on AWS, `NotPrincipal` never exempts it from a Deny."""
 
 
 class AuthorizationRequest(Struct, frozen=True):
@@ -75,7 +75,7 @@ class AuthorizationRequest(Struct, frozen=True):
     """The action in lower case, such as `s3:getobject`."""
     resource: str
     lookup: Lookup
-    """Provides the values of the request's condition keys."""
+    """A function that returns this request's values for a condition key, such as `aws:sourceip`."""
     alias: str = ""
     """MinIO's name for the action, such as `admin:createuser`. A statement applies if it names either this or `action`."""
 
@@ -96,7 +96,10 @@ class Statement(Struct, frozen=True, kw_only=True):
     excludes_resources: bool
     conditions: tuple[Condition, ...]
     aliases: Patterns | None = None
-    """The MinIO `admin:` patterns in `Action`. None for `NotAction`: excluding `iam:*` must not allow its MinIO equivalents."""
+    """The MinIO `admin:` patterns in the statement's `Action`.
+
+    None for `NotAction`: otherwise an Allow of everything except `iam:*` would allow MinIO's equivalents of those actions.
+    """
 
     def is_on(self, action: str, alias: str = "") -> bool:
         """Return whether the statement covers a lower-case action or its MinIO alias."""
@@ -105,7 +108,7 @@ class Statement(Struct, frozen=True, kw_only=True):
         return self.actions.matches(action, no_values) != self.excludes_actions
 
     def reach(self, request: AuthorizationRequest) -> Reach:
-        """Match the principal, resource and conditions. Return how directly the principal is named, or `NOT` for no match."""
+        """Match the statement against a request. Return how directly it names the caller, or `Reach.NOT` if it does not apply."""
         lookup = request.lookup
         reach = _ITSELF if self.principals is None else self._match_principal(request.principal)
         if not reach:
@@ -143,13 +146,13 @@ class Policy:
     is_public: bool = False
     """Whether this is a bucket policy that grants public access (`docs/s3-rules.md` rule 6.2.4)."""
     unsupported: tuple[str, ...] = ()
-    """One message for each part that this server cannot evaluate. Only policies stored by older versions have any."""
+    """A message for each part of the policy that this server cannot enforce. Only policies saved by older releases have any."""
     _by_action: dict[str, tuple[Statement, ...]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
 
     def on(self, action: str, alias: str = "") -> tuple[Statement, ...]:
-        """Return the statements that cover a lower-case action. The result is cached."""
+        """Return the policy's statements that apply to an action, given in lower case. The result is cached."""
         key = action + alias
         found = self._by_action.get(key)
         if found is None:

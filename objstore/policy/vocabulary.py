@@ -8,7 +8,7 @@ __all__ = ["BUCKET_ACTIONS", "KNOWN_ACTIONS", "OBJECT_ACTIONS", "SERVED_ACTIONS"
 
 
 def actions_named(prefix: str, names: str) -> frozenset[str]:
-    """Return the lower-case actions of a service, from names separated by white space."""
+    """Return the lower-case action names `<prefix>:<name>` for a whitespace-separated list of names."""
     return frozenset(f"{prefix}:{name}".lower() for name in names.split())
 
 
@@ -136,4 +136,4 @@ KNOWN_ACTIONS: Final = SERVED_ACTIONS | actions_named(
     UpdateJobStatus
     """,
 )
-"""The served actions plus S3 actions that only AWS or MinIO implements. A policy that denies one of these has no typo."""
+"""All valid action names, including S3 actions that only AWS or MinIO implements. Used to detect typos in policies."""

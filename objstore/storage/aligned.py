@@ -30,7 +30,7 @@ _UNIT_BYTES: Final = 64 * KIB
 
 
 class AlignedBuffers:
-    """Allocates aligned buffers from a fixed-size arena."""
+    """A pool of page-aligned buffers for direct I/O, allocated from one fixed-size memory mapping."""
 
     def __init__(self, *, arena_bytes: int) -> None:
         self._arena = _map(arena_bytes)
@@ -40,7 +40,7 @@ class AlignedBuffers:
         self._lock = Lock()
 
     def take(self, size: int) -> memoryview:
-        """Return an aligned, writable buffer of `size` bytes with arbitrary content."""
+        """Return an aligned, writable buffer of `size` bytes. It is not zeroed, and may still hold data from an earlier use."""
         check(size > 0, "a buffer has at least one byte")
         count = -(-size // _UNIT_BYTES)
         with self._lock:
@@ -56,7 +56,10 @@ class AlignedBuffers:
 
 
 class _Lease:
-    """Owns one buffer's pool memory. Subclasses are ctypes arrays, which alone both export a buffer and have a finalizer."""
+    """Owns a buffer's memory and returns it to the pool when the last view of the buffer is released.
+
+    Subclasses are ctypes arrays, because no other type both exports a buffer and can have a finalizer.
+    """
 
     units: tuple[bytearray, int, int]
 
@@ -81,4 +84,4 @@ def _map(size: int) -> mmap.mmap:
 
 
 BUFFERS: Final = AlignedBuffers(arena_bytes=64 * MIB)
-"""The pool that the uploads, downloads and drives of a process share."""
+"""The process-wide pool of aligned buffers, shared by uploads, downloads and drive I/O."""

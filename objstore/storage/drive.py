@@ -41,7 +41,7 @@ class DriveUsage(msgspec.Struct, frozen=True):
     free_bytes: int
     reserve_bytes: int
     total_files: int
-    """Number of inodes; 0 if the filesystem has no limit."""
+    """Total number of inodes in the drive's filesystem; 0 if it has no limit."""
     free_files: int
     reserve_files: int
     errors_count: int = 0
@@ -54,7 +54,7 @@ class DriveUsage(msgspec.Struct, frozen=True):
         )
 
     def takes_bytes(self, size_bytes: int) -> bool:
-        """Return whether this many bytes fit without using the reserved space. Ignores inodes."""
+        """Return whether this many bytes fit on the drive without using its free-space reserve. Ignores inodes."""
         return self.free_bytes - size_bytes >= self.reserve_bytes
 
 
@@ -72,7 +72,7 @@ class Drive(Protocol):
     def drive_id(self) -> DriveId: ...
 
     async def ping(self) -> None:
-        """Health check: return only if the drive responds, has its identity file and has not failed."""
+        """Check the drive's health. Raises `DriveUnavailable` if it has failed or has lost its identity file."""
         ...
 
     async def usage(self) -> DriveUsage: ...
@@ -95,18 +95,18 @@ class Drive(Protocol):
         ...
 
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:
-        """Non-blocking fast path of `read` for short ranges in the page cache. Returns None on a miss or on any error.
+        """Read a short range of a shard from the page cache, without blocking. Returns None on a miss or on any error.
 
         It runs on the event loop, and takes about as long as a thread handoff would.
         """
         ...
 
     async def stat(self, shard_id: ShardId) -> ShardHeader:
-        """Return the verified header of a shard, ignoring the trash. Raises the same errors as `read`."""
+        """Return a shard's verified header. A shard in the trash counts as missing. Raises the same errors as `read`."""
         ...
 
     async def verify(self, shard_id: ShardId) -> ShardHeader:
-        """Verify every byte of a shard, with direct I/O if possible. Ignores the trash, and raises the same errors as `read`."""
+        """Verify all checksums of a shard, with direct I/O if possible. Raises like `read`; a deleted shard counts as missing."""
         ...
 
     async def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool = False) -> int:
@@ -121,9 +121,9 @@ class Drive(Protocol):
         ...
 
     async def trash_bytes(self) -> int:
-        """Return the size of the trash, which the drive frees when it runs out of space."""
+        """Return the total size of the deleted shards in the trash. The drive frees this space when it runs full."""
         ...
 
     async def list_names(self, directory: int) -> tuple[str, ...]:
-        """Return the sorted file names in one of the 256 shard directories, with invalid ones for the consistency check."""
+        """Return the sorted file names in one of the 256 shard directories, including stray files for the consistency check."""
         ...

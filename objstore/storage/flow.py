@@ -10,7 +10,7 @@ __all__ = ["Flow"]
 
 
 class Flow:
-    """Tracks the in-flight operations of one kind, reads or writes. Times are monotonic seconds."""
+    """Detects stalls in a drive's reads or in its writes, by tracking the operations in flight. Times are monotonic seconds."""
 
     __slots__ = ("_since", "pending")
 
@@ -28,5 +28,5 @@ class Flow:
         self._since = now_s
 
     def stalled_s(self, now_s: float) -> float:
-        """Return the seconds without progress, or 0 if nothing is in flight."""
+        """Return for how many seconds operations have been pending without any completing; 0 if none is pending."""
         return now_s - self._since if self.pending else 0.0

@@ -48,7 +48,7 @@ __all__ = [
 Buffer: TypeAlias = bytes | bytearray | memoryview
 
 CHUNK_BYTES: Final = 64 * KIB
-"""Bytes per checksum: large enough to hash at memory speed, small enough for cheap range reads."""
+"""Payload bytes covered by one checksum: enough to hash at memory speed, yet few enough for cheap range reads."""
 PREFIX_BYTES: Final = 4 * KIB
 """Size of the header plus the checksum table. It is one page, so that the payload is page-aligned."""
 SHARD_PAYLOAD_BYTES_MAX: Final = 31 * MIB
@@ -79,7 +79,7 @@ check(
 
 
 class ShardId(msgspec.Struct, frozen=True, array_like=True):
-    """The ID of a shard. It is never reused, because each write has its own data ID."""
+    """The ID of a shard. IDs are never reused, because every upload gets a new `data_id`."""
 
     data_id: DataId
     part: int
@@ -102,7 +102,7 @@ class ShardHeader(msgspec.Struct, frozen=True, array_like=True):
     payload_bytes: int
     """Length of this shard: `ceil(block_bytes / k)`, where `k` is the number of data shards."""
     block_checksum: bytes = _NO_CHECKSUM
-    """xxh3-64 of the whole block if it is erasure-coded; zeros for a full copy."""
+    """The xxh3-64 checksum of the whole block that this shard is part of; zeros if the block is replicated, not erasure-coded."""
 
 
 class NewShard(msgspec.Struct, frozen=True):
@@ -124,7 +124,7 @@ class ShardPrefix(msgspec.Struct, frozen=True):
 
 
 def extent_hash(data_id: DataId, part: int) -> int:
-    """Return the 64-bit hash of a data extent. Its lowest byte selects which of the 256 shard directories holds its shards."""
+    """Return the 64-bit hash of an extent's data ID and part number. Its lowest byte selects the directory for the shards."""
     return xxhash.xxh3_64_intdigest(data_id + part.to_bytes(4, "big"))
 
 

@@ -68,7 +68,7 @@ _OWN_DIRECTORIES: Final = (SHARDS_NAME, TMP_NAME, TRASH_NAME, QUARANTINE_NAME)
 # A running node may write the two mark files into a directory that was just wiped.
 _FILES_WITHOUT_DATA: Final = (IDENTITY_NAME, BOOTSTRAP_NAME, MARK_NAME, NODE_NAME)
 _PLACEHOLDERS: Final = (".gitkeep", ".keep", ".gitignore", ".DS_Store")
-"""Placeholder files of version control systems and file managers."""
+"""Names of files such as `.gitkeep`, which do not count as content when checking whether a directory is empty."""
 _IGNORED_NAMES: Final = (
     "lost+found",  # filesystems and NAS devices create these, and re-create them if removed
     ".snapshot",
@@ -92,7 +92,7 @@ class _IdentityFile(msgspec.Struct, frozen=True):
     drive_id: str
     created: int
     checksum: str
-    """Hexadecimal xxh3-64 of the four preceding fields, one per line."""
+    """Hexadecimal xxh3-64 checksum of the identity file's other four fields, written one per line."""
 
 
 def shard_path(directory: Path, shard_id: ShardId) -> Path:
@@ -221,7 +221,7 @@ def _check_blank(directory: Path) -> None:
 
 
 def _foreign_names(directory: Path) -> Iterable[str]:
-    """Yield the entries that prevent formatting: those that an interrupted format cannot have left."""
+    """Yield the files in a directory that prevent formatting it as a drive. Leftovers of an interrupted format are skipped."""
     for entry in directory.iterdir():
         if entry.name in _IGNORED_NAMES:
             continue
@@ -232,7 +232,7 @@ def _foreign_names(directory: Path) -> Iterable[str]:
 
 
 def foreign_directories(directory: Path) -> dict[Path, bool]:
-    """Return the subdirectories that are not part of the layout, and whether each contains files. Raises `OSError`."""
+    """Map each subdirectory of a data directory that objstore did not create to whether it contains files. Raises `OSError`."""
     return {
         entry: _has_files(entry)
         for entry in sorted(directory.iterdir())
@@ -241,7 +241,7 @@ def foreign_directories(directory: Path) -> dict[Path, bool]:
 
 
 def _has_files(path: Path) -> bool:
-    """Return whether a tree contains files or links other than placeholders. An unreadable tree counts as non-empty."""
+    """Return whether a directory tree has any file or symlink, ignoring `.gitkeep` and the like. True if it is unreadable."""
     if path.name in _PLACEHOLDERS:
         return False
     try:

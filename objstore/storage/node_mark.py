@@ -27,11 +27,11 @@ class _NodeFile(msgspec.Struct, frozen=True):
     cluster_id: str
     node_id: NodeId
     checksum: str
-    """Hexadecimal xxh3-64 of the three preceding fields, one per line."""
+    """Hexadecimal xxh3-64 checksum of the node ID file's other three fields, written one per line."""
 
 
 def read_node(directory: Path, cluster_id: str) -> NodeId:
-    """Return the node ID that a data directory records, or "" if that file is missing, corrupt or from another store."""
+    """Return the node ID stored in a data directory, or "" if the ID file is missing, corrupt or from another installation."""
     try:
         record = msgspec.json.decode((directory / NODE_NAME).read_bytes(), type=_NodeFile)
     except (OSError, msgspec.DecodeError):

@@ -1,4 +1,4 @@
-"""A placeholder for an offline drive, such as a directory that lost its identity. Calls fail with the cause."""
+"""A stand-in for a drive that is offline. Its operations fail with an error that says why the drive is offline."""
 
 from __future__ import annotations
 

@@ -46,14 +46,14 @@ __all__ = [
 ]
 
 GENERATION_MAX: Final = 256
-"""Files per generation of the open shard file cache. It has two generations, so a drive keeps at most 512 files open."""
+"""Capacity of each of the two generations (recent and older) in a drive's cache of open shard files."""
 _VERIFY_BYTES: Final = MIB
 _GAP_BYTES_MAX: Final = 512 * KIB
-"""A shard's header and a requested range are fetched in one read if at most this lies between them: two reads cost more."""
+"""A shard's header and a requested range are fetched in one read if the gap is at most this: a second read would cost more."""
 
 
 def read_once(fd: int, shard_id: ShardId, start: int, stop: int) -> memoryview:
-    """Return a verified range of the payload, with as few reads as possible. Works with direct I/O.
+    """Read and verify a range of a shard's payload with as few system calls as possible. Works with direct I/O.
 
     Raises `OSError`, `CorruptShard` or `UnknownFormat`.
     """
@@ -105,7 +105,7 @@ def verify_all(fd: int, shard_id: ShardId) -> ShardHeader:
 
 
 class OpenShard:
-    """One open shard file, read through the page cache. It closes with its last reference."""
+    """An open shard file that is read through the page cache. The file is closed when the last reference to this object goes."""
 
     __slots__ = ("_fd", "_prefix", "_stamp")
 
@@ -124,13 +124,13 @@ class OpenShard:
         return status.st_nlink > 0 and (status.st_size, status.st_mtime_ns) == self._stamp
 
     def read(self, shard_id: ShardId, start: int, stop: int, flags: int = 0) -> memoryview:
-        """Return a verified range of the payload. `flags` go to `os.preadv`. Raises the same errors as `read_once`."""
+        """Read and verify a range of the shard's payload. `flags` are passed to `os.preadv`. Raises like `read_once`."""
         prefix = self._prefix or self._read_prefix(shard_id)
         begin, end = _file_range(start, stop)
         return _verified(prefix, _pread(self._fd, end - begin, begin, flags), start, stop)
 
     def read_cached(self, shard_id: ShardId, start: int, stop: int) -> memoryview:
-        """Like `read`, but only from the page cache. A partly cached range raises as if the file were truncated."""
+        """Read a range of the shard from the page cache only. A partly cached range raises as if the file were truncated."""
         if machine.READ_AT_ONCE is None:
             raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
         return self.read(shard_id, start, stop, machine.READ_AT_ONCE)
@@ -198,7 +198,7 @@ class OpenShards:
         return None
 
     def add(self, shard_id: ShardId, opened: OpenShard) -> None:
-        """Add an open file to the cache. Its header must already have been read."""
+        """Add an open shard file to the cache. The caller must already have read and verified the file's header."""
         evicted: dict[ShardId, OpenShard] = {}
         with self._lock:
             self._recent[shard_id] = opened
@@ -215,7 +215,7 @@ class OpenShards:
         dropped.clear()  # closes the files outside the lock
 
     def evict_idle(self) -> None:
-        """Evict the older of the two cache generations, and start a new one. Closing its files may block."""
+        """Close the cached shard files that have not been used since the previous eviction. This call may block."""
         with self._lock:
             evicted = self._rotate()
         evicted.clear()

@@ -41,20 +41,20 @@ T = TypeVar("T")
 
 _THREADS_DEFAULT: Final = 8
 _IDLE_S: Final = 5.0
-"""The interval at which a drive closes idle files and fails overdue reads. A file stays open for one to two intervals."""
+"""Interval of a drive's maintenance timer, which closes idle shard files and fails reads that have timed out."""
 _READ_INTERVALS_MAX: Final = 6
-"""The read timeout, in ticks of the drive's maintenance timer. A timer per read would add 5% CPU time to a 300 KiB download."""
+"""The read timeout, in ticks of the drive's maintenance timer. One timer per read would cost 5% more CPU in a 300 KiB GET."""
 
 
 class DriveSettings(msgspec.Struct, frozen=True):
     """Tunable parameters of a drive."""
 
     threads: int = _THREADS_DEFAULT
-    """Maximum number of concurrent operations. More threads help only devices with deep queues."""
+    """Number of I/O threads per drive, which limits concurrent operations. More help only on devices with deep queues."""
     reserve_bytes: int | None = None
-    """The free-space reserve; None for the default of `objstore.storage.headroom`. If it is too small, deletes can fail."""
+    """Bytes that shard writes must leave free on the drive; None for the default. If it is too small, deletes can fail."""
     cache_size: int = GENERATION_MAX
-    """Half the maximum number of shard files that the drive keeps open (see `objstore.storage.open_shards`)."""
+    """Size of each of the two generations of the drive's open-file cache. Up to twice as many shard files stay open."""
 
 
 class PosixDrive:
@@ -93,7 +93,7 @@ class PosixDrive:
         settings: DriveSettings,
         system: System = SYSTEM,
     ) -> PosixDrive:
-        """Lock a formatted directory and open it as a drive. Blocks briefly.
+        """Lock a formatted directory and open it as a drive. This call blocks briefly.
 
         Raises `DriveUnavailable` if it is not formatted, belongs to another cluster or is locked by another process.
         """
@@ -119,7 +119,7 @@ class PosixDrive:
         settings: DriveSettings,
         system: System = SYSTEM,
     ) -> PosixDrive:
-        """Open a drive that another process of this node has locked. Blocks briefly.
+        """Open a drive that another process of this node has locked. This call blocks briefly.
 
         Raises `DriveUnavailable` if it is not formatted, belongs to another cluster or is not locked.
         """
@@ -153,12 +153,12 @@ class PosixDrive:
         return self._shards.is_disabled
 
     def retire(self, cause: str) -> None:
-        """Disable the drive in this process because it failed in another one."""
+        """Make all further operations on this drive fail, because another process of the node has seen the drive fail."""
         self._shards.disable(cause)
 
     @property
     def stalled_s(self) -> float:
-        """Seconds for which pending reads, or pending writes, have made no progress."""
+        """For how many seconds the drive's pending reads or its pending writes have made no progress, whichever is longer."""
         now = monotonic()
         return max(self._reads.stalled_s(now), self._writes.stalled_s(now))
 
@@ -178,10 +178,7 @@ class PosixDrive:
                 call.future.set_exception(DriveUnavailable(cause, drive=self.drive_id))
 
     def resume(self, *, waits: bool = False) -> bool:
-        """Let a suspended drive accept calls again if none is still hung, or in any case with `waits`.
-
-        Return whether it accepts them.
-        """
+        """End the drive's suspension if no call is still hung, or unconditionally if `waits` is true. Return whether it ended."""
         if waits or (not self._reads.pending and not self._writes.pending):
             self._suspension = ""
         return not self._suspension
@@ -259,7 +256,7 @@ class PosixDrive:
         return call.future
 
     def _run_tracked(self, flow: Flow, work: Callable[[], T]) -> asyncio.Future[T]:
-        """Run an operation that a healthy drive completes quickly, and watch it for a stall."""
+        """Run a read or write on a drive thread, and track it so that a hung drive is detected."""
         self._check_open()
         call = ThreadCall(work, self._on_end)
         self._threads.submit(call)
@@ -276,7 +273,7 @@ class PosixDrive:
             self._maintenance_timer = asyncio.get_running_loop().call_later(_IDLE_S, self._maintain)
 
     def _maintain(self) -> None:
-        """Fail overdue reads and close idle files. Repeats while there are reads or open files."""
+        """Fail reads that have timed out and close idle shard files. Reschedules itself while reads or open files remain."""
         self._maintenance_timer = None
         self._fail_overdue_reads()
         if not self._is_closed:

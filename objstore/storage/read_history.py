@@ -20,14 +20,14 @@ _SLOTS_COUNT: Final = 1 << 16
 
 
 class ReadHistory:
-    """Remembers roughly the last 65,000 reads of one drive, in 192 KiB."""
+    """Counts recent reads of each shard range on one drive, to decide what to cache. Holds about 65,000 ranges in 192 KiB."""
 
     def __init__(self) -> None:
         self._fingerprints = array("H", bytes(2 * _SLOTS_COUNT))
         self._counts = bytearray(_SLOTS_COUNT)
 
     def admits(self, shard_id: ShardId, start: int) -> bool:
-        """Record a read, and return whether it should fill the page cache. Reads that begin in the same MiB count together."""
+        """Count a shard read. Return whether to use the page cache, which is from the third read of the same 1 MiB region."""
         rest, slot = divmod(hash((shard_id, start // MIB)), _SLOTS_COUNT)
         fingerprint = rest & 0xFFFF
         count = self._counts[slot] if self._fingerprints[slot] == fingerprint else 0

@@ -21,7 +21,7 @@ class ScratchFolder:
     """A temporary folder that only this user can access. It exists until `close`."""
 
     def __init__(self) -> None:
-        """Remove the folders of dead processes, then create a new one. Blocks."""
+        """Remove the scratch folders that dead processes left behind, then create a new one. This call blocks."""
         for left in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*"):
             with suppress(OSError):
                 if left.lstat().st_uid == os.geteuid():

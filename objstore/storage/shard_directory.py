@@ -81,13 +81,13 @@ _NO_DIRECT_IO: Final = (errno.EINVAL, errno.EOPNOTSUPP)
 _NO_NOWAIT_READS: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
 _NO_MORE_FILES: Final = (errno.EMFILE, errno.ENFILE)
 _CACHED_READ_BYTES_MAX: Final = 1 * MIB
-"""Largest read served on the event loop. Copying and verifying 1 MiB takes 150 microseconds, a thread handoff 100."""
+"""Largest cached read that runs on the event loop. Verifying and copying 1 MiB takes 150 µs; using a thread adds 100 µs."""
 _IDENTITY_CHECK_S: Final = 0.1
-"""How long reads rely on the last check of the drive's identity file."""
+"""Reads check that the drive's identity file is unchanged at most once in this many seconds."""
 _AMPLE_BYTES: Final = 8 * GIB
 _AMPLE_FILES: Final = 100_000
 _AMPLE_S: Final = 0.1
-"""A drive with at least `_AMPLE_BYTES` and `_AMPLE_FILES` free above its reserve skips free-space checks for this long."""
+"""After finding ample free space and inodes on a drive, writes skip the free-space check for this many seconds."""
 _SETTLED_S: Final = 1.0
 _NS_PER_MS: Final = 1_000_000
 
@@ -139,7 +139,7 @@ class ShardDirectory:
         return bool(self._failure)
 
     def disable(self, cause: str) -> None:
-        """Fail all further operations, because another process saw the drive fail."""
+        """Make all further operations on this drive fail, because another process of the node has seen the drive fail."""
         self._failure = self._failure or cause
 
     def check_in_service(self) -> None:
@@ -189,7 +189,7 @@ class ShardDirectory:
             complete_drive(self._root, self._system)
 
     def _write(self, shards: Sequence[NewShard]) -> None:
-        """Write and link all shards, then sync their directories. Raises `FileNotFoundError` if a directory is missing."""
+        """Write the shard files, link them into place and sync their directories. Raises `FileNotFoundError` if one is gone."""
         linked: list[Path] = []
         changed: dict[Path, None] = {}
         try:
@@ -234,7 +234,7 @@ class ShardDirectory:
         return data
 
     def _read_directly(self, shard_id: ShardId, start: int, stop: int) -> Buffer | None:
-        """Read with direct I/O, or return None if the filesystem does not support it."""
+        """Read a range of a shard with direct I/O. Return None if the filesystem does not support direct I/O."""
         if not self._reads_directly or machine.DIRECT is None:
             return None
         try:
@@ -275,11 +275,11 @@ class ShardDirectory:
         return len(self._open_shards)
 
     def close_idle(self) -> None:
-        """Close cached files that have not been read since the previous call."""
+        """Close the cached shard files that have not been read since this method was last called."""
         self._open_shards.evict_idle()
 
     def close_files(self) -> None:
-        """Empty the open file cache. A file that is being read closes when that read ends."""
+        """Close all cached shard files. A file that is being read is closed when that read ends."""
         self._open_shards.evict_all()
 
     def stat(self, shard_id: ShardId) -> ShardHeader:
@@ -301,7 +301,7 @@ class ShardDirectory:
             os.close(fd)
 
     def _verify(self, fd: int, shard_id: ShardId) -> ShardHeader:
-        """Verify with direct I/O, because the page cache can hide corruption and a scrub must not evict hot data."""
+        """Verify a shard file, bypassing the page cache: it can hide corruption, and a scrub must not evict hot data."""
         if self._reads_directly and machine.DIRECT is not None:
             flags = fcntl.fcntl(fd, fcntl.F_GETFL)
             try:
@@ -336,7 +336,7 @@ class ShardDirectory:
     def purge_trash(
         self, deleted_before: Instant | None, *, now: Instant | None = None
     ) -> TrashReport:
-        """Remove the shards that were deleted before the given time, or all of them for None.
+        """Permanently remove the shards that were moved to the trash before `deleted_before`, or all if it is None.
 
         Deletion times later than `now`, from a clock that ran ahead, are reset to `now` so that those shards still expire.
         """
@@ -390,7 +390,7 @@ class ShardDirectory:
             raise self._translated(error) from error
 
     def _directory(self, shard_id: ShardId) -> Path:
-        """Return a shard's fan-out directory. All 256 are cached, because building a `Path` costs as much as a system call."""
+        """Return a shard's subdirectory. The 256 paths are cached, because building a `Path` costs as much as a system call."""
         name = directory_name(shard_id)
         return self._fan_out.get(name) or self._fan_out.setdefault(name, self._shards / name)
 
@@ -428,7 +428,7 @@ class ShardDirectory:
         )
 
     def _publish(self, shard: NewShard, parent: Path) -> Path | None:
-        """Write, sync and link one shard. Return its path, or None if an identical shard already existed."""
+        """Write and sync one shard file, then link it under its final name. Return its path, or None if it already existed."""
         prefix = encode_prefix(shard)
         path = parent / shard.header.shard_id.name
         temporary, fd = self._open_new(parent, path)
@@ -474,7 +474,7 @@ class ShardDirectory:
         return temporary, self._system.open_named(temporary)
 
     def _name(self, fd: int, temporary: Path | None, shard: NewShard, path: Path) -> bool:
-        """Link a written file under its shard name. Return False if an identical shard is there; a corrupt one is quarantined."""
+        """Link a new shard file under its final name. Return False if an identical one exists; quarantine a corrupt one."""
         try:
             self._link(fd, temporary, path)
         except FileExistsError:
@@ -492,7 +492,7 @@ class ShardDirectory:
             self._system.link(temporary, path)
 
     def _has_identical(self, shard: NewShard) -> bool:
-        """Return True if the stored shard is identical, and False if it is corrupt. Raises if it is intact but different."""
+        """Compare a new shard with the stored one of that name: True if equal, False if the stored one is corrupt, else raise."""
         shard_id = shard.header.shard_id
         try:
             self.verify(shard_id)
@@ -540,13 +540,13 @@ class ShardDirectory:
                 return
 
     def _check_identity_if_due(self) -> None:
-        """Check the drive's identity, at most every 0.1 seconds. Raises `DriveUnavailable`."""
+        """Raise `DriveUnavailable` if the drive failed or its identity file changed. Checks the file at most every 0.1 s."""
         if self._failure or (now_s := monotonic()) > self._identity_valid_until_s:
             self.check_in_service()
             self._identity_valid_until_s = now_s + _IDENTITY_CHECK_S
 
     def _open(self, shard_id: ShardId, *, with_trash: bool, direct: int = 0) -> int:
-        """Open a shard for reading. Raises `OSError` only if the filesystem rejects the flag `direct`."""
+        """Open a shard file for reading. Raises `OSError` only if direct I/O is unsupported, and `ObjstoreError` otherwise."""
         if self._failure:
             raise DriveUnavailable(self._failure, drive=self._drive_id)
         name = shard_id.name
@@ -578,7 +578,7 @@ class ShardDirectory:
             return os.open(path, flags)
 
     def _damaged(self, shard_id: ShardId, error: OSError | Corrupt) -> ObjstoreError:
-        """Return the error for a failed read: `DriveUnavailable` if the drive has lost its identity, otherwise a shard error."""
+        """Return the error for a failed shard read: `DriveUnavailable` if the whole drive failed, else a corruption error."""
         try:
             self.check_in_service()
         except DriveUnavailable as unavailable:

@@ -30,24 +30,24 @@ class StoreMark(msgspec.Struct, frozen=True):
 
     drive_id: DriveId
     run: int
-    """The run number, which increases with each startup; 0 during bootstrap."""
+    """The sequence number of the last server start that used this drive; 0 during the first startup."""
     is_closed: bool
-    """The drive's last server run ended with a clean shutdown while the drive was online."""
+    """Whether the server shut down cleanly, with this drive online, when it last used the drive."""
     directories: tuple[str, ...]
-    """Paths of all the store's directories in the recorded server run. One that holds an unreplicated catalog comes first."""
+    """Paths of all the node's data directories when this file was written. The one with an unreplicated catalog is first."""
 
 
 class _MarkFile(msgspec.Struct, frozen=True):
     format_version: int
     inode: int
-    """Inode of the identity file. If the current inode differs, the directory was copied."""
+    """The inode number that the drive's identity file had when this was written. If it differs now, the directory is a copy."""
     mark: StoreMark
     checksum: str
     """Hexadecimal xxh3-64 of the inode number, a newline and the JSON-encoded `StoreMark`."""
 
 
 def read_mark(directory: Path, drive: DriveId) -> tuple[StoreMark, bool] | None:
-    """Return a drive's record of its last server run and whether the directory was copied since; None if it has no valid one."""
+    """Return a drive's record of its last server run, and whether the directory has been copied since. None if it is invalid."""
     try:
         record = msgspec.json.decode((directory / MARK_NAME).read_bytes(), type=_MarkFile)
         inode = (directory / IDENTITY_NAME).stat().st_ino

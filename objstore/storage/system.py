@@ -41,7 +41,7 @@ class System:
         return os.open(path, flags, _FILE_MODE)
 
     def allocate(self, fd: int, size_bytes: int) -> None:
-        """Preallocate space if the filesystem can, so that a full disk is detected before the write."""
+        """Preallocate space for a file if the filesystem supports it, so that a full disk is detected before the write."""
         machine.reserve(fd, size_bytes)
 
     def write(self, fd: int, buffers: Sequence[Buffer]) -> None:

@@ -21,14 +21,14 @@ T = TypeVar("T")
 
 
 class ThreadCall(Generic[T]):
-    """One blocking call. It is skipped if `future` is done, for example cancelled, before a thread reaches it."""
+    """One blocking call queued for the thread pool. It is skipped if its future is cancelled or failed before it starts."""
 
     __slots__ = ("_on_end", "_work", "future")
 
     def __init__(
         self, work: Callable[[], T], on_end: Callable[[ThreadCall[T]], None] | None = None
     ) -> None:
-        """`on_end` runs on the event loop once the call has returned or was skipped, even if nothing waits for it."""
+        """`on_end` is called on the event loop after `work` has run or been skipped, even if the caller no longer waits."""
         self.future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         self._work = work
         self._on_end = on_end
@@ -63,7 +63,7 @@ class ThreadCall(Generic[T]):
 
 
 class Threads:
-    """Up to `count_max` threads, started on demand. A thread that hangs does not keep the process from exiting."""
+    """A pool of up to `count_max` daemon threads, started on demand. A hung thread does not keep the process from exiting."""
 
     def __init__(self, count_max: int, name: str) -> None:
         self._count_max = count_max
@@ -71,7 +71,7 @@ class Threads:
         self._count = 0
         self._queue: SimpleQueue[ThreadCall[Any] | None] = SimpleQueue()
         self._idle: deque[None] = deque(maxlen=count_max)
-        """Counts idle threads, with one entry for each that has finished a call. It acts as a semaphore that needs no lock."""
+        """Holds one entry per idle thread. It serves as a semaphore, because deque operations are atomic without a lock."""
         weakref.finalize(self, self._queue.put, None)
 
     def submit(self, call: ThreadCall[Any]) -> None:
@@ -83,7 +83,7 @@ class Threads:
         self._queue.put(call)
 
     def close(self, *, cancels: bool) -> None:
-        """Stop the threads once the queued calls have run, or with `cancels` once the running calls have. Does not wait."""
+        """Shut down the pool without waiting. Queued calls still run, unless `cancels` is true."""
         with suppress(Empty):
             while cancels and (call := self._queue.get_nowait()) is not None:
                 call.skip()

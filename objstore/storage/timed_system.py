@@ -12,7 +12,7 @@ __all__ = ["TimedSystem"]
 
 
 class TimedSystem(System):
-    """A `System` that records the latency of every fsync. A node's drives share it, so the histogram is locked."""
+    """A `System` that records the latency of every fsync in a histogram. Thread-safe, because all drives of a node share it."""
 
     def __init__(self, syncs: Histogram) -> None:
         self._syncs = syncs

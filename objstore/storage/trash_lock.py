@@ -16,7 +16,7 @@ __all__ = ["lock_for_purge", "suspend_purge"]
 
 
 def suspend_purge(trash: Path) -> AbstractContextManager[bool]:
-    """Wait for a running purge of a trash directory, and block further purges inside the `with` block."""
+    """Return a context manager that keeps a drive's trash from being purged. It first waits for a running purge to finish."""
     return _locked(trash, fcntl.LOCK_SH)
 
 

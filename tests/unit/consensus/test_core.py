@@ -51,7 +51,7 @@ def append(entries, *, epoch=1, after=(0, 0), commit=0):
     return AppendRequest(A, B, Epoch(epoch), after[1], after[0], commit, 0, tuple(entries))
 
 
-def test_single_replica_becomes_leader_in_its_first_output_batch():
+def test_sole_replica_becomes_leader_without_waiting_for_any_message():
     """The promise, the no-op and its commit share one transaction (rules 1 and 3)."""
     ready = run(alone())
     assert ready.hard_state == HardState(Epoch(1), A, 1)
@@ -59,7 +59,7 @@ def test_single_replica_becomes_leader_in_its_first_output_batch():
     assert ready.soft_state.role is Role.LEADER
 
 
-def test_single_replica_persists_and_commits_in_one_output_batch():
+def test_sole_replica_persists_and_commits_an_entry_in_one_step():
     """Both lists are the same object, and payloads are not serialized."""
     log = alone()
     run(log)
@@ -72,7 +72,7 @@ def test_single_replica_persists_and_commits_in_one_output_batch():
     assert log.applied_index == 3
 
 
-def test_single_replica_retains_no_applied_entries():
+def test_sole_replica_keeps_no_applied_entries_in_memory():
     log = alone()
     for _ in range(3):
         log.propose([b"x"] * 10, NOW)
@@ -82,7 +82,7 @@ def test_single_replica_retains_no_applied_entries():
     assert not log.has_ready
 
 
-def test_consecutive_proposals_share_one_output_batch():
+def test_consecutive_proposals_are_persisted_in_one_batch():
     """This is group commit."""
     log = alone()
     run(log)
@@ -158,7 +158,7 @@ def test_taking_output_before_the_previous_batch_is_acknowledged_raises():
         log.advance(ready)
 
 
-def test_next_ready_without_work_returns_none():
+def test_next_ready_returns_none_if_there_is_nothing_to_persist_send_or_apply():
     log = alone()
     ready = log.next_ready()
     assert ready is not None
@@ -189,7 +189,7 @@ def test_message_for_another_replica_raises():
         follower().receive(message, NOW)
 
 
-def test_committed_entries_per_ready_are_bounded():
+def test_number_of_committed_entries_applied_per_batch_is_limited():
     """A follower that catches up must not apply thousands of entries in one transaction."""
     log = PartitionLog(LogConfig(replica=B, apply_entries_max=4), LogState.initial(A, B, C))
     log.receive(append([Entry(1, i, b"x") for i in range(1, 11)], commit=10), NOW)
@@ -225,14 +225,14 @@ def test_follower_reports_a_newly_assigned_leader_once():
     assert log.take_ready().soft_state is None
 
 
-def test_early_timer_does_nothing():
+def test_timer_call_before_the_deadline_does_nothing():
     log = alone()
     log.handle_timer(Instant(10**9))
     run(log)
     assert not log.has_ready
 
 
-def test_retained_entry_count_is_bounded():
+def test_number_of_applied_entries_kept_in_memory_is_limited():
     """A briefly offline follower catches up from memory, but memory must not grow with the log."""
     log = PartitionLog(
         LogConfig(replica=B, retained_entries=10, retained_bytes=10**6), LogState.initial(A, B, C)
@@ -246,7 +246,7 @@ def test_retained_entry_count_is_bounded():
     assert run(log).compact_to == 30
 
 
-def test_retained_bytes_are_bounded():
+def test_total_size_of_applied_entries_kept_in_memory_is_limited():
     log = PartitionLog(
         LogConfig(replica=B, retained_entries=10, retained_bytes=250), LogState.initial(A, B, C)
     )

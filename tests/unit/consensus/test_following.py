@@ -77,7 +77,7 @@ def test_vote_is_persisted_in_the_same_batch_that_sends_its_reply():
     assert ready.messages == [PromiseReply(B, C, Epoch(2), True, 1, 2)]
 
 
-def test_repeated_promise_request_is_granted_without_a_write():
+def test_repeated_vote_request_is_granted_without_a_disk_write():
     """Replies get lost, so a repeated request must not stop a takeover."""
     log = follower()
     ask(log, PromiseRequest(C, B, Epoch(2)))
@@ -86,7 +86,7 @@ def test_repeated_promise_request_is_granted_without_a_write():
     assert ready.messages[0].granted
 
 
-def test_second_leader_of_an_epoch_gets_no_promise():
+def test_second_candidate_in_the_same_epoch_gets_no_vote():
     """Rule 1 holds even if the control store assigns an epoch twice."""
     log = follower()
     ask(log, PromiseRequest(C, B, Epoch(2)))
@@ -113,7 +113,7 @@ def test_follower_that_voted_for_a_rival_rejects_the_leader_until_the_next_epoch
     assert freed.messages == [ack(2)]
 
 
-def test_empty_store_denies_promises():
+def test_replica_without_stored_state_refuses_to_vote():
     """A replica that lost its state must not count toward a majority (trap T2)."""
     ready = ask(PartitionLog(LogConfig(replica=B), LogState()), PromiseRequest(A, B, Epoch(2)))
     assert ready.messages == [PromiseReply(B, A, Epoch(2), False, 0, 0)]
@@ -139,7 +139,7 @@ def test_request_from_a_lower_epoch_is_rejected(message):
     assert log.last_index == 1
 
 
-def test_late_replies_are_ignored():
+def test_follower_ignores_replies_from_old_elections_and_epochs():
     log = follower(1, promised=3)
     log.receive(PromiseReply(C, B, Epoch(2), True, 9, 9), NOW)
     log.receive(FetchReply(C, B, Epoch(2), True, 1, 1, tuple(entries(2, first=2))), NOW)
@@ -149,7 +149,7 @@ def test_late_replies_are_ignored():
     assert log.last_index == 1
 
 
-def test_append_from_a_higher_epoch_implies_a_promise():
+def test_append_from_a_higher_epoch_makes_the_follower_accept_its_sender_as_leader():
     """Only the assigned leader sends in an epoch (rule 1)."""
     ready = ask(follower(promised=2), append(entries(3)))
     assert ready.hard_state.epoch == 3
@@ -164,20 +164,20 @@ def test_entries_are_acknowledged_in_the_same_batch_that_persists_them():
     assert ready.committed == ()
 
 
-def test_append_after_a_gap_is_rejected_with_a_hint():
+def test_append_that_would_leave_a_log_gap_is_rejected_with_an_index_to_retry_from():
     """Rule 4."""
     ready = ask(follower(1, 1), append(entries(3, first=5), after=(3, 4)))
     assert not ready.entries
     assert ready.messages == [AppendReply(B, A, Epoch(3), False, 2, 1, 0, 0)]
 
 
-def test_conflict_hint_skips_a_whole_divergent_epoch():
+def test_rejected_append_tells_the_leader_to_skip_a_whole_divergent_epoch():
     """A long divergent tail costs one round trip, not one per entry (rule 4)."""
     ready = ask(follower(1, 2, 2, 2, 2), append(after=(1, 4)))
     assert ready.messages == [AppendReply(B, A, Epoch(3), False, 1, 1, 0, 0)]
 
 
-def test_conflict_hint_is_never_below_the_commit_index():
+def test_retry_index_after_a_log_conflict_is_never_below_the_commit_index():
     """Committed entries match those of every later leader."""
     log = follower(2, 2, 2, commit=2)
     run(log)
@@ -260,7 +260,7 @@ def test_snapshot_below_the_commit_index_is_ignored():
     assert ready.messages == [ack(3, commit=3)]
 
 
-def test_snapshot_within_the_log_only_advances_the_commit_index():
+def test_snapshot_of_entries_already_in_the_log_only_advances_the_commit_index():
     ready = ask(follower(1, 1, 1), InstallSnapshot(A, B, Epoch(3), Snapshot(2, 1, ALL)))
     assert ready.snapshot is None
     assert [entry.index for entry in ready.committed] == [1, 2]
@@ -294,20 +294,20 @@ def test_membership_takes_effect_on_append_and_reverts_on_truncation():
     assert log.membership == ALL
 
 
-def test_fetch_from_the_promised_leader_returns_entries():
+def test_voter_sends_log_entries_to_the_candidate_it_voted_for():
     """They keep their epochs, and the message size is bounded (rule 2)."""
     log = follower(1, 2, 2, 2, promised=3, message_entries_max=2)
     ready = ask(log, FetchRequest(A, B, Epoch(3), 1, 1))
     assert ready.messages == [FetchReply(B, A, Epoch(3), True, 1, 1, tuple(entries(2, 2, first=2)))]
 
 
-def test_fetch_from_a_divergent_log_returns_a_hint():
+def test_entry_request_from_a_candidate_with_a_divergent_log_gets_an_index_to_retry_from():
     """The candidate may have a tail that it must truncate (rule 2)."""
     ready = ask(follower(1, 2, promised=3), FetchRequest(A, B, Epoch(3), 2, 1))
     assert ready.messages == [FetchReply(B, A, Epoch(3), False, 1, 1)]
 
 
-def test_fetch_of_compacted_entries_requests_a_snapshot():
+def test_candidate_that_requests_compacted_entries_gets_a_snapshot():
     """Rule 7."""
     state = LogState(
         hard_state=HardState(Epoch(3), A, 0),
@@ -321,14 +321,14 @@ def test_fetch_of_compacted_entries_requests_a_snapshot():
     assert ready.messages[0].snapshot_follows
 
 
-def test_fetch_from_another_replica_is_ignored():
+def test_entry_request_from_a_replica_that_was_not_voted_for_is_ignored():
     log = follower(1, promised=3)
     log.receive(FetchRequest(C, B, Epoch(3), 0, 0), NOW)
     log.receive(FetchRequest(C, B, Epoch(4), 0, 0), NOW)
     assert not log.has_ready
 
 
-def test_leader_steps_down_after_promising_a_higher_epoch():
+def test_leader_steps_down_after_voting_in_a_higher_epoch():
     log = PartitionLog(LogConfig(replica=B), LogState.initial(B))
     log.become_leader(Epoch(1), NOW)
     run(log)
@@ -350,7 +350,7 @@ def test_follower_replies_to_the_leaders_state_checksum_only_if_its_own_differs(
     assert [trace.event for trace in ready.trace] == ["state_diverged"]
 
 
-def test_digest_mismatch_from_a_non_leader_gets_no_reply():
+def test_differing_state_checksum_from_a_non_leader_gets_no_reply():
     """Otherwise two replicas would reply to each other forever."""
     log = follower(promised=3)
     log.report_state_hash(10, b"same")
@@ -358,7 +358,7 @@ def test_digest_mismatch_from_a_non_leader_gets_no_reply():
     assert log.is_diverged
 
 
-def test_only_recent_state_digests_are_retained():
+def test_replica_keeps_only_its_most_recent_state_checksums():
     log = follower(promised=3)
     for index in range(1, 30):
         log.report_state_hash(index, b"x")

@@ -95,7 +95,7 @@ def test_entry_commits_with_a_majority():
     assert [entry.index for entry in run(log).committed] == [3]
 
 
-def test_leader_counts_itself_only_after_its_fsync():
+def test_leader_counts_itself_toward_a_commit_only_after_its_fsync():
     """Rule 4 also applies to the leader."""
     log = leader(voters=(A, B))
     log.propose([b"x"], NOW)
@@ -155,7 +155,7 @@ def test_pending_proposals_share_one_append():
     assert ready.messages[0].commit == 1
 
 
-def test_appends_respect_the_message_and_window_limits():
+def test_appends_respect_the_limits_on_entries_per_message_and_in_flight():
     """A slow follower must not make the leader queue without end."""
     log = leader(message_entries_max=2, window_entries=5)
     log.propose([b"x"] * 10, NOW)
@@ -171,7 +171,7 @@ def test_append_is_bounded_in_bytes_but_never_empty():
     assert [indexes(message) for message in sent(run(log), B)] == [[2], [3], [4]]
 
 
-def test_conflict_triggers_a_probe_at_the_hinted_index():
+def test_rejected_append_is_retried_at_the_index_that_the_follower_suggests():
     """Both sides skip whole epochs, so few round trips are needed (rule 4)."""
     log = leader(1, 1, 4, 4, opened=False)
     conflict(log, C, 3, 2)
@@ -182,7 +182,7 @@ def test_conflict_triggers_a_probe_at_the_hinted_index():
     assert [indexes(message) for message in sent(run(log), C)] == [[4, 5]]
 
 
-def test_late_conflict_does_not_lower_the_match_index():
+def test_late_rejection_does_not_lower_the_followers_acknowledged_index():
     """Messages can be reordered."""
     log = leader()
     conflict(log, B, 0, 0)
@@ -260,7 +260,7 @@ def test_idle_leader_sends_the_commit_index_once_and_stops_its_timer():
     assert not log.has_ready
 
 
-def test_epoch_rejection_ends_leadership_and_drops_reads():
+def test_leader_that_learns_of_a_higher_epoch_steps_down_and_fails_pending_reads():
     """Pending operations have an unknown outcome, which their callers must learn (rule 1, trap T7)."""
     log = leader()
     log.request_read("waiting for a round", NOW)
@@ -302,7 +302,7 @@ def test_read_is_not_confirmed_by_replies_to_earlier_heartbeats():
     assert [message.round for message in ready.messages] == [2, 2]
 
 
-def test_read_waits_for_the_leaders_no_op():
+def test_read_waits_until_the_new_leaders_first_entry_is_applied():
     """Until that is committed, the leader does not know what its predecessor acknowledged (rule 3)."""
     log = leader(4, opened=False)
     log.request_read("r", NOW)
@@ -353,7 +353,7 @@ def test_invalid_membership_change_is_rejected(kind, replica, text):
     assert text in str(refusal)
 
 
-def test_membership_change_before_the_no_op_commits_is_rejected():
+def test_membership_change_is_rejected_until_the_new_leader_commits_its_first_entry():
     """Two leaders could otherwise create memberships whose majorities do not overlap (rule 7)."""
     refusal = change(leader(opened=False), ChangeKind.REMOVE, C)
     assert "first entry" in str(refusal)
@@ -371,7 +371,7 @@ def test_follower_rejects_membership_changes():
     assert isinstance(change(log, ChangeKind.REMOVE, B), NotLeader)
 
 
-def test_first_learner_is_added_only_after_unserialized_entries_are_applied():
+def test_sole_replica_adds_a_learner_only_after_applying_all_its_entries():
     """A single-replica log accepts any object as payload, and such an entry cannot be sent."""
     log = PartitionLog(LogConfig(replica=A), LogState.initial(A))
     log.become_leader(Epoch(1), NOW)
@@ -454,7 +454,7 @@ def test_divergent_follower_behind_the_compaction_point_resumes_at_its_commit_in
     assert [(each.target, each.after) for each in run(log).entries_wanted] == [(C, 3)]
 
 
-def test_snapshot_is_dropped_after_stepping_down():
+def test_former_leader_does_not_send_a_snapshot_that_it_prepared_before_stepping_down():
     """Its target would otherwise promise the epoch to the wrong replica (rule 1)."""
     log = behind_compaction()
     run(log)
@@ -465,7 +465,7 @@ def test_snapshot_is_dropped_after_stepping_down():
     assert ready.trace[-1].event == "snapshot_dropped"
 
 
-def test_follower_sends_a_snapshot_to_its_promised_leader():
+def test_voter_sends_a_snapshot_to_the_candidate_it_voted_for():
     """The source of a takeover is not a leader (rule 2)."""
     state = LogState(hard_state=HardState(Epoch(5), B, 0), membership=Membership((A, B)))
     log = PartitionLog(LogConfig(replica=A), state)
@@ -495,7 +495,7 @@ def test_failed_or_timed_out_snapshot_is_requested_again():
     assert run(log).snapshots_wanted == [C]
 
 
-def test_entries_that_live_followers_need_are_retained():
+def test_leader_keeps_entries_in_memory_that_responsive_followers_still_need():
     """A merely slower follower must not be forced into a snapshot."""
     log = leader(retained_entries=2, voters=(A, B, C))
     log.propose([b"x"] * 20, NOW)
@@ -551,7 +551,7 @@ def test_follower_rejects_leadership_transfer():
 # --- state digests
 
 
-def test_leader_sends_its_state_digest_to_all_followers():
+def test_leader_sends_its_state_checksum_to_all_followers():
     """Replicas that applied the same entries must have the same state."""
     log = leader()
     log.report_state_hash(10, b"digest")
@@ -561,7 +561,7 @@ def test_leader_sends_its_state_digest_to_all_followers():
     ]
 
 
-def test_leader_detects_a_digest_mismatch():
+def test_leader_detects_that_a_followers_state_checksum_differs():
     log = leader()
     log.report_state_hash(10, b"digest")
     run(log)

@@ -93,7 +93,7 @@ def test_restore_from_a_snapshot_discards_all_entries():
     assert not log.has_unemitted
 
 
-def test_conflict_below_the_compaction_point_is_not_found():
+def test_conflict_search_returns_none_if_it_reaches_compacted_entries():
     """The follower then needs a snapshot; a guessed index would be probed forever."""
     log = log_of(5, 5, compacted=(3, 4))
     assert log.find_conflict(index=9, epoch=4) == (3, 4)
@@ -119,7 +119,9 @@ def test_find_conflict_matches_a_linear_search(epochs, index, epoch):
     st.integers(0, 90),
 )
 @settings(max_examples=200, deadline=None)
-def test_retention_keeps_as_much_as_the_limits_allow(sizes, applied, entries_max, bytes_max):
+def test_compaction_keeps_as_many_entries_as_the_count_and_byte_limits_allow(
+    sizes, applied, entries_max, bytes_max
+):
     applied = min(applied, len(sizes))
     log = ReplicaLog(
         compacted_index=0,
@@ -137,7 +139,7 @@ def test_retention_keeps_as_much_as_the_limits_allow(sizes, applied, entries_max
 
 @given(st.lists(st.integers(0, 30), min_size=1, max_size=9), st.integers(0, 5), st.integers(0, 60))
 @settings(max_examples=200, deadline=None)
-def test_batch_respects_both_limits_and_includes_an_oversized_first_entry(
+def test_entry_batch_respects_count_and_byte_limits_but_includes_an_oversized_first_entry(
     sizes, entries_max, bytes_max
 ):
     """It is empty only if the entry limit is 0."""

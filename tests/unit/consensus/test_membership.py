@@ -36,7 +36,9 @@ ENCODED_VERSION_1 = bytes.fromhex("01113d9d90db30a3fc9292a161a16391a164")
         (ChangeKind.REMOVE, B, None),
     ],
 )
-def test_membership_change_gives_the_expected_result(kind, replica, result):
+def test_adding_promoting_or_removing_a_replica_gives_the_expected_membership(
+    kind, replica, result
+):
     assert MembershipChange(kind, replica).applied_to(START) == result
 
 

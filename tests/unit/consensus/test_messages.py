@@ -45,6 +45,6 @@ def test_every_message_round_trips_through_one_decoder(message):
     assert msgspec.msgpack.decode(data, type=Message) == message
 
 
-def test_payload_size_counts_only_bytes():
+def test_payload_size_is_zero_for_objects_other_than_bytes():
     assert payload_size(b"12345") == 5
     assert payload_size(object()) == 0

@@ -9,7 +9,7 @@ from objstore.consensus.progress import Progress, ProgressState
 from objstore.model.instant import Instant
 
 
-def test_probe_state_sends_one_entry_and_waits():
+def test_leader_sends_one_entry_at_a_time_while_probing_a_followers_log():
     progress = Progress(next_index=5)
     assert progress.capacity(100) == 1
     progress.sent(5)
@@ -34,7 +34,7 @@ def test_acknowledged_probe_lets_the_leader_pipeline_entries():
     assert (progress.state, progress.next) == (ProgressState.PROBE, 6)
 
 
-def test_snapshot_state_pauses_entries_until_acknowledged():
+def test_leader_sends_no_entries_until_the_follower_acknowledges_its_snapshot():
     """Replies to older messages must not resume replication."""
     progress = Progress(next_index=5)
     progress.needs_snapshot(index=40, deadline=Instant(9))
@@ -65,7 +65,7 @@ steps = st.one_of(
 
 @given(st.lists(steps, max_size=30))
 @settings(max_examples=200, deadline=None)
-def test_match_index_never_decreases_and_stays_below_next(history):
+def test_followers_acknowledged_index_never_decreases_and_stays_below_the_next_to_send(history):
     """Replies may arrive in any order."""
     progress = Progress(next_index=10)
     for name, value in history:

@@ -43,14 +43,14 @@ def test_startup_uses_the_latest_membership_in_the_log():
     assert loaded.is_replicated
 
 
-def test_startup_clamps_the_commit_index_between_applied_and_last():
+def test_startup_clamps_the_commit_index_between_the_applied_and_last_log_indexes():
     """The stored commit index may be outdated, or lie beyond a lost tail."""
     entries = [Entry(1, 1), Entry(1, 2)]
     assert replica(applied=2, entries=entries).commit_index == 2
     assert replica(hard_state=HardState(commit=9), entries=entries).commit_index == 2
 
 
-def test_promise_of_the_same_epoch_again_raises():
+def test_voting_twice_in_the_same_epoch_raises():
     """Rule 1."""
     loaded = replica(hard_state=HardState(Epoch(5), B))
     with pytest.raises(InvariantError, match="only rise"):
@@ -67,7 +67,7 @@ def test_restore_from_an_old_snapshot_raises():
         replica(applied=1, entries=[Entry(1, 1)])._restore(Snapshot(1, 1, Membership()))
 
 
-def test_superseded_memberships_are_dropped_when_applied():
+def test_old_memberships_are_dropped_from_memory_once_a_newer_one_is_applied():
     log = PartitionLog(LogConfig(replica=A), LogState.initial(A))
     log.become_leader(Epoch(1), 0)
     log.advance(log.take_ready())

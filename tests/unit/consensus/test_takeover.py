@@ -65,7 +65,7 @@ def of_kind(ready, kind):
     return [message for message in ready.messages if isinstance(message, kind)]
 
 
-def test_candidate_persists_its_own_promise_with_the_requests():
+def test_candidate_persists_its_own_vote_in_the_batch_that_sends_its_vote_requests():
     """It is part of the majority, so its promise must survive a crash (rule 1)."""
     log = PartitionLog(LogConfig(replica=A), LogState.initial(A, B, C))
     log.become_leader(Epoch(1), NOW)
@@ -75,7 +75,7 @@ def test_candidate_persists_its_own_promise_with_the_requests():
     assert log.propose([b"x"], NOW) == NotLeader("the new leader is still taking over", leader=A)
 
 
-def test_candidate_with_a_minority_of_promises_does_not_lead():
+def test_candidate_with_a_minority_of_votes_does_not_become_leader():
     """An older leader could still commit (rule 1)."""
     log = candidate(1, voters=(A, B, C, D, E))
     log.receive(promise(B, 1, 1), NOW)
@@ -89,7 +89,7 @@ def test_candidate_with_a_minority_of_promises_does_not_lead():
 @pytest.mark.parametrize(
     "reply", [promise(B, granted=False), promise(B, epoch=8), promise(D), promise(D, 9, 9)]
 )
-def test_denials_other_epochs_and_non_voters_do_not_count_as_promises(reply):
+def test_denials_and_replies_from_other_epochs_or_non_voters_do_not_count_as_votes(reply):
     """Rule 1."""
     log = candidate(1)
     log.receive(reply, NOW)
@@ -106,7 +106,7 @@ def test_new_leader_appends_a_no_op():
     assert ready.committed == ()
 
 
-def test_log_with_the_higher_last_epoch_wins_over_a_longer_one():
+def test_election_prefers_the_log_with_the_higher_last_epoch_over_a_longer_one():
     """Random search needs more than 86,000 schedules to reach this case (rule 2)."""
     log = candidate(1, 2, 2, 2, 2, 2)
     log.receive(promise(B, 3, 2), NOW)
@@ -119,7 +119,7 @@ def test_log_with_the_higher_last_epoch_wins_over_a_longer_one():
     assert [(entry.epoch, entry.index) for entry in ready.entries] == [(3, 2), (9, 3)]
 
 
-def test_longer_log_wins_within_the_same_epoch():
+def test_election_prefers_the_longer_log_if_the_last_epochs_are_equal():
     """It contains everything that a majority acknowledged in that epoch (rule 2)."""
     log = candidate(1, 2)
     log.receive(promise(B, 2, 4), NOW)
@@ -130,7 +130,7 @@ def test_longer_log_wins_within_the_same_epoch():
     assert log.role is Role.LEADER
 
 
-def test_fetch_reply_that_does_not_match_is_ignored():
+def test_candidate_ignores_fetched_entries_that_do_not_fit_its_log():
     """Rule 4 also applies to the candidate's log."""
     log = candidate(1, 2)
     log.receive(promise(B, 3, 4), NOW)
@@ -140,7 +140,7 @@ def test_fetch_reply_that_does_not_match_is_ignored():
     assert log.last_index == 2
 
 
-def test_fetch_continues_after_a_snapshot():
+def test_candidate_continues_fetching_entries_after_installing_a_snapshot():
     """The candidate may be behind the source's compaction point (rule 7)."""
     log = candidate(1)
     log.receive(promise(B, 3, 20), NOW)
@@ -158,7 +158,7 @@ def test_fetch_continues_after_a_snapshot():
     assert log.commit_index == 19
 
 
-def test_takeover_needs_a_majority_of_the_fetched_membership():
+def test_candidate_needs_a_majority_of_the_membership_in_the_log_that_it_fetched():
     """Otherwise two leaders could each have a majority (rule 7)."""
     log = candidate(1)
     log.receive(promise(B, 3, 2), NOW)
@@ -173,7 +173,7 @@ def test_takeover_needs_a_majority_of_the_fetched_membership():
     assert log.role is Role.LEADER
 
 
-def test_candidate_removed_in_the_fetched_log_steps_down():
+def test_candidate_steps_down_if_the_fetched_log_removes_it_as_a_voter():
     """A replica that was removed while it was offline must not lead (rule 7)."""
     log = candidate(1)
     log.receive(promise(B, 3, 2), NOW)
@@ -186,7 +186,7 @@ def test_candidate_removed_in_the_fetched_log_steps_down():
     assert log.become_leader(Epoch(10), NOW) == NotLeader("only a voter can lead", leader=A)
 
 
-def test_promise_requests_are_repeated_after_a_timeout():
+def test_vote_requests_are_repeated_after_a_timeout():
     log = candidate(1)
     due = log.next_deadline()
     log.handle_timer(Instant(due - 1))
@@ -195,7 +195,7 @@ def test_promise_requests_are_repeated_after_a_timeout():
     assert [message.target for message in run(log).messages] == [B, C]
 
 
-def test_unresponsive_fetch_source_is_dropped():
+def test_candidate_stops_fetching_entries_from_an_unresponsive_voter():
     """Any other majority can complete the takeover."""
     log = candidate(1)
     log.receive(promise(B, 3, 5), NOW)
@@ -205,7 +205,7 @@ def test_unresponsive_fetch_source_is_dropped():
     assert log.role is Role.LEADER
 
 
-def test_epoch_rejection_ends_the_takeover():
+def test_candidate_gives_up_when_it_learns_of_a_higher_epoch():
     """Rule 1."""
     log = candidate(1)
     log.receive(EpochRefused(B, A, Epoch(12), C), NOW)
@@ -227,7 +227,7 @@ def test_restarted_leader_cannot_reuse_its_epoch():
     assert not log.has_ready
 
 
-def test_late_takeover_replies_do_not_affect_the_leader():
+def test_late_election_replies_do_not_affect_the_leader():
     log = candidate(1)
     log.receive(promise(B, 1, 1), NOW)
     run(log)

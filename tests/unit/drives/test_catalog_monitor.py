@@ -20,7 +20,7 @@ class Drive:
             raise DriveUnavailable("gone")
 
 
-def test_offline_directory_is_reported_until_it_returns():
+def test_offline_directory_is_reported_offline_until_it_responds_again():
     """No restart is needed."""
 
     async def story():
@@ -35,7 +35,7 @@ def test_offline_directory_is_reported_until_it_returns():
     assert asyncio.run(story()) == [(True, 0), (True, 1), (False, 0), (True, 0)]
 
 
-def test_failed_fsync_ends_the_process():
+def test_failed_fsync_on_the_catalog_drive_ends_the_process():
     """The drive rejects all further operations, so the server could not serve anything."""
 
     async def story():

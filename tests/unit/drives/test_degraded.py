@@ -45,14 +45,14 @@ COPIES, CODED = Scheme(1, 2), Scheme(4, 2)
         ),
     ],
 )
-def test_degraded_state_names_the_failing_requests(reach, scheme, problem, notice):
+def test_readiness_message_says_which_requests_fail(reach, scheme, problem, notice):
     """A bare "ready" while most writes fail would mislead the operator."""
     assert unavailable_reason(reach) == problem
     if notice is not None:
         assert degraded_state(reach, scheme, inline_limit_bytes=9) == notice
 
 
-def test_degraded_state_with_reduced_redundancy_reports_unreadable_objects():
+def test_readiness_message_warns_that_reduced_redundancy_objects_may_be_unreadable():
     """With two of six drives offline, standard objects are readable but reduced ones may not be."""
     reach = Availability(6, 2, 64, 64, 64)
     assert degraded_state(reach, CODED, inline_limit_bytes=9, is_reduced=True) == (

@@ -112,7 +112,7 @@ def test_node_id_survives_restarts_and_the_loss_of_node_id_files(pair):
     assert asyncio.run(story()) == {name}
 
 
-def test_store_with_newer_feature_level_is_rejected(pair):
+def test_startup_fails_if_the_recorded_feature_level_is_newer_than_this_release(pair):
     """It may hold data that this release would misread."""
 
     async def story():
@@ -190,7 +190,7 @@ def test_stale_copy_of_a_drive_is_reinitialized_and_rebuilt(pair, tmp_path):
     assert start(a, b)["b"][0] != drive
 
 
-def test_outdated_catalog_copy_is_rejected_beside_newer_directories_but_starts_alone(
+def test_outdated_catalog_directory_starts_alone_but_not_together_with_newer_directories(
     pair, tmp_path
 ):
     """The error message tells the operator what starting it alone will lose."""
@@ -205,7 +205,7 @@ def test_outdated_catalog_copy_is_rejected_beside_newer_directories_but_starts_a
     start(a, b)
 
 
-def test_copy_of_the_whole_store_starts_with_the_same_drives(pair, tmp_path):
+def test_copy_of_all_data_directories_starts_with_the_same_drive_ids(pair, tmp_path):
     """The original keeps working too."""
     before = start(*pair)
     copies = [shutil.copytree(path, tmp_path / "copy" / path.name) for path in pair]
@@ -213,7 +213,7 @@ def test_copy_of_the_whole_store_starts_with_the_same_drives(pair, tmp_path):
     assert start(*pair) == before
 
 
-def test_empty_directory_is_not_formatted_if_an_adjacent_store_lists_its_path(pair):
+def test_empty_directory_is_not_formatted_if_a_neighboring_drive_records_its_path(pair):
     """A new store there would hide the existing one."""
     b = pair[1]
     shutil.rmtree(b)
@@ -316,7 +316,7 @@ def test_suspect_flag_survives_restart_until_the_drive_is_reinitialized(pair):
     assert start(*pair)["b"][2] == ""
 
 
-def test_each_startup_records_a_higher_run_number_and_each_stop_a_clean_shutdown(pair):
+def test_drive_records_a_higher_start_counter_and_a_clean_shutdown_after_each_server_run(pair):
     """This distinguishes a drive from a stale copy of it."""
     b = pair[1]
     runs = []

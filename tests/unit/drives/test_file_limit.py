@@ -31,7 +31,7 @@ def machine(monkeypatch):
     return grants
 
 
-def test_soft_limit_is_raised_to_the_hard_limit(machine):
+def test_soft_open_file_limit_is_raised_to_the_hard_limit(machine):
     """The usual soft limit of 1,024 exists for programs that use `select`."""
     assert machine(1_024, 524_288) == []
     raise_file_limit(4_096, 6)

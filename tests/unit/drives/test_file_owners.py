@@ -26,7 +26,7 @@ def test_inaccessible_file_error_names_the_owner_and_suggests_chown(tmp_path, mo
     assert "chown -R" in refusal.next_step
 
 
-def test_unreadable_store_error_names_the_owner(tmp_path, monkeypatch):
+def test_error_for_an_unreadable_data_directory_names_its_owner(tmp_path, monkeypatch):
     """`check` and `backup` must not end in a traceback when another user runs them."""
     require_readable([tmp_path, tmp_path / "not-there"])
     monkeypatch.setattr(os, "access", lambda *_, **__: False)

@@ -150,7 +150,7 @@ def test_unreplicated_catalog_is_copied_to_added_directories(sites):
     asyncio.run(scenario())
 
 
-def test_removed_replica_store_rejoins_after_releasing_its_file(sites):
+def test_catalog_replica_of_an_offline_drive_rejoins_after_its_file_is_closed(sites):
     """Two writers of one file would corrupt it."""
 
     async def scenario():
@@ -173,7 +173,7 @@ def test_removed_replica_store_rejoins_after_releasing_its_file(sites):
     asyncio.run(scenario())
 
 
-def test_ring_update_keeps_the_drives_of_other_nodes(sites):
+def test_metadata_ring_update_keeps_the_drives_of_other_nodes(sites):
     """Otherwise each starting node would take all partitions."""
 
     async def scenario():
@@ -197,7 +197,7 @@ def test_ring_update_keeps_the_drives_of_other_nodes(sites):
     asyncio.run(scenario())
 
 
-def test_ring_is_republished_only_if_the_drives_change(sites):
+def test_metadata_ring_is_republished_only_if_the_drives_change(sites):
     """Each ring version moves replicas, and only those for the new drive may move."""
 
     async def scenario():

@@ -57,7 +57,7 @@ def test_intact_directory_is_healthy(data_dir):
     assert check_directory(data_dir) is DriveState.FINE
 
 
-def test_wiped_directory_is_blank(data_dir):
+def test_wiped_directory_is_reported_as_blank(data_dir):
     """It has the same inode, so it may be reformatted."""
     for path in sorted(data_dir.directory.rglob("*"), reverse=True):
         path.rmdir() if path.is_dir() else path.unlink()
@@ -127,7 +127,9 @@ def test_write_probe_in_unwritable_directory_fails(data_dir):
         verify_writable(data_dir)
 
 
-def test_io_error_is_a_failing_filesystem_and_permission_error_is_not(data_dir, monkeypatch):
+def test_io_error_marks_the_filesystem_as_failing_but_permission_error_does_not(
+    data_dir, monkeypatch
+):
     """Some failed filesystems return errors even for `stat`."""
     monkeypatch.setattr(type(data_dir.directory), "stat", failing(errno.EIO))
     assert check_directory(data_dir) is DriveState.FAILING
@@ -227,7 +229,9 @@ def test_failing_filesystem_goes_offline_and_is_reinitialized_after_recovery(tmp
 
 
 @pytest.mark.system
-def test_write_probe_detects_idle_failure_and_drives_return_without_remount(tmp_path, monkeypatch):
+def test_idle_drives_that_fail_a_test_write_go_offline_and_recover_without_a_remount(
+    tmp_path, monkeypatch
+):
     """Two of three drives fail temporarily, and no client writes."""
     failed, sound = [], monitor.replace_file
 
@@ -302,7 +306,7 @@ def test_nearly_full_drive_is_polled_more_often(tmp_path, monkeypatch):
 
 
 @pytest.mark.system
-def test_partly_failed_drive_recovery_is_retried(tmp_path, monkeypatch):
+def test_drive_recovery_that_fails_midway_is_retried(tmp_path, monkeypatch):
     """The control store may briefly be full or lack a majority."""
 
     async def scenario():

@@ -36,7 +36,7 @@ def test_remount_is_detected(tmp_path):
         assert not MountMonitor(drives.directories[0]).was_unmounted(drives.directories[0])
 
 
-def test_lazy_remount_with_an_open_file_is_not_a_remount(drive):
+def test_remount_is_not_reported_while_an_open_file_keeps_the_old_filesystem_alive(drive):
     """The kernel reuses the old filesystem instance, including its errors."""
     directory = drive.directories[0]
     with (directory / "file").open("w"):

@@ -25,7 +25,7 @@ def drive(tmp_path):
     return tmp_path
 
 
-def test_current_and_unreadable_files_are_not_reported_as_newer(drive):
+def test_current_and_unreadable_files_are_not_reported_as_having_a_newer_format(drive):
     """Other checks report unreadable files."""
     assert newer_file(drive) == ""
     (drive / "objstore-drive.json").write_bytes(b"\x00")

@@ -13,7 +13,7 @@ from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.model.names import DriveId
 
 
-def test_replica_store_with_deleted_file_does_not_rejoin(tmp_path):
+def test_catalog_replica_whose_file_was_deleted_does_not_rejoin(tmp_path):
     """An empty store under the same ID would have forgotten its promises (trap T2)."""
 
     async def scenario():

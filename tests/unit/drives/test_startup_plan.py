@@ -92,7 +92,7 @@ def test_unreplicated_store_requires_the_catalog_directory_and_lists_it_first():
     assert "/mnt/0: this directory belonged to the store, but is empty" in unmounted
 
 
-def test_third_directory_enables_replication_unless_a_drive_is_offline():
+def test_third_directory_enables_catalog_replication_unless_a_drive_is_offline():
     """The offline drive may hold the only copy of some data."""
     plan = decide([drive(0), drive(1), blank("/mnt/2")], known(2))
     assert plan.is_replicated
@@ -148,7 +148,7 @@ def test_empty_directory_after_drives_swapped_paths_is_not_formatted():
     assert actions(plan)["/mnt/0"] == (Action.FORMAT, "")
 
 
-def test_empty_directory_with_missing_mount_hint_is_rejected():
+def test_empty_directory_that_looks_like_a_missing_mount_fails_startup():
     """Both for a new store and for an added drive."""
     doubtful = blank("/mnt/2", missing_mount_hint="nothing is mounted there")
     assert "nothing is mounted" in refusal([doubtful], None)
@@ -162,7 +162,7 @@ def test_empty_directory_with_missing_mount_hint_is_rejected():
 # --- interrupted bootstrap
 
 
-def test_bootstrap_resumes_only_with_the_bootstrap_marker():
+def test_interrupted_first_startup_resumes_only_if_its_marker_file_exists():
     """A drive without the marker belongs to an existing store."""
     plan = decide([drive(0, is_bootstrap=True), blank("/mnt/1")], None)
     assert plan.is_bootstrap
@@ -181,7 +181,7 @@ def test_two_copies_of_one_drive_are_rejected_and_the_error_names_both_paths():
     assert "/mnt/1 and /x" in text
 
 
-def test_stale_copy_is_reinitialized_and_never_counts_toward_a_majority():
+def test_stale_copy_of_a_drive_is_reinitialized_and_never_counts_toward_a_majority():
     """It lacks writes that it acknowledged."""
     older = replicated(2, run=RUN - 1)
     plan = decide([replicated(0), replicated(1), older], known(3))
@@ -189,7 +189,7 @@ def test_stale_copy_is_reinitialized_and_never_counts_toward_a_majority():
     assert "/mnt/2: an outdated copy" in refusal([replicated(0), older], known(3))
 
 
-def test_copies_of_running_drives_are_trusted_only_if_all_drives_are_such_copies():
+def test_drives_copied_from_a_running_server_are_trusted_only_if_all_were_copied_that_way():
     """A single one may lack the last writes. If all are copies, the store is treated as crashed."""
     copies = [replicated(number, is_copied=True, is_closed=False) for number in range(3)]
     assert all(planned.action is Action.OPEN for planned in decide(copies, known(3)).places)
@@ -213,12 +213,12 @@ def test_stale_catalog_beside_a_newer_directory_is_rejected():
     assert "an outdated copy" in refusal([still_open, drive(1)], known(2))
 
 
-def test_lost_record_of_the_last_run_does_not_prevent_startup():
+def test_drive_that_lost_its_server_start_counter_does_not_prevent_startup():
     """A power failure can empty the mark file, and the control store has the same run number."""
     assert decide([drive(0, run=0)], known(1)).run == RUN + 1
 
 
-def test_backup_copied_over_a_store_is_reported_as_mixed_files():
+def test_backup_copied_over_newer_data_is_reported_as_files_from_different_times():
     """The newer WAL files remain. Advising to mount missing drives would be wrong."""
     for count, make in ((1, drive), (3, replicated)):
         older = [make(number, run=RUN - 1) for number in range(count)]

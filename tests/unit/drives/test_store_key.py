@@ -68,7 +68,7 @@ def test_upgrade_with_differing_key_files_preserves_every_secret(earlier_store, 
     earlier_store(story, copies, sealing)
 
 
-def test_truncated_key_stays_in_use_while_secrets_depend_on_it(earlier_store):
+def test_truncated_encryption_key_stays_in_use_while_secrets_are_encrypted_with_it(earlier_store):
     """Such a store worked with earlier versions, and has no better copy."""
 
     async def story(control, directories):
@@ -79,7 +79,7 @@ def test_truncated_key_stays_in_use_while_secrets_depend_on_it(earlier_store):
 
 
 @pytest.mark.parametrize("copies", [[None], [BAD], [SHORT, None, BAD]])
-def test_startup_fails_if_no_key_copy_opens_the_secrets(earlier_store, copies):
+def test_startup_fails_if_no_key_file_decrypts_the_stored_secrets(earlier_store, copies):
     """Recording its fingerprint would make the loss permanent while the right file may still be found."""
 
     async def story(control, directories):
@@ -94,7 +94,7 @@ def test_startup_fails_if_no_key_copy_opens_the_secrets(earlier_store, copies):
     earlier_store(story, copies, [GOOD])
 
 
-def test_key_found_after_a_reset_recovers_its_secrets(earlier_store):
+def test_lost_encryption_key_that_reappears_after_a_reset_recovers_its_secrets(earlier_store):
     """A reset deactivates the access keys and destroys nothing."""
 
     async def story(control, directories):

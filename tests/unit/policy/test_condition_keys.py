@@ -8,7 +8,7 @@ from objstore.policy import condition_keys
 PAGE = Path(__file__).parents[3] / "docs" / "access.md"
 
 
-def test_manual_lists_exactly_the_supported_keys():
+def test_documentation_lists_exactly_the_supported_condition_keys():
     """A policy with any other key is rejected, and the error sends its author to this list."""
     section = PAGE.read_text(encoding="utf-8").partition("## Condition keys")[2]
     rows = [line for line in section.partition("\n### ")[0].splitlines() if line.startswith("|")]

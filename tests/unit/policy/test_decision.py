@@ -66,7 +66,9 @@ def test_permissions_boundary_limits_identity_and_resource_policies() -> None:
     assert ask(USER, resource=policy(principal={"AWS": ANN}), **allowed).is_allowed
 
 
-def test_account_principal_does_not_allow_users_without_an_identity_policy() -> None:
+def test_bucket_policy_that_names_an_account_allows_its_users_only_with_an_identity_policy() -> (
+    None
+):
     """s3 rule 6.3.3."""
     trusted = policy(principal={"AWS": OWNER})
     assert not ask(USER, resource=trusted).is_allowed

@@ -118,7 +118,7 @@ def test_enforceable_policy_has_no_warnings(statement):
     assert compiled(statement).unsupported == ()
 
 
-def test_variable_without_the_2012_version_is_reported():
+def test_policy_variable_without_policy_version_2012_causes_a_warning():
     """With the 2008 version, which is the default, the variable would be compared as plain text."""
     (warning,) = compiled(deny("s3:*", f"{S3}box/${{aws:username}}/*"), "2008-10-17").unsupported
     assert "2012-10-17" in warning

@@ -7,7 +7,7 @@ import objstore
 from objstore.policy.vocabulary import SERVED_ACTIONS
 
 
-def test_listed_objstore_actions_equal_those_used_in_the_source():
+def test_declared_objstore_policy_actions_equal_those_used_in_the_source():
     used = {
         action.lower()
         for path in Path(objstore.__file__).parent.rglob("*.py")

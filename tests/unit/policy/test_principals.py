@@ -45,7 +45,7 @@ def test_recreated_role_does_not_inherit_the_old_roles_access():
             assert decide(question, rights).is_allowed is is_allowed
 
 
-def test_renaming_changes_principals_but_not_conditions():
+def test_renaming_a_role_in_a_policy_changes_principals_but_not_conditions():
     condition = {"ArnEquals": {"aws:PrincipalArn": ROLE}}
     text = document(NotPrincipal={"AWS": [ROLE, SESSION]}, Condition=condition)
     changed = json.loads(renamed(text, {ROLE: "AROAOLD"}))["Statement"][0]

@@ -36,7 +36,9 @@ def opened(root):
 
 
 @pytest.mark.parametrize(("start", "length"), RANGES)
-def test_range_is_cached_only_after_repeated_reads(tmp_path, shard_id, start, length):
+def test_shard_is_read_through_the_page_cache_only_after_repeated_reads(
+    tmp_path, shard_id, start, length
+):
     drive = opened(tmp_path)
     for _ in range(DIRECT_READS_MAX + 1):
         assert drive.open_files_count == 0

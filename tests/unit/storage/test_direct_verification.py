@@ -19,7 +19,7 @@ from tests.kit.machines.corruptions import flip
 
 
 @pytest.mark.parametrize("has_direct_io", [True, False])
-def test_verification_uses_direct_io_if_supported(tmp_path, monkeypatch, has_direct_io):
+def test_shard_verification_uses_direct_io_if_supported(tmp_path, monkeypatch, has_direct_io):
     format_drive(tmp_path, DriveIdentity("store", "drive", 0))
     shards = ShardDirectory(tmp_path, "drive", reserve_bytes=0, system=SYSTEM)
     size = (1 << 20) + 5

@@ -20,7 +20,7 @@ def test_stall_time_counts_from_the_first_pending_operation():
     assert flow.stalled_s(103.0) == 3.0
 
 
-def test_any_completion_resets_the_stall_time():
+def test_any_completed_operation_resets_the_drives_stall_time():
     """A drive with a long queue is slow, but not hung."""
     flow = Flow()
     for number in range(5):

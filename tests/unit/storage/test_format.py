@@ -38,7 +38,7 @@ def sample_payload() -> bytes:
     return bytes(number * 7 % 251 for number in range(CHUNK_BYTES + 100))
 
 
-def test_version_1_sample_decodes():
+def test_stored_sample_of_shard_format_version_1_decodes():
     """Stored shards must stay readable by all later releases."""
     file = SAMPLE.read_bytes()
     prefix = decode_prefix(file[:PREFIX_BYTES])
@@ -87,7 +87,7 @@ def test_wrong_magic_number_is_corruption():
         decode_prefix(data)
 
 
-def test_truncated_prefix_is_corruption():
+def test_truncated_shard_header_is_reported_as_corruption():
     with pytest.raises(CorruptShard, match="shorter"):
         decode_prefix(encode_prefix(make(b"x"))[:-1])
 
@@ -102,7 +102,7 @@ def test_newer_format_is_not_reported_as_corruption(offset, value):
         decode_prefix(data)
 
 
-def test_shard_with_another_id_is_corruption():
+def test_shard_file_with_an_unexpected_id_is_reported_as_corruption():
     """This detects misdirected writes."""
     prefix = decode_prefix(encode_prefix(make(b"x")))
     other = ShardId(SAMPLE_ID.data_id, 7, 258, 4)

@@ -13,12 +13,12 @@ from objstore.storage.headroom import default_reserve_bytes, usage_of
     ("total", "reserve"),
     [(64 * MIB, 64 * MIB // 10), (20 * GIB, 1 * GIB), (1000 * GIB, 20 * GIB)],
 )
-def test_default_reserve_scales_with_the_filesystem_size(total, reserve):
+def test_default_free_space_reserve_scales_with_the_filesystem_size(total, reserve):
     """10% of a small filesystem, 1 GiB of a medium one, 2% of a large one."""
     assert default_reserve_bytes(total) == reserve
 
 
-def test_write_is_rejected_at_the_inode_or_byte_reserve():
+def test_write_is_rejected_when_only_reserved_inodes_or_bytes_are_left():
     """Many small objects use up the inodes first."""
     usage = DriveUsage(1000, 900, 10, 100, 1, 1)
     assert not usage.takes(1)
@@ -27,7 +27,7 @@ def test_write_is_rejected_at_the_inode_or_byte_reserve():
     assert not DriveUsage(1000, 900, 10, 0, 0, 0).takes(891)
 
 
-def test_configured_reserve_overrides_the_default(tmp_path):
+def test_configured_free_space_reserve_overrides_the_default(tmp_path):
     assert usage_of(tmp_path, 5).reserve_bytes == 5
     usage = usage_of(tmp_path, None)
     assert usage.reserve_bytes == default_reserve_bytes(usage.total_bytes)

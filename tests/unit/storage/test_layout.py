@@ -13,7 +13,7 @@ from objstore.storage.node_mark import write_node
 from objstore.storage.system import System
 
 
-def test_format_creates_the_identity_and_all_fan_out_directories(tmp_path, identity):
+def test_format_creates_the_identity_file_and_all_shard_subdirectories(tmp_path, identity):
     """Missing parent directories are created too."""
     directory = tmp_path / "a" / "b"
     format_drive(directory, identity)
@@ -22,7 +22,7 @@ def test_format_creates_the_identity_and_all_fan_out_directories(tmp_path, ident
     assert (directory / "objstore-drive.json").stat().st_mode & 0o077 == 0
 
 
-def test_directory_with_only_filesystem_entries_is_blank(tmp_path, identity):
+def test_directory_with_only_system_folders_like_lost_and_found_counts_as_blank(tmp_path, identity):
     """A fresh ext4 filesystem is not empty."""
     for name in ("lost+found", "@eaDir", ".snapshots"):
         (tmp_path / name).mkdir()

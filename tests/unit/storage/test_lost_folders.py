@@ -15,7 +15,9 @@ from objstore.storage.layout import format_drive
 from objstore.storage.system import SYSTEM
 
 
-def test_write_recreates_removed_folders_only_after_the_removal_has_ended(tmp_path, monkeypatch):
+def test_shard_write_recreates_deleted_folders_only_once_deletions_have_stopped(
+    tmp_path, monkeypatch
+):
     format_drive(tmp_path, DriveIdentity("store", "drive", 0))
     shards = shard_directory.ShardDirectory(tmp_path, "drive", reserve_bytes=0, system=SYSTEM)
     shard = NewShard(ShardHeader(ShardId(bytes(16), 0, 0, 0), Scheme(1, 0), 1, 1), b"x")

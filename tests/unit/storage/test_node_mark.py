@@ -6,7 +6,7 @@ from objstore.storage.layout import NODE_NAME, format_drive
 from objstore.storage.node_mark import read_node, write_node
 
 
-def test_node_mark_is_valid_only_for_its_own_store(tmp_path, identity):
+def test_node_id_file_of_another_installation_is_ignored(tmp_path, identity):
     """A directory that moves to another store must not bring a node ID with it."""
     format_drive(tmp_path, identity)
     assert read_node(tmp_path, identity.cluster_id) == ""
@@ -15,7 +15,7 @@ def test_node_mark_is_valid_only_for_its_own_store(tmp_path, identity):
     assert read_node(tmp_path, "another store") == ""
 
 
-def test_version_1_node_mark_is_read_and_a_corrupt_one_is_ignored(tmp_path):
+def test_version_1_node_id_file_is_read_and_a_corrupt_one_is_ignored(tmp_path):
     """A flipped bit would otherwise turn into another node's ID."""
     path = tmp_path / NODE_NAME
     old = (

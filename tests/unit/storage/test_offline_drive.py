@@ -28,7 +28,7 @@ OPERATIONS = sorted(
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
-def test_every_drive_operation_raises_with_the_cause(operation):
+def test_every_operation_raises_an_error_that_says_why_the_drive_is_offline(operation):
     """The store then uses other drives, and the operator sees the cause."""
     drive = OfflineDrive(DriveId("d7"), "directory lost its identity")
     named = {"start": 0, "length": 1} if operation == "read" else {}
@@ -42,7 +42,7 @@ def test_every_drive_operation_raises_with_the_cause(operation):
     assert caught.value.detail["drive"] == "d7"
 
 
-def test_cached_read_returns_none():
+def test_page_cache_read_on_an_offline_drive_returns_none():
     """The caller falls back to `read`, which reports the cause."""
     drive = OfflineDrive(DriveId("d7"), "away")
     assert drive.read_cached(None, start=0, length=1) is None

@@ -83,18 +83,20 @@ def open_files(root):
         (0, len(PAYLOAD)),
     ],
 )
-def test_cached_read_returns_the_requested_range(drive, shard, start, length):
+def test_page_cache_read_returns_the_requested_range(drive, shard, start, length):
     assert drive.read_cached(shard, start=start, length=length) == PAYLOAD[start : start + length]
 
 
-def test_cached_read_beyond_the_end_falls_back_to_read(drive, shard):
+def test_page_cache_read_beyond_the_end_of_a_shard_returns_none_and_normal_read_raises(
+    drive, shard
+):
     """`read` reports the shard as corrupt."""
     assert drive.read_cached(shard, start=len(PAYLOAD) - 1, length=2) is None
     with pytest.raises(CorruptShard, match="shorter than the requested range"):
         drive.read(shard, start=len(PAYLOAD) - 1, length=2)
 
 
-def test_cached_read_uses_nowait(drive, shard, monkeypatch):
+def test_page_cache_read_uses_the_nowait_flag(drive, shard, monkeypatch):
     """The event loop must never wait for a drive."""
     asked = []
 
@@ -108,7 +110,9 @@ def test_cached_read_uses_nowait(drive, shard, monkeypatch):
     assert asked == [os.RWF_NOWAIT]
 
 
-def test_cached_read_is_not_retried_on_a_filesystem_without_nowait(drive, shard, monkeypatch):
+def test_page_cache_read_is_not_tried_again_on_a_filesystem_without_nowait(
+    drive, shard, monkeypatch
+):
     """On a network filesystem, even `fstat` could block the event loop."""
     asked = []
 
@@ -123,7 +127,7 @@ def test_cached_read_is_not_retried_on_a_filesystem_without_nowait(drive, shard,
     assert drive.read(shard, start=0, length=1) == PAYLOAD[:1]
 
 
-def test_cached_read_is_retried_after_a_page_cache_miss(drive, shard, monkeypatch):
+def test_page_cache_read_is_tried_again_after_a_miss(drive, shard, monkeypatch):
 
     def not_there(*_):
         raise BlockingIOError(errno.EAGAIN, "Resource temporarily unavailable")
@@ -194,7 +198,7 @@ def test_shard_deleted_without_trash_is_missing(drive, shard, root):
     assert open_files(root / "shards") == []
 
 
-def test_externally_removed_file_is_missing_despite_the_cache(drive, shard, root):
+def test_externally_removed_shard_is_missing_although_its_file_is_still_open(drive, shard, root):
     """Open descriptors must not hide a loss from repair."""
     path_of(root, shard).unlink()
     assert drive.read_cached(shard, start=0, length=1) is None
@@ -203,7 +207,9 @@ def test_externally_removed_file_is_missing_despite_the_cache(drive, shard, root
     assert open_files(root / "shards") == []
 
 
-def test_removed_drive_directory_is_detected_despite_the_cache(drive, shard, root, now):
+def test_removed_drive_directory_is_detected_although_shard_files_are_still_open(
+    drive, shard, root, now
+):
     """Open files keep working, but the drive must fail at its next identity check."""
     root.rename(root.with_name("away"))
     now[0] += 0.2
@@ -212,7 +218,7 @@ def test_removed_drive_directory_is_detected_despite_the_cache(drive, shard, roo
         drive.read(shard, start=0, length=1)
 
 
-def test_cached_read_after_failed_fsync_returns_none(root, now, make_shard):
+def test_page_cache_read_after_a_failed_fsync_returns_none(root, now, make_shard):
 
     class Failing(System):
         fails = False
@@ -270,7 +276,9 @@ def test_evicted_file_stays_open_while_it_is_in_use(tmp_path):
     assert open_files(tmp_path) == []
 
 
-def test_read_without_free_descriptors_empties_the_cache(drive, shard, monkeypatch, make_shard):
+def test_read_that_runs_out_of_file_descriptors_closes_cached_files_and_succeeds(
+    drive, shard, monkeypatch, make_shard
+):
     other = make_shard(b"y", block=1)
     drive.write([other])
     real, opened = os.open, []

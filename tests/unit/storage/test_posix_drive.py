@@ -73,7 +73,7 @@ def test_open_removes_temporary_files_of_a_crash(open_drive, tmp_path, identity)
     assert list((tmp_path / "drive" / "tmp").iterdir()) == []
 
 
-def test_write_into_the_configured_reserve_is_rejected(open_drive, make_shard):
+def test_write_that_would_use_the_free_space_reserve_is_rejected(open_drive, make_shard):
     """Space must remain for deletes."""
     drive = open_drive(reserve_bytes=2**60)
     with pytest.raises(StorageFull, match="reserve"):
@@ -88,7 +88,7 @@ def test_shards_survive_a_restart(open_drive, make_shard):
     assert anyio.run(again.verify, shard.header.shard_id) == shard.header
 
 
-def test_worker_joins_a_drive_that_the_main_process_has_open(
+def test_worker_process_can_share_a_drive_that_the_main_process_has_locked(
     open_drive, make_shard, tmp_path, clock
 ):
     drive, shard = open_drive(), make_shard(b"shared")
@@ -102,7 +102,9 @@ def test_worker_joins_a_drive_that_the_main_process_has_open(
         open_drive()
 
 
-def test_join_without_a_main_process_is_rejected(open_drive, tmp_path, clock):
+def test_worker_cannot_attach_to_a_drive_that_no_main_process_has_locked(
+    open_drive, tmp_path, clock
+):
     """A worker that outlived its main process must not write beside the next one."""
     drive = open_drive()
     drive.close()
@@ -124,7 +126,7 @@ class HangingSystem(System):
         super().sync(fd)
 
 
-def test_suspension_fails_pending_and_new_calls_immediately(open_drive, make_shard):
+def test_suspending_a_drive_fails_pending_and_new_calls_immediately(open_drive, make_shard):
     """Other drives hold the data, so requests must not wait for a hung one."""
     system, shard = HangingSystem(), make_shard(b"late")
     drive = open_drive(system=system)
@@ -208,7 +210,7 @@ def test_read_buffer_is_freed_without_the_garbage_collector(open_drive, make_sha
         gc.enable()
 
 
-def test_cached_read_on_suspended_or_closed_drive_returns_none(open_drive, make_shard):
+def test_page_cache_read_on_a_suspended_or_closed_drive_returns_none(open_drive, make_shard):
     """Cached data must not make such a drive look healthy."""
     drive = open_drive()
     shard = make_shard(b"x" * 100)

@@ -7,7 +7,7 @@ import tempfile
 from objstore.storage.scratch_folder import ScratchFolder
 
 
-def test_new_scratch_folder_removes_only_abandoned_ones(tmp_path, monkeypatch):
+def test_new_scratch_folder_removes_only_the_folders_of_dead_processes(tmp_path, monkeypatch):
     """A gateway that is killed regularly would otherwise fill the system drive."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     first = ScratchFolder()

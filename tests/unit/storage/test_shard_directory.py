@@ -187,7 +187,9 @@ def test_aligned_payload_is_written_with_direct_io(formatted, serve, make_shard,
 
 
 @pytest.mark.parametrize("code", [errno.EINVAL, errno.EOPNOTSUPP])
-def test_write_without_direct_io_support_falls_back_permanently(serve, make_shard, aligned, code):
+def test_drive_switches_permanently_to_buffered_writes_if_direct_io_is_unsupported(
+    serve, make_shard, aligned, code
+):
     system = Scripted(fail_call="write_direct", error=OSError(code, "not here"))
     drive = serve(system)
     for block in range(2):
@@ -197,7 +199,7 @@ def test_write_without_direct_io_support_falls_back_permanently(serve, make_shar
     assert system.calls.count("write_direct") == 1
 
 
-def test_partial_direct_write_is_overwritten_by_the_fallback(serve, make_shard, aligned):
+def test_partial_direct_write_is_overwritten_by_a_buffered_write(serve, make_shard, aligned):
     """A filesystem may reject the alignment of a later buffer."""
 
     class Halfway(System):
@@ -218,7 +220,9 @@ def test_direct_write_on_full_disk_leaves_no_file(formatted, serve, make_shard, 
     assert files(formatted) == []
 
 
-def test_io_error_in_direct_write_does_not_trigger_the_fallback(serve, make_shard, aligned):
+def test_io_error_in_direct_write_does_not_cause_a_switch_to_buffered_writes(
+    serve, make_shard, aligned
+):
     system = Scripted(fail_call="write_direct", error=OSError(errno.EIO, "medium error"))
     with pytest.raises(DriveUnavailable):
         serve(system).write([make_shard(aligned(10_000))])
@@ -318,7 +322,7 @@ def test_write_without_o_tmpfile_uses_named_temporary_files(formatted, serve, ma
     assert list(formatted.glob("tmp/*")) == []
 
 
-def test_rewrite_quarantines_the_corrupt_shard(formatted, serve, make_shard):
+def test_writing_a_shard_again_quarantines_its_corrupt_copy(formatted, serve, make_shard):
     """An operator can then inspect it."""
     drive, shard = serve(), make_shard(b"x" * 100)
     drive.write([shard])
@@ -418,7 +422,7 @@ def test_foreign_folders_in_tmp_and_trash_are_ignored(formatted, serve, make_sha
         index.rmdir()  # the next test uses the same directory
 
 
-def test_inode_exhaustion_is_reported_as_such(monkeypatch, serve, make_shard):
+def test_inode_exhaustion_error_mentions_inodes(monkeypatch, serve, make_shard):
     """`df` shows free space in that case, so the message points to `df -i`."""
     used_up = DriveUsage(GIB, GIB // 2, MIB, total_files=400, free_files=4, reserve_files=4)
     monkeypatch.setattr(shard_directory, "usage_of", lambda *_: used_up)

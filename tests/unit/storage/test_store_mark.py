@@ -8,7 +8,7 @@ from objstore.storage.layout import MARK_NAME, format_drive
 from objstore.storage.store_mark import StoreMark, read_mark, write_mark
 
 
-def test_store_mark_round_trips_and_detects_a_copied_directory(tmp_path, identity):
+def test_last_run_record_round_trips_and_reveals_a_copied_directory(tmp_path, identity):
     """The copy's files have other inodes."""
     drive, copy = tmp_path / "drive", tmp_path / "copy"
     format_drive(drive, identity)
@@ -19,7 +19,7 @@ def test_store_mark_round_trips_and_detects_a_copied_directory(tmp_path, identit
     assert read_mark(copy, identity.drive_id) == (mark, True)
 
 
-def test_missing_foreign_or_corrupt_store_mark_is_ignored(tmp_path, identity):
+def test_missing_foreign_or_corrupt_last_run_record_is_ignored(tmp_path, identity):
     """Stores of earlier releases have none."""
     format_drive(tmp_path, identity)
     assert read_mark(tmp_path, identity.drive_id) is None

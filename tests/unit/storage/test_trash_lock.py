@@ -5,7 +5,7 @@ from __future__ import annotations
 from objstore.storage.trash_lock import lock_for_purge, suspend_purge
 
 
-def test_purge_is_suspended_until_the_last_holder_releases(tmp_path):
+def test_trash_purge_is_blocked_until_the_last_lock_holder_releases(tmp_path):
     """Backups into two folders may overlap."""
     with suspend_purge(tmp_path):
         with suspend_purge(tmp_path):
@@ -16,7 +16,7 @@ def test_purge_is_suspended_until_the_last_holder_releases(tmp_path):
         assert is_allowed
 
 
-def test_unlockable_directory_does_not_block_the_purge(tmp_path):
+def test_trash_is_purged_even_if_its_directory_cannot_be_locked(tmp_path):
     """The purge itself reports what is wrong with the drive."""
     with lock_for_purge(tmp_path / "missing") as is_allowed:
         assert is_allowed
