@@ -1,4 +1,4 @@
-"""Connectivity between nodes, as their failure detectors report it. Pure."""
+"""Connectivity between cluster nodes, derived from the reports of their failure detectors. Does no I/O."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ __all__ = ["Connectivity", "is_quorum"]
 
 
 def is_quorum(nodes: Collection[NodeId], electorate: Collection[NodeId]) -> bool:
-    """Return whether `nodes` include a majority of the nodes that elect the coordinator. True if there are none yet."""
+    """Return whether `nodes` include a majority of the nodes that elect the coordinator. True if `electorate` is empty."""
     return not electorate or 2 * sum(node in nodes for node in electorate) > len(electorate)
 
 
@@ -28,7 +28,7 @@ class Connectivity:
                     self._cuts.setdefault(other, set()).add(node)
 
     def reaches(self, node: NodeId, other: NodeId) -> bool:
-        """Return whether a node that reports to the coordinator has a working link to `other`, which need not report."""
+        """Return whether `node` has a working network link to `other`. Only `node` needs to have reported its down peers."""
         return node == other or not (other in self._down[node] or other in self.cut_from(node))
 
     def cut_from(self, node: NodeId) -> Collection[NodeId]:
@@ -39,5 +39,5 @@ class Connectivity:
         return {(node, other) for node, others in self._cuts.items() for other in others}
 
     def isolated(self) -> set[NodeId]:
-        """Return the nodes without a working link to any other, such as a removed node that still runs."""
+        """Return the nodes that have no working network link to any other node, such as a removed node that still runs."""
         return {node for node, cuts in self._cuts.items() if len(cuts) == len(self._down) - 1}

@@ -1,9 +1,9 @@
-"""Coordinator decisions: assigns partition leaders from the reports of nodes. Pure.
+"""Coordinator decisions: assigns partition leaders from the status reports of nodes. Does no I/O.
 
 * Nothing is decided until a majority of the electorate (the nodes of the metadata ring) reports, and the other nodes have had
   time to report.
 * A replica can lead if its node reports, its own log lists it as a voter, and it reaches a majority of the voters in that log.
-* Of these, only the replicas that the most nodes reach are eligible. So leadership leaves both ends of a cut link.
+* Of these, only the replicas that the most nodes reach are eligible. So leadership leaves both ends of a broken link.
 * An eligible leader stays. One that does not start to serve in time is replaced, and its successor gets twice the time.
 
 A wrong decision causes a pause but loses no data: a leader needs the promises of a majority, and each epoch is issued once.
@@ -30,24 +30,24 @@ from objstore.model.names import NodeId, PartitionId
 __all__ = ["Coordinator", "NodeReport"]
 
 FRESH_S: Final = 3.0
-"""How long a node's report stays valid. Nodes report twice per second."""
+"""How long the coordinator relies on a node's status report. Nodes send one twice per second."""
 GRACE_S: Final = 2.0
-"""How long the coordinator waits for current reports after its election, a pause or a ring change."""
+"""How long the coordinator waits for fresh node status reports after it is elected or paused, or the metadata ring changes."""
 CUT_S: Final = 1.5
-"""How long both ends of a broken link must keep reporting before it counts as a network fault and not as a node crash."""
+"""A broken link counts as a network fault, not a node crash, once both of its nodes have kept reporting for this long."""
 TAKEOVER_S: Final = 3.0
-"""How long an assigned leader may take to learn of its assignment and win a majority."""
+"""How long a newly assigned leader may take to learn of its assignment and start serving before it is replaced."""
 TAKEOVER_S_MAX: Final = 24.0
 """Upper limit of the takeover timeout, which doubles after each failure so that takeovers on slow drives can finish."""
 
 Assignments = Mapping[PartitionId, LeaderAssignment]
 _Cuts = tuple[int, int]
-"""A node's numbers of broken network links: to the nodes that elect the coordinator, and to all nodes."""
+"""Two counts of a node's broken network links: those to nodes that elect the coordinator, and those to any node."""
 _NO_CUTS: Final[_Cuts] = (0, 0)
 
 
 class NodeReport(msgspec.Struct, frozen=True, array_like=True):
-    """The periodic report of a node to the coordinator."""
+    """The status that a node periodically sends to the coordinator: its replicas, its leaders and its unreachable peers."""
 
     node_id: NodeId
     usable: tuple[ReplicaId, ...] = ()
@@ -55,7 +55,7 @@ class NodeReport(msgspec.Struct, frozen=True, array_like=True):
     serving: dict[PartitionId, Epoch] = {}
     """The partitions that the node leads and serves, with their epochs."""
     promised: dict[PartitionId, Epoch] = {}
-    """For each partition, the highest epoch in which this node can no longer lead. The next assignment must be higher."""
+    """For each partition, the highest epoch that this node's replicas have used up. The next leader needs a higher epoch."""
     down: tuple[NodeId, ...] = ()
     """The peers that the node's failure detector considers down."""
     members: dict[PartitionId, Membership] = {}
@@ -63,22 +63,22 @@ class NodeReport(msgspec.Struct, frozen=True, array_like=True):
     handed_over: dict[PartitionId, ReplicaId] = {}
     """The leadership transfers that are ready: for each partition, the target replica that has caught up."""
     ring_version: int | None = None
-    """The metadata ring version that `members` is relative to. Older nodes send neither this field nor the following ones."""
+    """The version of the metadata ring that `members` was compared with. Older releases omit this and all later fields."""
     blank: tuple[PartitionId, ...] = ()
-    """The partitions that the ring assigns to the node, but for which it has no log yet."""
+    """The partitions that the metadata ring assigns to the node, but for which the node has no replica log yet."""
     epochs_sum: int | None = None
     """The sum of the leader epochs of all partitions, as the node knows them. A low sum shows that it missed assignments."""
 
 
 class Coordinator:
-    """The coordinator's decision state for one term. Times are monotonic seconds."""
+    """Decides leader assignments from node status reports, for one coordinator term. Times are monotonic seconds."""
 
     def __init__(self, layout: Layout) -> None:
         self.layout = layout
         self.promised: dict[PartitionId, Epoch] = {}
-        """The highest used epoch of each partition. The next assignment must exceed it."""
+        """The highest epoch that nodes have reported as used in each partition. The next leader assignment must exceed it."""
         self._members: dict[PartitionId, Membership] = {}
-        """The membership of each partition, as its leader has reported it under the current ring."""
+        """The membership of each partition, as its leader has reported it since the metadata ring last changed."""
         self._reports: dict[NodeId, tuple[float, NodeReport]] = {}
         self._decided_at = float("-inf")
         self._grace_until = 0.0
@@ -89,7 +89,7 @@ class Coordinator:
         self._takeover_s: dict[PartitionId, float] = {}
         self._balance = LeaderBalance()
         self._moves: dict[PartitionId, ReplicaId] = {}
-        """Leadership transfers that have yet to be requested."""
+        """The planned leadership transfers (partition to new leader) that have not been sent to the current leader's node yet."""
         self._ready_transfers: dict[PartitionId, ReplicaId] = {}
 
     def change_layout(self, layout: Layout) -> None:
@@ -154,7 +154,7 @@ class Coordinator:
         return self._replace_removed(picture, healthy) or self._rebalance(picture, healthy, now)
 
     def record_assigned(self, partitions: Collection[PartitionId], now: float) -> None:
-        """Start the takeover timeout of newly assigned leaders."""
+        """Start the timeout within which the newly assigned leaders of these partitions must begin to serve."""
         for partition in partitions:
             if self._has_timed_out(partition, now):
                 doubled_s = 2 * self._takeover_s.get(partition, TAKEOVER_S)
@@ -164,7 +164,7 @@ class Coordinator:
     def moves_from(
         self, node: NodeId, leader_of: Callable[[PartitionId], ReplicaId]
     ) -> dict[PartitionId, ReplicaId]:
-        """Return the leadership transfers that a node must prepare. Each is returned once."""
+        """Return the planned leadership transfers of the partitions that a node leads. Each transfer is returned only once."""
         homes = self.layout.homes
         of_node = {p: to for p, to in self._moves.items() if homes.get(leader_of(p)) == node}
         for partition in of_node:
@@ -174,7 +174,7 @@ class Coordinator:
     # --- nodes
 
     def _has_enough_reports(self, fresh: Mapping[NodeId, NodeReport], now: float) -> bool:
-        """Return whether a quorum of nodes reports, and the others have been silent for long enough to count as failed."""
+        """Return whether a quorum of nodes is sending status reports, and all silent nodes can be treated as failed."""
         has_quorum = bool(fresh) and is_quorum(fresh, self.layout.electorate)
         if not has_quorum or now - self._decided_at > GRACE_S:
             self._grace_until = now + GRACE_S
@@ -192,7 +192,7 @@ class Coordinator:
         return report.ring_version in {None, self.layout.ring_version}
 
     def _cuts(self, links: Connectivity, now: float) -> Mapping[NodeId, _Cuts]:
-        """Count each node's broken links. Links to a fully isolated node are ignored, because no leader could serve it."""
+        """Count each node's broken network links. Links to a fully isolated node are ignored, as no leader could serve it."""
         self._broken_since = {link: self._broken_since.get(link, now) for link in links.cut_links()}
         isolated = links.isolated()
         cuts: dict[NodeId, _Cuts] = {}
@@ -206,7 +206,7 @@ class Coordinator:
     def _behind(
         self, fresh: Mapping[NodeId, NodeReport], assignments: Assignments, now: float
     ) -> Collection[NodeId]:
-        """Return the nodes that do not learn of assignments or rings, for example because they cannot reach etcd."""
+        """Return the nodes with outdated leader assignments or an outdated metadata ring, for example after losing etcd."""
         newest = sum(assignment.epoch for assignment in assignments.values())
         lagging = {}
         for node, report in fresh.items():
@@ -230,7 +230,7 @@ class Coordinator:
                 self._unserved_since.setdefault(partition, now)
 
     def _is_late(self, partition: PartitionId, assignment: LeaderAssignment, now: float) -> bool:
-        """Return whether the assigned leader can no longer use its epoch, or its takeover has timed out."""
+        """Return whether a partition's assigned leader has used up its epoch, or has not started serving in time."""
         is_spent = self.promised.get(partition, 0) >= assignment.epoch > 0
         return is_spent or self._has_timed_out(partition, now)
 
@@ -253,7 +253,7 @@ class Coordinator:
     def _rebalance(
         self, picture: ReplicaView, healthy: Collection[ReplicaId], now: float
     ) -> dict[PartitionId, ReplicaId]:
-        """Plan leadership transfers that even out the leaders per drive, and return those whose target has caught up."""
+        """Plan leadership transfers that even out the leaders per drive. Return the earlier ones that are ready to complete."""
         handed_over, self._ready_transfers = self._ready_transfers, {}
         if self._balance.is_due(now) and all(p in picture.serving for p in picture.wanted):
             leaders = {partition: picture.leader_of(partition) for partition in self._members}
@@ -308,7 +308,7 @@ class _Candidates:
         return tuple(sorted(replica for replica, rank in ranks.items() if rank == best))
 
     def healthy(self) -> set[ReplicaId]:
-        """Return the replicas that may receive a planned leadership transfer: their node has no broken link and does not lag."""
+        """Return the replicas that may receive a planned leadership transfer: those on fully connected, up-to-date nodes."""
         unfit = {*self._cuts, *self._behind, *self._links.isolated()}
         return {replica for replica, node in self._usable.items() if node not in unfit}
 

@@ -1,7 +1,8 @@
 """The coordinator driver: runs on every node, and acts on the one that is elected.
 
-It passes reports to the pure core, and writes the core's decisions to the control store through `TermStore`. The other
-coordinator jobs, such as publishing rings, are `CoordinatorJob` callbacks that it calls repeatedly with that store.
+It passes node status reports to `core.Coordinator`, and writes the resulting decisions to the control store through
+`TermStore`. The other coordinator jobs, such as publishing rings, are `CoordinatorJob` callbacks that it calls repeatedly
+with the same `TermStore`.
 
 A coordinator that cannot use etcd rejects reports. The other nodes then consider it down and elect another one.
 """
@@ -29,7 +30,7 @@ __all__ = ["CoordinatorDriver", "CoordinatorJob"]
 
 TICK_S: Final = 0.5
 WRITE_S: Final = 2.5
-"""Timeout of one coordinator step, which is then retried. While etcd elects its own leader, it may drop writes."""
+"""Timeout of one election and leader assignment attempt. etcd may drop writes during its own election, so it is retried."""
 PROBE_S: Final = 1.5
 PROBE_KEY: Final = "steward-probe"
 """A control store key that is never written. It is not cached locally, so reading it tests the connection to etcd."""
@@ -51,7 +52,7 @@ class CoordinatorDriver:
         has_failed: HasFailed,
         clock: Callable[[], float],
     ) -> None:
-        """`layout` returns None until the partitions exist. `clock` returns monotonic seconds."""
+        """`layout` returns the catalog layout, or None until bootstrap is complete. `clock` returns monotonic seconds."""
         self._control = control
         self._node = node
         self._layout = layout
@@ -61,22 +62,22 @@ class CoordinatorDriver:
         self._core: Coordinator | None = None
         self._assignments: LeaderAssignments | None = None
         self._problems: dict[str, str] = {}
-        """The error of each coordinator activity, such as the election or a job, whose last attempt failed."""
+        """The last error message of each coordinator activity that is currently failing, such as the election or a job."""
         self._wake_step = asyncio.Event()
 
     @property
     def is_coordinator(self) -> bool:
-        """Whether this node was the coordinator at its last step."""
+        """Whether this node was the coordinator when it last checked the election."""
         return self._term is not None
 
     @property
     def is_balanced(self) -> bool:
-        """Whether this node is the coordinator and every partition has the replicas that the ring assigns."""
+        """Whether this node is the coordinator and every partition has the replicas that the metadata ring assigns."""
         core = self._current_core()
         return core is not None and core.is_balanced
 
     def record_report(self, report: NodeReport) -> dict[PartitionId, ReplicaId]:
-        """Record a report and return the leadership transfers that its node must prepare.
+        """Record a node's status report, and return the leadership transfers that the node must prepare.
 
         Raises `NotLeader` if this node is not the coordinator or cannot use etcd.
         """
@@ -92,7 +93,7 @@ class CoordinatorDriver:
         return core.moves_from(report.node_id, lambda partition: assignments[partition].leader)
 
     async def run(self, jobs: Sequence[CoordinatorJob] = ()) -> None:
-        """Run until cancelled. Each activity has its own task, so that none of them delays a failover."""
+        """Run leader assignment, the etcd probe and `jobs` until cancelled, in separate tasks so that jobs delay no failover."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._repeat("step", self.step, WRITE_S, self._wake_step))
             group.create_task(self._repeat("probe", self.probe, PROBE_S, asyncio.Event()))
@@ -123,7 +124,7 @@ class CoordinatorDriver:
             await self._assign_leaders(term)
 
     async def probe(self) -> None:
-        """Check that the coordinator reaches etcd, also while it has nothing to write."""
+        """Check that the coordinator can reach etcd, so that an outage is detected even while there is nothing to write."""
         if self._term is not None:
             await self._control.get(PROBE_KEY)
 

@@ -30,7 +30,7 @@ __all__ = [
 COORDINATOR_KEY: Final = "steward"
 
 HasFailed = Callable[[NodeId], Awaitable[bool]]
-"""Returns whether enough nodes consider the given coordinator down."""
+"""A function that returns whether a majority of the electing nodes considers the given coordinator down."""
 
 
 class CoordinatorRecord(msgspec.Struct, frozen=True, array_like=True):
@@ -66,7 +66,7 @@ class ElectionControl(Protocol):
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
     ) -> int | None:
-        """Write a key if it has the expected revision, and the key in `while_held` still has the revision given there."""
+        """Write a key if it is at `expected_revision` and the guard key named in `while_held` is still at its given revision."""
         ...
 
     async def delete(
@@ -76,14 +76,14 @@ class ElectionControl(Protocol):
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
     ) -> bool:
-        """Delete a key if it has the expected revision, and the key in `while_held` still has the revision given there."""
+        """Delete a key if it is at `expected_revision` and the guard key named in `while_held` is still at its given revision."""
         ...
 
     def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]: ...
 
 
 class TermStore:
-    """A `ControlStore` that fences writes with the coordinator's term: once the term has ended, they raise `OperationAborted`."""
+    """A `ControlStore` that accepts writes only while this node is the coordinator. Later writes raise `OperationAborted`."""
 
     generation = 0
 
@@ -127,10 +127,10 @@ class Election:
         self._node = node
         self._has_failed = has_failed
         self._held: Precondition | None = None
-        """The term that this process has won, as the revision of the coordinator record."""
+        """The coordinator term that this process has won, identified by the revision of the coordinator record in etcd."""
 
     async def term(self) -> Precondition | None:
-        """Return this node's term, taking over if possible, or None if another node is the coordinator. Raises `Unavailable`."""
+        """Try to become or stay the coordinator. Return the term, or None if another node holds it. Raises `Unavailable`."""
         item = await self._control.get(COORDINATOR_KEY)
         revision = 0 if item is None else item.revision
         if self._held is not None and self._held.revision == revision:

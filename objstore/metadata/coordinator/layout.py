@@ -1,4 +1,4 @@
-"""The catalog layout that the coordinator works with, derived from the metadata rings and the node records. Pure."""
+"""The placement of catalog replicas on nodes, derived from the metadata rings and the node records. Does no I/O."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ __all__ = ["Layout"]
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """The node of each catalog replica, and the replicas that the newest ring assigns to each partition."""
+    """The node of each catalog replica, and the replicas that the newest metadata ring assigns to each partition."""
 
     ring_version: int
     electorate: frozenset[NodeId]
     """The nodes that elect the coordinator: those in the newest metadata ring that have not been removed."""
     homes: Mapping[ReplicaId, NodeId]
-    """The node of each replica in any version of the metadata ring. A replica that left the ring votes until it is replaced."""
+    """The node of each replica in any metadata ring version. Old versions count, as a dropped replica votes until replaced."""
     wanted: Mapping[PartitionId, tuple[ReplicaId, ...]]
 
     @classmethod

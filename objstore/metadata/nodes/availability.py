@@ -29,7 +29,7 @@ __all__ = ["AVAILABILITY", "Availability", "AvailabilityMonitor"]
 
 POLL_S: Final = 2.0
 RETRY_S: Final = 0.5
-"""The poll interval while a partition is unavailable."""
+"""The interval between availability polls of the leader nodes while any partition is unavailable."""
 FAILOVER_S: Final = 10.0
 """A partition may be unavailable for this long without affecting readiness. Requests wait longer than that for a leader."""
 
@@ -41,12 +41,12 @@ _STATUS: Final = "`objstore-node cluster status` shows the state of the nodes an
 
 
 class Availability(msgspec.Struct, frozen=True, array_like=True):
-    """The response of a node to the availability poll."""
+    """A node's response when a peer polls it for the catalog partitions that it can serve."""
 
     served: tuple[PartitionId, ...]
     """The partitions that the node leads and for which it can reach a majority of the voters."""
     unavailable_count: int
-    """The number of partitions that the node could not use at its last poll."""
+    """The number of partitions that the responding node found unavailable when it last polled their leaders."""
 
 
 AVAILABILITY: Final = Method[None, Availability]("replicas.availability", 2.0)
@@ -80,7 +80,7 @@ class AvailabilityMonitor:
             await asyncio.sleep(RETRY_S if self._unavailable_since else POLL_S)
 
     async def poll(self) -> None:
-        """Request the served partitions from each leader node, and update the list of unavailable ones."""
+        """Ask each leader node which partitions it serves, and update the set of unavailable partitions."""
         partitions = self._partitions()
         leaders = {partition: self._map.leader_node(partition) for partition in partitions}
         peers = map(self._map.peer, sorted(set(leaders.values())))
@@ -106,7 +106,7 @@ class AvailabilityMonitor:
         )
 
     def problem(self) -> str:
-        """Return why clients should use another node, or an empty text."""
+        """Return the reason why this node is not ready for clients, or an empty string if it is ready."""
         electorate = self._map.electorate
         reached = sum(node == self._map.node_id or not self._is_down(node) for node in electorate)
         if self._unavailable_since and 2 * reached <= len(electorate):
@@ -124,7 +124,7 @@ class AvailabilityMonitor:
         return ""
 
     def notice(self) -> str:
-        """Return a warning about the partitions that no node can use, or an empty text."""
+        """Return a warning about the catalog partitions that no node can use, or an empty string if there is none."""
         if not self._overdue or self.problem():
             return ""
         return f"{self._share()} are unavailable, so some requests fail on every node: {_REMEDY}"

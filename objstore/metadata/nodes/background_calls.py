@@ -34,7 +34,7 @@ class BackgroundCalls:
         return task
 
     async def close(self) -> None:
-        """Cancel the calls in flight, and any that are started later."""
+        """Cancel the RPC tasks in flight. Tasks that are started after this call are cancelled immediately."""
         self._is_closed = True
         for task in self._tasks:
             task.cancel()

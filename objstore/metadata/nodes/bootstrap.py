@@ -25,11 +25,11 @@ __all__ = [
 
 FOUNDED: Final = "metadata/founded"
 FOUNDERS: Final = "metadata/founders/"
-"""The key prefix under which each node records that it has created its replicas."""
+"""The control store key prefix under which each node records that it has created its initial catalog replicas."""
 
 
 def members_of(ring: Ring) -> dict[PartitionId, Membership]:
-    """Return the membership that a ring assigns to each partition."""
+    """Return the members that a metadata ring assigns to each partition."""
     return {
         partition: Membership(tuple(sorted(map(ReplicaId, ring.homes(partition)))))
         for partition in map(PartitionId, range(ring.partitions_count))
@@ -39,7 +39,7 @@ def members_of(ring: Ring) -> dict[PartitionId, Membership]:
 async def bootstrap_replicas(
     control: ControlStore, own: NodeId, ring: Ring, stores: Iterable[ReplicaStore]
 ) -> None:
-    """Durably create the replicas that the first ring assigns to this node's stores, and record that in the control store."""
+    """Durably create the replicas that the first metadata ring assigns to this node, and record that in the control store."""
     if await control.get(FOUNDED) is not None:
         return
     members = members_of(ring)
@@ -49,7 +49,7 @@ async def bootstrap_replicas(
 
 
 async def complete_bootstrap(control: ControlStore, ring: Ring) -> bool:
-    """Return whether all nodes have created their initial replicas. If they just have, record that in the control store."""
+    """Return whether bootstrap is complete. Mark it complete in the control store once all nodes have created their replicas."""
     if await control.get(FOUNDED) is not None:
         return True
     if await nodes_without_replicas(control, ring):

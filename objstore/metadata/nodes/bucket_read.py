@@ -22,11 +22,11 @@ __all__ = ["BucketRead", "NodeRead"]
 T = TypeVar("T")
 
 NodeRead = Callable[[Mapping[str, Any], Sequence[Claim]], Coroutine[Any, Any, tuple[T, Votes]]]
-"""Reads from one leader node, given a `Catalog` method's arguments and the leaders that the node should confirm."""
+"""A function that reads from one leader node. It takes a `Catalog` method's arguments and the leaders to confirm."""
 
 
 class BucketRead(Generic[T]):
-    """Reads from several leader nodes for one client request. Leader confirmations from one call also count for later calls."""
+    """Reads a bucket's partitions from their leader nodes for one client request. Later calls reuse leader confirmations."""
 
     def __init__(self, nodes: Sequence[NodeRead[T]], claims: Sequence[Claim]) -> None:
         self._nodes = nodes
@@ -34,7 +34,7 @@ class BucketRead(Generic[T]):
         self._confirmed: dict[PartitionId, set[ReplicaId]] = {c.partition: set() for c in claims}
 
     async def call(self, arguments: Mapping[int, Mapping[str, Any]]) -> list[T]:
-        """Call nodes by index, concurrently. Return their results in the order of `arguments`."""
+        """Read from several nodes concurrently. `arguments` maps a node's index to its arguments; the results keep that order."""
         results = await self._round(arguments, self._claims)
         for _, votes in results.values():
             for replica, partitions in votes.confirmed.items():

@@ -49,7 +49,7 @@ T = TypeVar("T")
 RETRY_S: Final = 0.05
 """The longest wait between attempts while a partition has no serving leader."""
 RPC_BYTES_MAX: Final = 256 * 1024
-"""A larger request uses the bulk transport, because it would delay heartbeats on the RPC connection."""
+"""A catalog request above this size uses the bulk transport, because it would delay heartbeats on the RPC connection."""
 FRAMED_ROWS_MAX: Final = 16
 """A listing page with at most this many entries stays below `RPC_BYTES_MAX`."""
 
@@ -95,7 +95,7 @@ class ClusterCatalog(RoutedCatalog):
     async def _read_local(
         self, read: Read, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
     ) -> Any:
-        """Read what this node leads, without a quorum read check and without retries."""
+        """Run a catalog read on partitions that this node leads, without a quorum read check and without retries."""
         if not all(map(self._map.is_local, partitions)):
             raise NotLeader("another node leads the partition", partition=partitions[0])
         return await getattr(self._local_partitions.catalog, read.name)(**arguments)
@@ -103,7 +103,6 @@ class ClusterCatalog(RoutedCatalog):
     async def _read_one(
         self, read: Read, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
     ) -> Any:
-        """Read from the leader of one partition."""
         node = self._leader(partitions[0])
         if node is None:
             return await self._local_partitions.read(read.name, partitions, arguments)
@@ -145,7 +144,7 @@ class ClusterCatalog(RoutedCatalog):
     def _bucket_read(
         self, name: str, partitions: Sequence[PartitionId]
     ) -> tuple[BucketRead[Any], Sequence[int]]:
-        """Group a bucket's partitions by leader node. Return a `BucketRead` over those nodes, and each one's partition count."""
+        """Group a bucket's partitions by leader node. Return a `BucketRead` over those nodes, and how many each node leads."""
         names, ring = self._map.names, self._map.ring
         claims = [Claim(p, (assigned := names[p]).epoch, assigned.leader) for p in partitions]
         by_replica: dict[ReplicaId, list[PartitionId]] = {}
@@ -179,7 +178,7 @@ class ClusterCatalog(RoutedCatalog):
         return result_decoder(name).decode(response.result), response.votes
 
     def _leader(self, partition: PartitionId) -> RemoteNode | None:
-        """Return the remote node that leads a partition, or None for this node. Raises `NotLeader` if it is unreachable."""
+        """Return the remote node that leads a partition, or None if this node does. Raises `NotLeader` if it is unreachable."""
         if self._map.is_local(partition):
             return None
         node = self._map.remote_node_of(self._map.names[partition].leader)
@@ -190,7 +189,7 @@ class ClusterCatalog(RoutedCatalog):
     async def _unless_moved(
         self, partitions: Iterable[PartitionId], call: Coroutine[Any, Any, T]
     ) -> T:
-        """Await an RPC to a leader. Raises `NotLeader` once another is assigned, because an isolated node may never respond."""
+        """Await an RPC to a leader. Abort with `NotLeader` if the leader changes, because an isolated node may never respond."""
         task = asyncio.get_running_loop().create_task(call)
         self._map.cancel_on_leader_change(partitions, task)
         try:
@@ -204,7 +203,7 @@ class ClusterCatalog(RoutedCatalog):
     async def _retrying(
         self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]
     ) -> T:
-        """Retry a call until it succeeds, is rejected for overload or lack of space, or the retry timeout expires."""
+        """Retry a catalog request until it succeeds, is rejected for overload or lack of space, or the retry timeout expires."""
         until = monotonic() + self.retry_timeout_s
         failure: Exception | None = None
         while True:

@@ -1,7 +1,7 @@
 """A node's part in coordination: it reports to the coordinator, takes part in the election, and coordinates when elected.
 
-A node that cannot reach the coordinator reports through a peer. So the coordinator knows both ends of a cut link, and a node that
-does not report can be treated as failed.
+A node that cannot reach the coordinator reports through a peer. The coordinator therefore hears from both ends of a broken
+network link, and a node that does not report can be treated as failed.
 """
 
 from __future__ import annotations
@@ -31,23 +31,23 @@ __all__ = ["REJOINED", "Coordination"]
 
 REPORT_S: Final = 0.5
 REJECTED_S: Final = 3.0
-"""A coordinator that accepts no report for this long counts as down, even if it responds to heartbeats."""
+"""A node considers the coordinator down if its status reports fail for this long, even if heartbeats still succeed."""
 
 _FLAG: Final = Codec[bool](lambda is_set: bytes([is_set]), lambda data: data == b"\x01")
 _Transfers = Mapping[PartitionId, ReplicaId]
 
 REPORT: Final = Method[NodeReport, _Transfers]("steward.report", 1.0)
-"""The RPC that sends a node's report to the coordinator. It returns the leadership transfers that the node must prepare."""
+"""The RPC that sends a `NodeReport` to the coordinator. It returns the leadership transfers that the sender must prepare."""
 RELAY: Final = Method[NodeReport, _Transfers]("steward.relay", 1.0)
-"""The RPC that asks a peer to forward a node's report to the coordinator. It returns the coordinator's response."""
+"""The RPC that asks a peer to forward a `NodeReport` to the coordinator. It returns the coordinator's response."""
 DOWN: Final = Method[str, bool]("steward.down", 1.0, request=TEXT, response=_FLAG)
-"""Returns whether the called node considers the node with this ID down."""
+"""The RPC that asks a peer whether it considers the node with a given ID down."""
 REJOINED: Final = Method[list[ReplicaId], None]("replicas.rejoined", 1.0)
-"""The RPC that tells a peer which replicas are back after a restart or an outage, so that its leaders update them."""
+"""The RPC that tells a peer which replicas are back online, so that the partition leaders on that peer bring them up to date."""
 
 
 class Coordination:
-    """Sends this node's reports to the coordinator, and runs its side of the election. Use it from one event loop."""
+    """Sends this node's status to the coordinator, and takes part in the coordinator election. Use it from one event loop."""
 
     def __init__(
         self,
@@ -67,10 +67,10 @@ class Coordination:
         self._clock = clock
         self._is_bootstrapped = False
         self._rejected: tuple[NodeId, float] | None = None
-        """The coordinator that has not accepted the latest reports, and since when."""
+        """The coordinator to which this node's status reports keep failing, and the time of the first failure."""
         self._relay_number = 0
         self._announced: dict[RemoteNode, Sequence[ReplicaId]] = {}
-        """For each peer, the local replicas that it has been told are online since it connected."""
+        """For each connected peer, the local replicas that this node has announced to it as online on the current connection."""
         self._report_now = asyncio.Event()
         host.on_change_to_report = partitions.on_coordinator = self._report_now.set
         self.driver = CoordinatorDriver(
@@ -88,7 +88,7 @@ class Coordination:
         router.register(REJOINED, self._rejoined)
 
     async def run(self, duties: Sequence[CoordinatorJob] = ()) -> None:
-        """Report, and act as the coordinator when elected, until cancelled."""
+        """Send status reports to the coordinator, and act as the coordinator when elected. Runs until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.driver.run((self.finish_bootstrap, *duties)))
             group.create_task(_repeat(self.report, self._report_now))
@@ -102,7 +102,7 @@ class Coordination:
     # --- the election
 
     async def _has_failed(self, coordinator: NodeId) -> bool:
-        """Return whether this node and a majority of the nodes that elect the coordinator consider it down."""
+        """Return whether the coordinator is down according to both this node and a majority of the electing nodes."""
         if not await self._considers_down(coordinator):
             return False
         electorate = self._map.electorate
@@ -126,7 +126,7 @@ class Coordination:
     # --- reports
 
     async def report(self) -> None:
-        """Send one report to the coordinator, through a peer if necessary."""
+        """Send this node's status (`NodeReport`) to the coordinator, through a peer if the direct connection fails."""
         nodes = self._map.nodes.union(peer.node_id for peer in self._peers if peer.node_id)
         self._host.note_down(frozenset(filter(self._is_down, nodes - {self._node_id})))
         report, coordinator, sent_at = self._host.report(), self._map.coordinator, self._clock()
@@ -171,7 +171,7 @@ class Coordination:
     # --- announcements
 
     async def _announce(self) -> None:
-        """Send the list of local replicas to peers that lack it, so that their leaders bring those replicas up to date."""
+        """Tell peers which local replicas are online, if they do not know yet, so that their leaders update those replicas."""
         local = [store.replica for store in self._host.stores]
         connected = [peer for peer in self._peers if peer.is_connected]
         self._announced = {peer: self._announced.get(peer, []) for peer in connected}

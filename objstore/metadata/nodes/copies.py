@@ -1,4 +1,4 @@
-"""Partition snapshots for the stores of other nodes: each slice is the payload of one bulk request."""
+"""Partition snapshot transfers between nodes. Each batch of rows is sent as the payload of one bulk RPC."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ _IS_STORED: Final = Codec[bool](
 )
 
 STAGE: Final = BulkMethod[_Staging, bool]("replicas.stage", STAGE_S, response=_IS_STORED)
-"""The RPC that sends one `Slice` of a snapshot; an empty payload starts a transfer. Returns whether it was stored."""
+"""The RPC that sends one batch of snapshot rows and returns whether it was stored. An empty payload starts a transfer."""
 DIGEST: Final = BulkMethod[_Staging, bytes]("replicas.digest", 600.0)
-"""The RPC that returns the digest of the snapshot rows that a store has received but not yet installed."""
+"""The RPC that returns the digest of the snapshot rows that a replica has received but not yet installed."""
 
 
 class RemoteTarget:
-    """A `SnapshotReceiver` for a store on another node. Its methods block, and run their RPC on `loop`."""
+    """A `SnapshotReceiver` for a replica on another node. Its methods block the calling thread while the RPC runs on `loop`."""
 
     def __init__(
         self, node: RemoteNode, replica: ReplicaId, loop: asyncio.AbstractEventLoop
@@ -67,10 +67,10 @@ class RemoteTarget:
 
 
 class CopyService:
-    """RPC handlers that receive partition snapshots for the stores of this node."""
+    """RPC handlers that receive partition snapshots for the replicas on this node."""
 
     def __init__(self, target_of: Callable[[ReplicaId], SnapshotReceiver | None]) -> None:
-        """`target_of` returns the local store of a replica, or None."""
+        """`target_of` returns the snapshot receiver for a replica, or None if that replica is not in service on this node."""
         self._target_of = target_of
 
     def register(self, router: Router) -> None:

@@ -1,7 +1,7 @@
 """The check that a damaged partition has an intact replica elsewhere, before its catalog file is discarded.
 
 A row can be damaged in every replica. A new file could then not be filled, because a snapshot transfer verifies each row. The
-damaged file therefore stays in service, and the scrub repairs or seals the row.
+damaged file therefore stays in service, and the scrub repairs the row or marks it as lost.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ from objstore.rpc.router import Router, is_unknown_method
 __all__ = ["INTACT_REPLICAS", "CopySources"]
 
 RESULT_S: Final = 15.0
-"""How long a replica's verification continues, and its success stays cached, after the last request for the result."""
+"""How long after the last poll a replica's checksum scan keeps running, or its successful result stays cached."""
 RESCAN_FACTOR: Final = 10
-"""A failed verification stays cached for this multiple of its duration, so that rescans do not keep the drive busy."""
+"""A failed checksum scan of a replica stays cached for this multiple of its duration, so that rescans do not hog the drive."""
 
 INTACT_REPLICAS: Final = Method[PartitionId, list[ReplicaId]]("replicas.intact", 3.0)
-"""Returns the node's replicas of a partition that passed verification. The first call starts the scans; callers poll."""
+"""The RPC that returns a node's replicas of a partition with valid checksums. The first call starts the scans; callers poll."""
 
 
 class _Scan:
-    """The verification of one replica, in a thread."""
+    """A background scan that verifies the checksums of all rows of one partition replica."""
 
     def __init__(self, thread: ThreadPool, path: Path, partition: PartitionId) -> None:
         self.expires_at = monotonic() + RESULT_S
@@ -77,7 +77,7 @@ class CopySources:
         router.register(INTACT_REPLICAS, self._intact)
 
     async def can_refill(self, replica: ReplicaId) -> bool:
-        """Return whether each partition that is unreadable in a local store has another replica that is intact."""
+        """Return whether a local replica store can be rebuilt, which needs an intact replica of each unreadable partition."""
         results = [await self._has_source(p, replica) for p in self._host.unreadable_in(replica)]
         return all(results)
 

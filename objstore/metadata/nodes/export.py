@@ -40,7 +40,7 @@ class ExportRequest(msgspec.Struct, frozen=True):
 
     partition: PartitionId
     token: str = ""
-    """The token from the previous page, or empty to take a new snapshot."""
+    """The continuation token from the previous export page, or empty to start an export from a new snapshot."""
 
 
 class ExportPage(msgspec.Struct, frozen=True):
@@ -53,7 +53,7 @@ class ExportPage(msgspec.Struct, frozen=True):
 
 
 EXPORT_PARTITION: Final = SizedMethod[ExportRequest, ExportPage]("led.export", 30.0)
-"""Returns a page of a partition that the node leads. After any error, the client starts a new snapshot."""
+"""The RPC that returns one export page from a partition's leader. After any error, the client must restart the export."""
 
 
 class PartitionExport:
@@ -95,7 +95,7 @@ class PartitionExport:
 
 
 def _pages(path: Path, partition: PartitionId) -> _Pages:
-    """Yield the verified rows of a partition snapshot in batches. Blocking. Dropping the generator closes its connection."""
+    """Yield the verified rows of a partition snapshot in batches, using blocking I/O. Closing the generator ends the snapshot."""
     with closing(open_catalog_reader(path)) as connection:
         connection.execute("BEGIN")
         page, size = list[bytes](), 0

@@ -1,4 +1,4 @@
-"""The replica host of a cluster node: it serves the partitions that the coordinator assigns, after a quorum read check."""
+"""`ReplicaHost` for a cluster node: serves the partitions that the coordinator assigns to it, and runs quorum read checks."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ __all__ = ["NodeHost"]
 
 TICK_S: Final = 0.1
 RECONCILE_EVERY_TICKS: Final = 5
-"""The number of ticks between two membership reconciliation steps."""
+"""The number of iterations of the monitoring loop between two attempts to move partitions toward their target members."""
 
 
 class NodeHost(ReplicaHost):
-    """The `ReplicaHost` of a cluster node, which takes leader assignments and rings from the partition map."""
+    """The `ReplicaHost` of a cluster node. It takes leader assignments and the metadata ring from the `PartitionMap`."""
 
     def __init__(self, partitions: PartitionMap, *, node_id: NodeId) -> None:
         super().__init__(partitions.names, {})
@@ -44,19 +44,19 @@ class NodeHost(ReplicaHost):
         self._down: frozenset[NodeId] = frozenset()
         self.quorum_reads = QuorumReadCheck(partitions.remote_node_of, self.promises_of)
         self.on_change_to_report: Callable[[], None] = lambda: None
-        """Called when a change should be reported to the coordinator immediately."""
+        """Called when the state of a local leader changes, so that the coordinator gets a status report immediately."""
         partitions.on_assignments = self._on_assignments
         partitions.on_ring = self._on_ring
 
     def promises_of(self, replica: ReplicaId) -> Promises | None:
-        """Return the leader epoch that a local replica has promised in each partition, or None if the replica is not local."""
+        """Return the epoch and leader that a local replica has promised in each partition, or None if it is not local."""
         store = self._stores.get(replica)
         return None if store is None else store.promises
 
     # --- leader assignments
 
     def add(self, store: ReplicaStore) -> None:
-        """Add a store, and make it lead the partitions that are already assigned to it."""
+        """Register a `ReplicaStore`, and make it lead the partitions that are already assigned to it."""
         super().add(store)
         for partition in self._members.wanted:
             assignment = self._map.names[partition]
@@ -64,12 +64,12 @@ class NodeHost(ReplicaHost):
                 store.post(Lead(partition, assignment.epoch))
 
     def find_members(self) -> None:
-        """Load each partition's members from the local stores' logs. This covers replicas created after a store was added."""
+        """Load each partition's members from the local replica logs again. Needed after bootstrap has created new replicas."""
         for store in self.stores:
             self._members.find(store.log_ends)
 
     def _on_assignments(self, assignments: Mapping[PartitionId, LeaderAssignment]) -> None:
-        """Pass new leader assignments to the stores. Stop serving those partitions first, because another leader may start."""
+        """Pass new leader assignments to the local replicas. First stop serving those partitions, as new leaders may start."""
         self._stop_serving(partition for partition in assignments if partition in self._serving)
         for partition, assignment in assignments.items():
             for store in self.stores:
@@ -107,7 +107,7 @@ class NodeHost(ReplicaHost):
     # --- other nodes
 
     def rejoined(self, replicas: Collection[ReplicaId]) -> None:
-        """Make local leaders check the progress of replicas whose node has restarted or was unreachable."""
+        """Make local leaders probe the logs of the given replicas again, because their node has restarted or was unreachable."""
         for replica in replicas:
             self._retention.record_return(replica, monotonic())
             for partition, store in self._serving.items():
@@ -127,7 +127,7 @@ class NodeHost(ReplicaHost):
         return tuple(sorted(self._down))
 
     def served_with_quorum(self) -> tuple[PartitionId, ...]:
-        """Return the partitions that are served here and have a majority of their voters in reach."""
+        """Return the partitions that this node leads and serves, and in which most voters are on nodes that are up."""
         return tuple(
             partition
             for partition in self._serving
@@ -145,7 +145,7 @@ class NodeHost(ReplicaHost):
         return tuple(sorted(self._usable()))
 
     def report(self) -> NodeReport:
-        """Return the next report to the coordinator."""
+        """Build this node's next status report for the coordinator."""
         names, ring, unaligned = self._map.names, self._map.ring, self.unaligned()
         local, known, wanted = self._stores.keys(), self._voters, self._members.wanted
         return NodeReport(
@@ -166,7 +166,7 @@ class NodeHost(ReplicaHost):
         return handed_over
 
     def hand_over(self, moves: Mapping[PartitionId, ReplicaId]) -> None:
-        """Make local leaders prepare a leadership transfer to the given replicas."""
+        """Make local leaders prepare leadership transfers. `moves` maps each partition to its next leader."""
         for partition, target in moves.items():
             store = self._serving.get(partition)
             if store is not None:
@@ -177,14 +177,14 @@ class NodeHost(ReplicaHost):
         self.on_change_to_report()
 
     def _on_reconfigured(self, _store: ReplicaStore, report: Reconfigured) -> None:
-        """Track the membership in followers' logs, from which the coordinator chooses the next leader."""
+        """Record the membership in a local follower's log. The coordinator needs it to choose the partition's next leader."""
         if report.partition not in self._serving:
             self._members.hear(report.partition, report.membership)
 
     # --- while running
 
     async def run(self) -> None:
-        """Monitor the stores and reconcile membership until cancelled."""
+        """Watch the local replica stores for stalled or full drives, and reconcile partition membership, until cancelled."""
         ticks = 0
         while True:
             self._wake.clear()
@@ -197,7 +197,7 @@ class NodeHost(ReplicaHost):
             await self._scheduling_lag.wait(self._wake, TICK_S)
 
     def align(self) -> None:
-        """Make one membership change in each partition that this node leads, toward the replicas that the ring assigns."""
+        """Ask each local leader to make one membership change toward the replicas that the metadata ring assigns."""
         for partition in self.unaligned():
             store = self._serving.get(partition)
             if store is not None:

@@ -40,12 +40,12 @@ WALKS: Final = frozenset({"extents", "readable", "references"})
 
 
 class PartitionRequest(msgspec.Struct, frozen=True, array_like=True):
-    """A call of a `Catalog` read method, restricted to some partitions."""
+    """An RPC request to run a `Catalog` read method on the given partitions only."""
 
     name: str
     partitions: tuple[PartitionId, ...]
     question: bytes
-    """The method's arguments, as a MessagePack map by parameter name."""
+    """The arguments of the `Catalog` method, encoded as a MessagePack map by parameter name."""
 
 
 class Submitted(msgspec.Struct, frozen=True, array_like=True):
@@ -66,7 +66,7 @@ class Votes(msgspec.Struct, frozen=True, array_like=True):
     """The leader confirmations that a node returns with a read. The caller counts them to check each leader's quorum."""
 
     unproven: dict[PartitionId, Sequence[ReplicaId]]
-    """The partitions that were read without confirming their leader, each with its voters. The caller must confirm it."""
+    """The partitions that the node read without a quorum read check, each with its voters. The caller must do that check."""
     confirmed: dict[ReplicaId, list[PartitionId]]
     """For each replica on the responding node, the partitions in which it confirms the leader that the caller expects."""
 
@@ -87,7 +87,7 @@ _WALK: Final = msgspec.msgpack.Decoder(Walk)
 
 
 class LocalPartitions:
-    """Serves reads and commands for the partitions that this node leads. Others raise `NotLeader` or `Unavailable` at once."""
+    """Serves reads and commands for the partitions that this node leads. For any other partition, the call fails at once."""
 
     def __init__(self, host: NodeHost, catalog: ReplicatedCatalog) -> None:
         self._host = host
@@ -115,9 +115,10 @@ class LocalPartitions:
         arguments: Mapping[str, Any],
         claims: Sequence[Claim],
     ) -> tuple[Any, Votes]:
-        """Run a `Catalog` read, and report which expected leaders (`claims`) this node confirms.
+        """Run a `Catalog` read, and report which of the leaders that the caller expects (`claims`) this node confirms.
 
-        The caller checks the quorum of the partitions that are led here as claimed. This node checks the others before it reads.
+        Where a claim names the serving leader on this node, the quorum read check is left to the caller. For the remaining
+        partitions, this node runs that check before it reads.
         """
         host, votes = self._host, Votes({}, {})
         for store in host.stores:

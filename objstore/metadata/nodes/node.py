@@ -1,4 +1,4 @@
-"""The catalog components of one cluster node, assembled."""
+"""Assembly of the catalog components of one cluster node: partition map, replicas, transport and coordination."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class CatalogNode:
         peers: Sequence[RemoteNode],
         is_down: Callable[[NodeId], bool],
     ) -> None:
-        """The node starts without stores. Create them with `transport`, and add them with `host.add`."""
+        """The node starts without replica stores. Create each with `self.transport`, and register it with `self.host.add`."""
         self._node_id = node_id
         self.map = PartitionMap(control, node_id, peers)
         self.transport = NodeTransport(self.map.remote_node_of)
@@ -53,7 +53,7 @@ class CatalogNode:
         self.replication_status = ReplicationStatusBoard(self.map, self.host, peers)
 
     def register(self, router: Router) -> None:
-        """Register the RPC handlers for other nodes, or for this node's workers."""
+        """Register the catalog's RPC handlers, which other nodes and this node's worker processes call."""
         self.transport.register(router)
         self.host.quorum_reads.register(router)
         self._local_partitions.register(router)
@@ -64,7 +64,7 @@ class CatalogNode:
         PartitionExport(self.host).register(router)
 
     async def close(self) -> None:
-        """Cancel the calls in flight. Close the stores first."""
+        """Cancel the RPCs in flight and stop the read thread. The caller must close the replica stores first."""
         await self.transport.close()
         await self.host.quorum_reads.close()
         self.local.close()

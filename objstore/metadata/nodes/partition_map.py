@@ -27,7 +27,7 @@ from objstore.rpc.client import RemoteNode
 __all__ = ["PartitionMap", "RemoteNodeOf"]
 
 RemoteNodeOf = Callable[[ReplicaId], RemoteNode | None]
-"""Returns the node of a replica; None for a local or unknown replica."""
+"""A function that returns the remote node that holds a replica, or None if the replica is local or unknown."""
 
 _NO_NODE: Final = NodeId("")
 _UNASSIGNED: Final = LeaderAssignment()
@@ -39,13 +39,13 @@ class FollowedAssignments:
     def __init__(self) -> None:
         self._assignments: Sequence[LeaderAssignment] = ()
         self.epochs_sum = 0
-        """The sum of all partitions' epochs, which grows with every assignment."""
+        """The sum of all partitions' leader epochs. It grows with every assignment, so it shows how current this table is."""
 
     def __getitem__(self, partition: PartitionId) -> LeaderAssignment:
         return self._assignments[partition] if partition < len(self._assignments) else _UNASSIGNED
 
     def take(self, value: bytes) -> dict[PartitionId, LeaderAssignment]:
-        """Merge in the assignments from the control store item, and return those with a higher epoch. Epochs never decrease."""
+        """Merge an encoded table of leader assignments, and return the new ones. Those without a higher epoch are ignored."""
         before, after = self._assignments, decode_assignments(value)
         known = [*before, *[_UNASSIGNED] * (len(after) - len(before))]
         newer = {
@@ -81,7 +81,7 @@ class PartitionMap:
         self._removed: set[NodeId] = set()
         self._peers = peers
         self._node_ids: dict[ReplicaId, NodeId] = {}
-        """The node of each replica in any ring version: a replica that left the ring votes until it is replaced."""
+        """The node of each replica in any metadata ring version. A replica dropped from the ring votes until it is replaced."""
         self._changed = asyncio.Event()
         self._in_flight: dict[PartitionId, set[asyncio.Task[object]]] = {}
         jitter = Random()  # noqa: S311 - spreads retries
@@ -98,18 +98,18 @@ class PartitionMap:
         ]
 
     async def follow(self) -> None:
-        """Watch the control store until cancelled."""
+        """Keep the partition map up to date by watching the control store. Runs until cancelled."""
         async with asyncio.TaskGroup() as group:
             for view in self._views:
                 group.create_task(view.follow())
 
     async def loaded(self) -> None:
-        """Wait until the initial state has been read from the control store."""
+        """Wait until the partition map has been read from the control store for the first time."""
         for view in self._views:
             await view.loaded.wait()
 
     def node_id_of(self, replica: ReplicaId) -> NodeId:
-        """Return the node ID of a replica, or an empty ID if it is unknown."""
+        """Return the ID of the node that holds a replica, or an empty ID if the replica is unknown."""
         return self._node_ids.get(replica, _NO_NODE)
 
     def remote_node_of(self, replica: ReplicaId) -> RemoteNode | None:
@@ -135,7 +135,7 @@ class PartitionMap:
         return self.node_id_of(self.names[partition].leader) == self.node_id
 
     def leader_node(self, partition: PartitionId) -> NodeId:
-        """Return the node of the assigned leader, or an empty ID."""
+        """Return the ID of the node that holds a partition's assigned leader, or an empty ID if there is none."""
         return self.node_id_of(self.names[partition].leader)
 
     @property
@@ -158,7 +158,7 @@ class PartitionMap:
     def cancel_on_leader_change(
         self, partitions: Iterable[PartitionId], call: asyncio.Task[object]
     ) -> None:
-        """Cancel a call if one of these partitions gets a new leader before the call ends."""
+        """Cancel the task `call` if one of the given partitions gets a new leader while the task is running."""
         for partition in partitions:
             calls = self._in_flight.setdefault(partition, set())
             calls.add(call)

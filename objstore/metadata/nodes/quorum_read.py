@@ -36,7 +36,7 @@ __all__ = ["CONFIRM", "Claim", "Promises", "QuorumReadCheck", "confirms", "is_qu
 HEDGE_S: Final = 0.3
 """If a node has not confirmed a leader after this time, the quorum read check also queries other voters."""
 LATE_S: Final = 1.0
-"""For this long after a slow or failed response, a node is queried last."""
+"""After a node responds slowly or fails, quorum read checks prefer other nodes for this long."""
 CALLS_MAX: Final = 2
 """The limit of concurrent leader confirmation RPCs to one node. Further requests wait and share the next RPC."""
 
@@ -44,7 +44,7 @@ Promises: TypeAlias = Mapping[PartitionId, tuple[Epoch, ReplicaId]]
 
 
 class Claim(msgspec.Struct, frozen=True, array_like=True):
-    """A claim that a replica leads a partition in an epoch."""
+    """A statement that a replica leads a partition in an epoch. The quorum read check asks the voters to confirm it."""
 
     partition: PartitionId
     epoch: Epoch
@@ -54,26 +54,26 @@ class Claim(msgspec.Struct, frozen=True, array_like=True):
 _Request: TypeAlias = tuple[ReplicaId, Claim]
 
 CONFIRM: Final = Method[list[_Request], bytes]("replicas.confirm", 5.0)
-"""The RPC that asks replicas to confirm partition leaders. It returns one byte per request: 1 if confirmed."""
+"""The RPC that asks replicas to confirm partition leaders. Its response has one byte per query, which is 1 if confirmed."""
 
 
 def confirms(promises: Promises, claim: Claim) -> bool:
-    """Return whether a replica still recognizes a leader: its latest promise in the partition is to that leader and epoch."""
+    """Return whether a replica confirms a claimed leader, which it does if its latest promise names that leader and epoch."""
     return promises.get(claim.partition) == (claim.epoch, claim.leader)
 
 
 def is_quorum_confirmed(voters: Collection[ReplicaId], confirming: Collection[ReplicaId]) -> bool:
-    """Return whether the replicas that confirmed a leader, after the read began, are a majority of the voters."""
+    """Return whether the confirming replicas are a majority of the voters. Pass only confirmations made after the read began."""
     return has_majority(voters, confirming)
 
 
 class QuorumReadCheck:
-    """Runs quorum read checks for local leaders, and responds to those of remote ones. Use it from one event loop."""
+    """Confirms with a quorum that a local leader still leads, and answers such checks of other nodes. Use from one event loop."""
 
     def __init__(
         self, remote_node_of: RemoteNodeOf, promises_of: Callable[[ReplicaId], Promises | None]
     ) -> None:
-        """`promises_of` returns the leader and epoch that a local replica has promised in each partition; None if remote."""
+        """`promises_of` returns the epoch and leader that a replica has promised in each partition, or None for a remote one."""
         self._remote_node_of = remote_node_of
         self._promises_of = promises_of
         self._batchers: dict[int, _Batcher] = {}
@@ -147,7 +147,7 @@ class _Response:
         self.final: asyncio.Future[bool] = loop.create_future()
 
     def mark_late(self) -> None:
-        """Mark the response as late, so that waiting checks query other voters."""
+        """Mark this leader confirmation as late, so that the quorum read checks waiting for it query other voters."""
         if not self.prompt.done():
             self.prompt.set_result(False)
 

@@ -1,7 +1,7 @@
 """Replication status of the catalog: each leader reports which replicas have all committed entries.
 
-It is checked before a store is emptied, and by operators before they shut a node down. `replicas.discard_check` does
-the same on a standalone node.
+The status is checked before a catalog file is discarded, and by operators before they shut a node down.
+`replicas.discard_check` does the same on a standalone node.
 """
 
 from __future__ import annotations
@@ -40,15 +40,15 @@ LAG_MAX_S: Final = 1.0
 
 
 class Holders(msgspec.Struct, frozen=True, array_like=True):
-    """The voting replicas of a partition."""
+    """The voters of a partition, and which of them have stored all committed log entries."""
 
     voters: tuple[ReplicaId, ...]
     complete: tuple[ReplicaId, ...]
-    """The voters that have all committed entries."""
+    """The voters that have stored all committed log entries of the partition."""
 
 
 class ReplicationStatus(msgspec.Struct, frozen=True, array_like=True):
-    """One node's report on its replicas and on the partitions that it leads."""
+    """The replication status that one node reports: its usable replicas, and the voters of the partitions that it leads."""
 
     usable: tuple[ReplicaId, ...]
     """The node's replicas that are in service."""
@@ -64,7 +64,7 @@ REPLICATION_STATUS: Final = Method[None, ReplicationStatus]("replicas.holdings",
 def can_spare(
     replica: ReplicaId, partitions_count: int, statuses: Sequence[ReplicationStatus]
 ) -> bool:
-    """Return whether, without this replica, each partition keeps a majority of usable, up-to-date voters. Pure."""
+    """Return whether every partition keeps a majority of usable, up-to-date voters if the given replica is discarded."""
     others = {usable for each in statuses for usable in each.usable} - {replica}
     led: Mapping[PartitionId, Holders] = {
         p: holders for each in statuses for p, holders in each.led.items()
@@ -79,10 +79,11 @@ def can_spare(
 def surviving(
     statuses: Mapping[NodeId, ReplicationStatus], electorate: Collection[NodeId]
 ) -> set[PartitionId]:
-    """Return the partitions that stay available from all remaining nodes, whichever node is lost next. Pure.
+    """Return the partitions that would stay available to all remaining nodes after the loss of any one node.
 
-    The remaining nodes must be able to elect a coordinator. The partition needs a voter that all of them reach, and that reaches
-    a majority of the voters. Only usable replicas with all committed entries count: one on a new drive votes before it has them.
+    The remaining nodes must be able to elect a coordinator. The partition needs a voter that all of them reach, and that
+    reaches a majority of the voters. Only usable replicas with all committed entries count, because a replica on a new drive
+    can be a voter before it has those entries.
     """
     if not all(is_quorum(statuses.keys() - {lost}, electorate) for lost in statuses):
         return set()
@@ -120,7 +121,7 @@ class ReplicationStatusBoard:
 
     @property
     def partitions_count(self) -> int:
-        """The number of metadata partitions in the cluster, or 0 before the first ring."""
+        """The number of metadata partitions in the cluster, or 0 until the first metadata ring is published."""
         return 0 if self._map.ring is None else self._map.ring.partitions_count
 
     async def surviving(self, *, is_local: bool = False) -> int:
@@ -130,7 +131,7 @@ class ReplicationStatusBoard:
         return len(safe.intersection(statuses[self._map.node_id].led) if is_local else safe)
 
     async def can_do_without(self, replica: ReplicaId, *, retry_timeout_s: float) -> bool:
-        """Wait until all committed entries are on a majority without this replica. Return False if the timeout expires first."""
+        """Wait until a majority holds all committed log entries even without the given replica. Return False on timeout."""
         until = monotonic() + retry_timeout_s
         while not await self._can_spare(replica):
             if monotonic() >= until:
@@ -153,9 +154,9 @@ class ReplicationStatusBoard:
         return statuses | {self._map.node_id: local}
 
     async def _local_status(self) -> ReplicationStatus:
-        """Poll until all voters have the entries that were committed at the first poll, for at most `LAG_MAX_S`.
+        """Return this node's replication status, after waiting up to `LAG_MAX_S` for all voters to store what is committed now.
 
-        A single poll would not do, because under load some voters are always slightly behind.
+        The wait is needed because under load some voters are always slightly behind.
         """
         partitions = map(PartitionId, range(self.partitions_count))
         served = [p for p in partitions if self._host.is_serving(p)]

@@ -21,7 +21,7 @@ __all__ = ["Walk", "arguments_decoder", "position_bytes", "position_of", "result
 
 
 class Walk(msgspec.Struct, frozen=True):
-    """A request for the next slice of a partition scan. `after` is an encoded `ReferencePosition`."""
+    """An RPC request for the next batch of a partition scan. `after` is the encoded `ReferencePosition` to resume from."""
 
     partition: PartitionId
     after: bytes
@@ -55,7 +55,7 @@ def arguments_decoder(name: str) -> msgspec.msgpack.Decoder[msgspec.Struct]:
 
 @cache
 def result_decoder(name: str, *, is_walk: bool = False) -> msgspec.msgpack.Decoder[Any]:
-    """Return the decoder for a `Catalog` method's return value. With `is_walk`, the scan position in it is bytes."""
+    """Return the decoder for a `Catalog` method's return value. With `is_walk` (a batched scan), the position stays encoded."""
     kind = get_type_hints(getattr(Catalog, name))["return"]
     return msgspec.msgpack.Decoder(
         GenericAlias(tuple, (get_args(kind)[0], bytes)) if is_walk else kind

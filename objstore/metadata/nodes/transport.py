@@ -1,7 +1,7 @@
 """The consensus transport of a cluster node.
 
-A message for a local store goes straight into its queue. The others are batched per event-loop iteration and sent to the node
-of the replica. A batch that cannot be sent is dropped, and the logs retransmit.
+A message for a local replica store goes straight into its queue. The others are batched per event-loop iteration and sent to
+the node of the replica. A batch that cannot be sent is dropped, and the logs retransmit.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ from objstore.rpc.router import Router
 __all__ = ["DELIVER", "NodeTransport"]
 
 RPC_BYTES_MAX: Final = 128 * 1024
-"""A larger batch uses the bulk transport, because it would delay heartbeats on the RPC connection."""
+"""A batch of consensus messages above this size uses the bulk transport, so as not to delay heartbeats on the RPC connection."""
 IN_FLIGHT_MAX: Final = 64
-"""The limit of unacknowledged batches to one node. Further batches are dropped, and the logs retransmit them."""
+"""The limit of unacknowledged message batches to one node. Further batches are dropped, and consensus retransmits them."""
 
 _Batch: TypeAlias = list[tuple[ReplicaId, list[tuple[PartitionId, Message]]]]
 _ENCODER: Final = msgspec.msgpack.Encoder(enc_hook=memoryview)
@@ -40,7 +40,7 @@ DELIVER: Final = SizedMethod[_Batch, None]("replicas.deliver", 10.0, request=_BA
 
 
 class NodeTransport(LocalTransport):
-    """Delivers consensus messages to local and remote stores. Create it on the event loop that runs the RPCs."""
+    """Delivers consensus messages to local and remote replica stores. Create it on the event loop that runs the RPCs."""
 
     def __init__(self, remote_node_of: RemoteNodeOf) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""The cluster catalog of a worker process: it leads nothing, and calls each leader, including its own main process."""
+"""The cluster catalog of a worker process. A worker leads no partition, so it uses RPCs even for leaders on its own node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from objstore.rpc.client import Buffer, Client, RemoteNode
 __all__ = ["MainProcessNode", "WorkerCatalog"]
 
 _NO_NODE: Final = NodeId("worker")
-"""A node ID that matches no real node, whose IDs are hex digits."""
+"""The node ID that a worker process uses, so that no partition counts as local. Real node IDs are hex digits."""
 
 
 class MainProcessNode:
@@ -33,13 +33,13 @@ class MainProcessNode:
     async def exchange(
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> tuple[bytes, memoryview]:
-        """Send a bulk request as an ordinary call, because this connection has no limit on the message size."""
+        """Send a bulk request as an ordinary RPC, because the connection to the main process has no message size limit."""
         response = await self.call(method, body + b"".join(payload), deadline_s=deadline_s)
         return b"", memoryview(response)
 
 
 class WorkerCatalog:
-    """The cluster catalog of a worker process. Create it on the event loop that uses it, and run `map.follow`."""
+    """The cluster catalog of a worker process. Create it on the event loop that uses it, and run `map.follow()` as a task."""
 
     def __init__(self, control: ControlStore, nodes: Sequence[RemoteNode]) -> None:
         self.map = PartitionMap(control, _NO_NODE, nodes)

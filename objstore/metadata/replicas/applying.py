@@ -32,7 +32,7 @@ CommandPosition: TypeAlias = tuple[PartitionId, int, int]
 
 
 class PoisonError(Exception):
-    """A command fails deterministically, so every replica must skip it."""
+    """A command fails in the same way on every replica, so all replicas must reject it instead of applying it."""
 
     def __init__(self, at: CommandPosition) -> None:
         super().__init__("a command cannot be applied")
@@ -48,18 +48,18 @@ class DamagedError(Exception):
 
 
 class EntryApplier:
-    """Applies the entries of all replicas in one file, and collects the outputs of the current transaction."""
+    """Applies committed log entries to the tables of one catalog file, and collects command results and state hashes."""
 
     def __init__(self, connection: apsw.Connection, log: ReplicaLog, inline_ids: InlineIds) -> None:
         self._connection = connection
         self._log = log
         self._inline_ids = inline_ids
         self.results: list[tuple[object, Answer]] = []
-        """The result of each applied command that this store proposed, with the ticket that identifies its caller."""
+        """The result of each applied command that was submitted to this replica, with the ticket that identifies its caller."""
         self.hashes: list[tuple[PartitionReplica, int, bytes]] = []
         """The state hashes to compare with other replicas, each with its log index."""
         self.poisoned: set[CommandPosition] = set()
-        """The commands that failed deterministically in an earlier attempt of this transaction. They are rejected, not run."""
+        """The commands that raised `PoisonError` in an earlier attempt of this transaction. The retry rejects them unapplied."""
 
     def apply(self, replica: PartitionReplica) -> None:
         """Apply a replica's committed entries. After `PoisonError` or `DamagedError`, the caller must roll back."""

@@ -1,9 +1,9 @@
 """`Catalog` over replicas: routes each call to the leader of its partition and retries across leader changes.
 
 If the partition has no leader or the leader fails, the call is retried with the same op-id until it succeeds or its deadline
-passes, so a client sees only latency. After the deadline it raises `Unavailable`, and the outcome is unknown. The replica host
-times out commands that wait in a store; reads never wait there. A lookup that finds a damaged file is retried on the next leader,
-as long as an intact replica may exist.
+passes, so a client sees only latency. After the deadline it raises `Unavailable`, and the outcome is unknown. `ReplicaHost`
+times out the commands that are queued in a replica store; reads bypass that queue. A lookup that finds a damaged file is
+retried on the next leader, as long as an intact replica may exist.
 """
 
 from __future__ import annotations
@@ -43,14 +43,14 @@ __all__ = ["Replicas", "ReplicatedCatalog", "rejection_error", "timeout_error"]
 T = TypeVar("T")
 
 _RETRYABLE: Final = (DriveUnavailable, NotLeader, TimeoutError)
-"""Errors after which the outcome is unknown, so the call is retried on the current leader."""
+"""Errors that leave the outcome of a catalog request unknown. The request is then retried on the current leader."""
 
 RETRY_S: Final = 0.02
 """The shortest time between two attempts of one call."""
 
 
 class Replicas(Stores, Protocol):
-    """Tracks the serving replica of each partition: the local coordinator, or a view of it in a worker process."""
+    """Finds the replica store that serves each partition. Implemented by `ReplicaHost`, and by `WorkerReplicas` in workers."""
 
     def is_serving(self, partition: PartitionId) -> bool:
         """Return whether a partition has a leader that is ready to serve requests."""
@@ -65,17 +65,17 @@ class Replicas(Stores, Protocol):
         ...
 
     def hangs(self, store: Store) -> None:
-        """Record that a read of this store hangs. The store must not be read again until that read returns."""
+        """Record that a read of this store's catalog file hangs. The file must not be read again until that read returns."""
         ...
 
     def goes_on(self, store: Store) -> None:
-        """Record that a hung read of this store has returned."""
+        """Record that a hung read of this store's catalog file has returned, so that the file may be read again."""
         ...
 
     async def suspect(
         self, store: object, partitions: Sequence[PartitionId], error: Exception
     ) -> bool:
-        """Report that a lookup in one of these partitions found a store damaged or unreadable.
+        """Report that a lookup in one of these partitions found a catalog file damaged or unreadable.
 
         Return whether a retry can succeed, because another replica may be intact.
         """
@@ -83,7 +83,7 @@ class Replicas(Stores, Protocol):
 
 
 class _TrackedStores:
-    """A `Stores` that tells the read thread which store is about to be read, so that a hang or damage can be attributed."""
+    """A `Stores` wrapper that tells `ReadThread` which catalog file is read next, so that it knows which one hangs or fails."""
 
     def __init__(self, replicas: Replicas, lane: ReadThread[Store]) -> None:
         self._replicas = replicas
@@ -103,7 +103,7 @@ class _TrackedStores:
                 yield self.at(partition).reader, partition
 
     def files(self) -> Iterable[CatalogReader]:
-        """Yield the reader of each file that serves a partition."""
+        """Yield a reader for each catalog file that holds the serving leader of at least one partition."""
         for partition in dict(self._replicas.scans()).values():
             with suppress(DriveUnavailable):
                 self.scanned = (partition,)
@@ -141,7 +141,7 @@ class ReplicatedCatalog(RoutedCatalog):
         return self._read(read.partitions(arguments), call)
 
     async def change_logs(self) -> Sequence[LogPage]:
-        """Return the active change logs. Most files have none, so that is checked per file before partitions are visited."""
+        """Return the active bucket change logs. Skips the per-partition scan if no catalog file has any, as is usual."""
 
         async def read() -> Sequence[LogPage]:
             if not any(reader.has_change_logs() for reader in self._tracked.files()):
@@ -151,7 +151,7 @@ class ReplicatedCatalog(RoutedCatalog):
         return await self._read((), read)
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
-        """Return the lifecycle checks that are due. Usually there are none, so that is checked per file first."""
+        """Return the lifecycle checks that are due. Skips the per-partition scan if no catalog file has any, as is usual."""
 
         async def read() -> Sequence[DueItem]:
             if not any(reader.due_buckets(lane, until) for reader in self._tracked.files()):
@@ -163,7 +163,7 @@ class ReplicatedCatalog(RoutedCatalog):
     async def read_partitions(
         self, partitions: Sequence[PartitionId], call: Callable[[SqlCatalog], Awaitable[T]]
     ) -> T:
-        """Run a read that is restricted to some partitions of a bucket."""
+        """Run the catalog read `call` on a view of the catalog that has only the given partitions of a bucket."""
         among = SqlCatalog(self._tracked, among=partitions)
         return await self._read(partitions, lambda: call(among))
 
@@ -184,7 +184,7 @@ class ReplicatedCatalog(RoutedCatalog):
         *,
         is_write: bool = False,
     ) -> T:
-        """Make a call once all its partitions have leaders. Retry until it succeeds, is rejected or the timeout expires."""
+        """Run `call` once all its partitions have leaders. Retry until it succeeds, is rejected or the timeout expires."""
         until = monotonic() + self.retry_timeout_s
         failure: Exception | None = None
         has_waited = False
@@ -221,7 +221,7 @@ class ReplicatedCatalog(RoutedCatalog):
                 raise rejection_error(refusal, after=failure) from failure
 
     async def _report_fault(self, fault: FileFault, partitions: Sequence[PartitionId]) -> Exception:
-        """Report a damaged file. Return the cause if a retry on another replica can succeed, and otherwise raise it."""
+        """Report a damaged catalog file. Return the read error if a retry may succeed, and otherwise raise a corruption error."""
         suspects = partitions or self._tracked.scanned
         if not await self._replicas.suspect(fault.file, suspects, fault.cause):
             raise _damage(fault.cause) from fault.cause
@@ -229,9 +229,10 @@ class ReplicatedCatalog(RoutedCatalog):
 
 
 def rejection_error(error: Unavailable, *, after: Exception | None) -> Unavailable:
-    """Return the error for an attempt that was rejected for overload or lack of space.
+    """Return the error to raise when a request is rejected for overload or lack of space.
 
-    If an earlier attempt failed, it may still commit. The outcome is then unknown, and the caller must keep its data.
+    If an earlier attempt failed (`after`), its write may still commit. The error then says that the outcome is unknown, so
+    that the caller keeps the object data.
     """
     return error if after is None else DriveUnavailable("the outcome is unknown")
 
@@ -243,7 +244,7 @@ def _damage(cause: Exception) -> Exception:
 
 
 def timeout_error(failure: Exception | None) -> Exception:
-    """Return the error to raise when the retry timeout has expired."""
+    """Return the `Unavailable` error to raise when a catalog request has used up its retry time. `failure` is its last error."""
     if isinstance(failure, Unavailable):
         return failure
     unavailable = DriveUnavailable("too few catalog replicas are reachable")

@@ -34,7 +34,7 @@ class ReplicaReading(NamedTuple):
     applied: int
     state_hash: bytes
     rows: bytes
-    """Digest of all rows."""
+    """A digest of all catalog rows of this replica."""
     damage: str = ""
     """A description of the first damaged row that the operator has not dealt with yet. Empty if there is none."""
     end: LogEnd | None = None
@@ -57,7 +57,10 @@ def read_replicas(
     partitions: Collection[PartitionId] | None = None,
     history: DamageHistory | None = None,
 ) -> dict[PartitionId, ReplicaReading]:
-    """Read the replicas of all or some partitions in a file. Raises `apsw.Error` or `UnknownFormat` if it cannot be opened."""
+    """Return the state of each partition replica in a catalog file, or of only the given `partitions`.
+
+    Raises `apsw.Error` or `UnknownFormat` if the file cannot be opened.
+    """
     with closing(open_catalog_reader(path)) as connection:
         cursors: list[Any] = connection.execute(_CURSORS).fetchall()
         ends = log_ends(connection) if connection.table_exists("main", "replicas") else {}
@@ -73,7 +76,6 @@ def read_replicas(
 def _read(
     connection: apsw.Connection, partition: PartitionId, history: DamageHistory
 ) -> ReplicaReading:
-    """Read one replica within a single read transaction."""
     connection.execute("BEGIN")
     applied, state_hash = 0, b""
     digest = SliceDigest()
@@ -113,7 +115,7 @@ def compare_replicas(
 
 
 def _voters(readings: Iterable[ReplicaReading]) -> frozenset[DriveId]:
-    """Return the voters according to the most up-to-date log, or an empty set if there is no log."""
+    """Return a partition's voters according to the most up-to-date replica log, or an empty set if no replica has a log."""
     ends = [reading.end for reading in readings if reading.end is not None]
     best = max(ends, key=lambda end: end[:2], default=None)
     return frozenset(() if best is None else map(DriveId, best.membership.voters))

@@ -1,4 +1,4 @@
-"""Leader assignments and membership changes, decided for all partitions at once. Pure.
+"""Leader assignments and membership changes, decided for all partitions at once. Does no I/O.
 
 Both kinds of coordinator use this module: the local coordinator, which observes its stores directly, and the cluster coordinator,
 which relies on reports. Each passes its view of the replicas as a `ReplicaView`.
@@ -36,12 +36,12 @@ class ReplicaView:
 
 @dataclass(frozen=True, slots=True)
 class MembershipSteps:
-    """The next actions that move memberships toward their targets."""
+    """The next leader changes and membership changes that bring partitions closer to their target members."""
 
     moves: dict[PartitionId, ReplicaId] = field(default_factory=dict)
     """New leaders for the partitions whose current leader is not a target member."""
     aligning: dict[PartitionId, tuple[ReplicaId, ...]] = field(default_factory=dict)
-    """The partitions whose leader should propose a membership change, each with its permanently lost voters."""
+    """The partitions whose leader should propose a membership change. Each maps to its permanently lost voters."""
 
 
 def missing_leaders(

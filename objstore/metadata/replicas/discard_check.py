@@ -1,4 +1,4 @@
-"""The safety check before a replica store is discarded: the others must hold everything committed, not merely be online.
+"""The safety check before a catalog file is discarded: the other replicas must hold all committed entries.
 
 A store that was offline is usable as soon as it returns, but may lack hours of writes. Discarding another store at that point
 would leave a single copy of them.
@@ -19,9 +19,9 @@ from objstore.model.names import PartitionId
 __all__ = ["SAMPLE_GAP_S", "ReplicaProgress", "can_do_without", "holds_everything", "read_progress"]
 
 RESPONSE_S: Final = 1.0
-"""A store that takes longer than this to respond is not relied on."""
+"""How long the discard check waits for a leader to report its replication progress. After that, the attempt fails."""
 SAMPLE_GAP_S: Final = 0.05
-"""The delay between two samples of replication progress. It lets a healthy follower store what was committed before."""
+"""The delay between two samples of replication progress, in which healthy followers can store the committed entries."""
 RETRY_S: Final = 0.1
 
 
@@ -30,11 +30,15 @@ class ReplicaProgress(NamedTuple):
 
     commit_index: int
     durable: Mapping[ReplicaId, int]
-    """The highest index that each voter is known to have stored durably."""
+    """The highest log index that each voter is known to have stored durably."""
 
 
 def holds_everything(before: ReplicaProgress, now: ReplicaProgress, *, without: ReplicaId) -> bool:
-    """Return whether a majority of the voters, not counting `without`, `now` has all entries that were committed `before`."""
+    """Return whether a majority of a partition's voters has stored all committed entries, even if one replica is ignored.
+
+    `without` is the ignored replica. The commit index comes from the sample `before`, and the voters' progress from the later
+    sample `now`.
+    """
     holders = [
         voter
         for voter, index in now.durable.items()

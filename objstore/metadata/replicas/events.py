@@ -1,4 +1,4 @@
-"""Events to the replicas of one catalog file, and their reports to the replica host. These values pass between threads."""
+"""Events that are sent to a `ReplicaMachine`, and the reports that it sends to `ReplicaHost`. Both pass between threads."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class Proposal(msgspec.Struct, frozen=True):
 
 
 class Deliver(msgspec.Struct, frozen=True):
-    """Consensus messages from other replicas, each with its partition."""
+    """An event that delivers consensus messages from other replicas. Each message is paired with its partition."""
 
     messages: Sequence[tuple[PartitionId, Message]]
 
@@ -73,12 +73,12 @@ class LeaderChanged(msgspec.Struct, frozen=True):
 
 
 class Reconcile(msgspec.Struct, frozen=True):
-    """A request to a partition's leader to propose the next membership change toward the target members, `wanted`."""
+    """A request to a partition's leader to propose the next membership change. `wanted` lists the target members."""
 
     partition: PartitionId
     wanted: tuple[ReplicaId, ...]
     gone: tuple[ReplicaId, ...] = ()
-    """Members whose store is permanently lost."""
+    """The partition members whose catalog file is permanently lost."""
     offline: tuple[ReplicaId, ...] = ()
     """Replicas that are currently unreachable."""
 
@@ -98,7 +98,7 @@ class Rejoined(msgspec.Struct, frozen=True):
 
 
 class Force(msgspec.Struct, frozen=True):
-    """Make this replica the only voter of a partition; see `PartitionLog.force_membership`."""
+    """A recovery request that makes this replica the only voter of a partition; see `PartitionLog.force_membership`."""
 
     partition: PartitionId
     epoch: Epoch
@@ -111,20 +111,20 @@ class Resume(msgspec.Struct, frozen=True):
 
 
 class Bootstrap(msgspec.Struct, frozen=True):
-    """Create partitions with these initial members, and call `done` when that is durable."""
+    """A request to create replicas of partitions with these initial members. `done` is called once they are durable."""
 
     memberships: Mapping[PartitionId, Membership]
     done: Callable[[], None]
 
 
 class Stage(msgspec.Struct, frozen=True):
-    """Stage one slice of an incoming snapshot, and call `done` afterwards. A `piece` of None starts a new transfer."""
+    """A request to write one batch of rows of an incoming snapshot to the staging area. A `piece` of None starts a transfer."""
 
     partition: PartitionId
     copy: CopyId
     piece: Slice | None
     done: Callable[[bool], None]
-    """Receives False if a newer transfer has replaced this one, so that the slice was discarded."""
+    """Called after the commit. Its argument is False if the rows were discarded because a newer snapshot transfer began."""
 
 
 class SnapshotRead(msgspec.Struct, frozen=True):
@@ -134,11 +134,11 @@ class SnapshotRead(msgspec.Struct, frozen=True):
     target: ReplicaId
     snapshot: Snapshot | None
     damage: Exception | None = None
-    """The error, if the transfer failed because the local file is damaged or unreadable."""
+    """The read error, if the snapshot transfer failed because the sender's catalog file is damaged or unreadable."""
 
 
 class InspectLogs(msgspec.Struct, frozen=True):
-    """A request to call `inspect` with a file's partition logs between transactions. It must not keep references to them."""
+    """A request to call `inspect` with the partition logs between transactions. The callback must not keep the logs."""
 
     inspect: Callable[[Mapping[PartitionId, PartitionLog]], None]
 
@@ -161,7 +161,7 @@ Event: TypeAlias = (
 
 
 class Serving(msgspec.Struct, frozen=True):
-    """The replica leads the epoch and has applied all writes acknowledged in earlier epochs, so it can serve requests."""
+    """Reports that a new leader is ready for requests, because it has applied all writes acknowledged in earlier epochs."""
 
     partition: PartitionId
     epoch: Epoch
@@ -184,7 +184,7 @@ class TransferReady(msgspec.Struct, frozen=True):
 
 
 class CannotLead(msgspec.Struct, frozen=True):
-    """The replica cannot lead the epoch that it was assigned. `promised` is the highest epoch that it has promised."""
+    """Reports that a replica cannot lead the epoch assigned to it. `promised` is the highest epoch that it has promised."""
 
     partition: PartitionId
     epoch: Epoch
@@ -199,7 +199,7 @@ class Reconciled(msgspec.Struct, frozen=True):
 
 
 class Reconfigured(msgspec.Struct, frozen=True):
-    """The membership in the log of a replica has changed. A follower's log may be behind."""
+    """Reports a new membership in a replica's log. If the replica is a follower, that membership may already be outdated."""
 
     partition: PartitionId
     membership: Membership
@@ -219,7 +219,7 @@ class Resumed(msgspec.Struct, frozen=True):
 
 
 class Unreadable(msgspec.Struct, frozen=True):
-    """A snapshot transfer found a damaged or unreadable row, so another replica should lead and be the source."""
+    """Reports that a leader could not read a row while sending a snapshot. Another replica should lead and send it instead."""
 
     partition: PartitionId
     cause: Exception
@@ -239,20 +239,20 @@ Report: TypeAlias = (
 
 
 class MachineOutput(Protocol):
-    """Receives the effects of a `ReplicaMachine`. Methods are called on the machine's thread and must not block."""
+    """Receives the messages, results and reports of a `ReplicaMachine`. Called on the writer thread, so it must not block."""
 
     def send(self, partition: PartitionId, message: Message) -> None:
         """Send a consensus message to its target replica."""
         ...
 
     def answer(self, ticket: object, answer: Answer) -> None:
-        """Deliver the result or error of a command."""
+        """Deliver the result or error of a command to the caller that `ticket` identifies."""
         ...
 
     def report(self, report: Report) -> None:
-        """Send a report to the replica host."""
+        """Notify `ReplicaHost` of a change in a replica's state, such as gaining or losing leadership."""
         ...
 
     def copy(self, partition: PartitionId, target: ReplicaId, point: Snapshot) -> None:
-        """Start a snapshot transfer of the partition's current state. A `SnapshotRead` event reports its end."""
+        """Start sending a snapshot of the partition to the `target` replica. A `SnapshotRead` event follows when that ends."""
         ...

@@ -1,8 +1,8 @@
 """Log retention on disk, so that offline replicas can catch up.
 
-The in-memory log keeps few entries. The file normally drops entries soon after the in-memory log does. While a replica of the
-partition is offline, it keeps them until that replica returns or the retention limit is reached. The replica then needs only the
-entries that it missed instead of a full snapshot.
+The in-memory log keeps few entries. The catalog file normally drops entries soon after the in-memory log does. While a
+replica of the partition is offline, it keeps them until that replica returns or the retention limit is reached. The replica
+then needs only the entries that it missed instead of a full snapshot.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from objstore.model.names import PartitionId
 __all__ = ["LogHistory"]
 
 RETAINED_BYTES_MAX: Final = 1024 * 1024 * 1024
-"""The limit on the log entries that one file retains for offline replicas."""
+"""The maximum total size of the log entries that one catalog file retains for offline replicas."""
 
 
 class LogHistory:
@@ -27,11 +27,11 @@ class LogHistory:
 
     def __init__(self, replica: ReplicaId, log: ReplicaLog) -> None:
         self.retained_for: frozenset[ReplicaId] = frozenset()
-        """The recently offline replicas for which entries are retained. Other threads replace the set."""
+        """The recently offline replicas for which log entries are retained. Other threads update it by assigning a new set."""
         self._replica = replica
         self._log = log
         self._surplus: dict[PartitionId, tuple[PartitionReplica, int, int]] = {}
-        """For each partition that retains log entries: its replica, the index up to which it could compact, and their size."""
+        """For each partition with retained log entries: its replica, the highest deletable index, and the retained bytes."""
 
     def compact(self, replica: PartitionReplica) -> None:
         """Compact a replica's log in the open transaction, unless its entries are retained for an offline replica."""
@@ -44,7 +44,7 @@ class LogHistory:
     def send(
         self, replica: PartitionReplica, wanted: Sequence[EntriesWanted], now: Instant
     ) -> None:
-        """Read the entries that lagging followers need from the file, and pass them to the log for sending."""
+        """Read from the catalog file the log entries that lagging followers need, and have the leader's log send them."""
         log = replica.log
         for want in wanted:
             epoch, entries = self._log.entries_after(

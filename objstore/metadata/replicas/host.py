@@ -1,4 +1,4 @@
-"""The replica host: tracks which replica store of a node serves each partition, and which stores are suspect.
+"""`ReplicaHost`: tracks which replica store (catalog file) of a node serves each partition, and which are suspect.
 
 Leaders are assigned elsewhere: by the `local_coordinator` on a standalone node, or by the cluster coordinator (see
 `metadata.nodes.host`).
@@ -52,15 +52,18 @@ from objstore.model.versioned import is_seal_error
 __all__ = ["RETRY_TIMEOUT_S", "AssignmentTable", "ReplicaHost"]
 
 RETRY_TIMEOUT_S: Final = 15.0
-"""How long a command may wait for a majority."""
+"""How long a catalog command may wait to be committed by a majority of the replicas before it fails."""
 STALLED_S: Final = 1.0
-"""A drive operation that takes longer than this makes its store suspect."""
+"""A drive operation that takes longer than this makes the drive's replica store suspect, so that its leaders move."""
 SUSPECT_S: Final = 10.0
-"""How long a stalled store remains ineligible for leadership after it responds again."""
+"""How long a replica store on a stalled drive remains ineligible for leadership after the drive responds again."""
 FULL_S: Final = 0.8
-"""A store counts as full if its writes fail for this long after it has released its reserved space."""
+"""A replica store counts as full if its writes keep failing for this long after it has released its reserved space."""
 CONDEMNED_S: Final = 15.0
-"""How long the scrub's request to replace a damaged store stays valid. The scrub renews it while others can take over."""
+"""How long the scrub's request to replace a damaged catalog file stays valid.
+
+The scrub renews the request for as long as the other replicas can take over.
+"""
 
 _log = structlog.get_logger("objstore.replicas")
 
@@ -72,7 +75,7 @@ class AssignmentTable(Protocol):
 
 
 class ReplicaHost:
-    """Maps each partition to the local store that serves it as leader. Use from one event loop."""
+    """Maps each partition to the local `ReplicaStore` that holds its serving leader. Use it from one event loop."""
 
     def __init__(
         self, names: AssignmentTable, wanted: Mapping[PartitionId, Sequence[ReplicaId]]
@@ -106,7 +109,7 @@ class ReplicaHost:
     # --- stores
 
     def add(self, store: ReplicaStore) -> None:
-        """Register a store that has been started."""
+        """Register a running `ReplicaStore`, so that its replicas can be brought up to date and become leaders."""
         self._stores[store.replica] = store
         self._retention.record_return(store.replica, monotonic())
         self._members.find(store.log_ends)
@@ -114,14 +117,14 @@ class ReplicaHost:
         self._wake.set()
 
     def _announce(self, store: ReplicaStore) -> None:
-        """Notify the leaders of a store's partitions that it is back online, so that they bring it up to date."""
+        """Tell the partition leaders that a replica store is back online, so that they bring its replicas up to date."""
         for partition, membership in self._voters.items():
             leader = self._stores.get(self._assignments[partition].leader)
             if leader is not None and leader is not store and store.replica in membership.members:
                 leader.post(Rejoined(partition, store.replica))
 
     def remove(self, replica: ReplicaId) -> ReplicaStore | None:
-        """Unregister a store and stop serving its partitions. Return the store, if it was registered."""
+        """Unregister a replica store and stop serving the partitions that it leads. Return it, or None if it is unknown."""
         store = self._stores.pop(replica, None)
         if store is not None:
             self._trust.forget(replica)
@@ -132,7 +135,7 @@ class ReplicaHost:
         return store
 
     def _retain_entries(self) -> None:
-        """Make every store that has enough free space retain log entries for the offline replicas."""
+        """Make every replica store that has enough free space retain log entries for the offline replicas."""
         retained_for = self._retention.retained_for(monotonic())
         for store in self.stores:
             store.retain_for(retained_for if store.replica not in self._low else frozenset())
@@ -144,7 +147,7 @@ class ReplicaHost:
     async def suspect(
         self, store: object, partitions: Sequence[PartitionId], error: Exception
     ) -> bool:
-        """Handle a failed read of a store, and return whether a retry may succeed on another replica.
+        """Handle a failed read of a catalog file, and return whether a retry may succeed on another replica.
 
         A store that cannot be read at all goes out of service. A damaged one gives up the leadership of the affected partitions.
         """
@@ -164,7 +167,7 @@ class ReplicaHost:
     def _mark_unreadable(
         self, store: ReplicaStore, partition: PartitionId, error: Exception
     ) -> bool:
-        """Mark a replica as unreadable. If another voter may be intact, stop serving the partition and return True."""
+        """Mark a replica as unreadable. If another voter may be intact, stop serving the partition from it and return True."""
         _log.error("replica_unreadable", drive=store.replica, partition=partition, cause=str(error))
         others = self._responding().intersection(self._voters[partition].voters) - {store.replica}
         has_alternative = self._trust.note_unreadable(
@@ -176,7 +179,7 @@ class ReplicaHost:
         return has_alternative
 
     def condemn(self, replica: ReplicaId) -> None:
-        """Request the replacement of a damaged store. Until then it votes but does not lead, so its rows are never copied."""
+        """Request the replacement of a damaged replica store. It still votes, but stops leading so that it sends no snapshots."""
         self._condemned_until[replica] = monotonic() + CONDEMNED_S
         self._wake.set()
 
@@ -184,7 +187,7 @@ class ReplicaHost:
         return monotonic() < self._condemned_until.get(replica, 0.0)
 
     def limit(self, replica: ReplicaId, *, lacks_room: bool) -> None:
-        """Record whether a store's drive has reached its free-space reserve, and update the partitions that reject new data."""
+        """Record whether a drive is down to its free-space reserve, and recompute which partitions must reject new data."""
         if not lacks_room and not self._low.replicas:
             return
         self._low.note(replica, monotonic(), lacks_room=lacks_room)
@@ -194,10 +197,7 @@ class ReplicaHost:
             store.at_reserve = without
 
     def hangs(self, store: Store) -> None:
-        """Record that a read of a store hangs.
-
-        The store is ineligible for leadership until `SUSPECT_S` after the read returns.
-        """
+        """Record that a read of a replica store hangs. That store may not lead until `SUSPECT_S` after the read returns."""
         for local in self.stores:
             if local is store:
                 self._hanging.add(local)
@@ -205,11 +205,11 @@ class ReplicaHost:
                 self._wake.set()
 
     def goes_on(self, store: Store) -> None:
-        """Record that the hung read of a store has returned."""
+        """Record that the hung read of a replica store has returned."""
         self._hanging = {local for local in self._hanging if local is not store}
 
     def _probe(self, store: ReplicaStore) -> None:
-        """Take a store out of service if it cannot be read."""
+        """Try to read a replica store's catalog file, and take that store out of service if the read fails."""
         if store.failure is not None:
             return
         try:
@@ -225,9 +225,9 @@ class ReplicaHost:
         show: Callable[[PartitionId, ReplicaStore | None], None],
         show_full: Callable[[Collection[PartitionId]], None],
     ) -> None:
-        """Register callbacks for each partition's serving store and for the full partitions.
+        """Register callbacks that receive the replica store serving each partition, and the partitions with full drives.
 
-        They run now and at each change, before anything acts on that change.
+        They are called immediately, and then at each change before anything acts on that change.
         """
         self._publish, self._publish_full = show, show_full
         show_full(self._stuck)
@@ -235,7 +235,7 @@ class ReplicaHost:
             show(partition, store)
 
     def fault_of(self, replica: ReplicaId) -> Exception | None:
-        """Return the permanent fault of a store or of one of its replicas, or None if there is none."""
+        """Return the error that took a replica store out of service or shows damage in it, or None if it is healthy."""
         store = self._stores.get(replica)
         if store is not None and store.failure is not None:
             return store.failure
@@ -250,12 +250,12 @@ class ReplicaHost:
         return None
 
     def unreadable_in(self, replica: ReplicaId) -> list[PartitionId]:
-        """Return the partitions in which reads found damage in this store, and of which the store is still a member."""
+        """Return the partitions in which reads found the given replica damaged. Partitions that it has left are omitted."""
         found = self._trust.unreadable_of(replica, monotonic())
         return [partition for partition, _ in found if replica in self._voters[partition].members]
 
     def damaged_partitions(self) -> set[PartitionId]:
-        """Return the partitions in which a local replica is unreadable, or has stopped at damage."""
+        """Return the partitions in which a local replica is unreadable, or has stopped because it found damage."""
         return {
             partition
             for replica in self._stores
@@ -263,13 +263,13 @@ class ReplicaHost:
         }
 
     def note_repaired(self, store: ReplicaStore, partition: PartitionId) -> None:
-        """Let a replica vote and lead again after the scrub has repaired one of its rows. Other damage will be detected again."""
+        """Let a replica vote and lead again after the scrub has repaired a row. If more damage exists, it is detected later."""
         self._trust.note_repaired(store.replica, partition)
         store.copies.note_repaired(partition)
         store.post(Resume(partition))
 
     def voted_by(self, replica: ReplicaId) -> list[PartitionId]:
-        """Return the partitions in which a store votes."""
+        """Return the partitions in which the given replica is a voter."""
         return [p for p, members in self._voters.items() if replica in members.voters]
 
     def voters_of(self, partition: PartitionId) -> Sequence[ReplicaId]:
@@ -277,7 +277,10 @@ class ReplicaHost:
         return self._voters[partition].voters
 
     def can_spare(self, replica: ReplicaId, *, include_suspect: bool = False) -> bool:
-        """Return whether every partition keeps a quorum without a store. With `include_suspect`, suspect stores count too."""
+        """Return whether every partition keeps a quorum of usable voters without the given replica.
+
+        With `include_suspect`, voters whose drives stalled recently but respond again count as usable.
+        """
         others = (self._responding() if include_suspect else self._usable()) - {replica}
         return all(
             2 * sum(v in others and self._trust.votes(v, partition) for v in voters) > len(voters)
@@ -292,7 +295,7 @@ class ReplicaHost:
     # --- serving
 
     def at(self, partition: PartitionId) -> ReplicaStore:
-        """Return the store that serves a partition. Raises `DriveUnavailable` if none does."""
+        """Return the replica store that holds the partition's serving leader. Raises `DriveUnavailable` if there is none."""
         store = self._serving.get(partition)
         if store is None:
             raise DriveUnavailable("the partition currently has no leader", partition=partition)
@@ -307,7 +310,7 @@ class ReplicaHost:
         return StorageFull("the catalog's drives are full") if is_stuck else None
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
-        """Yield each partition that is currently served, with the reader of its store."""
+        """Yield each partition that has a serving leader here, with the reader of that leader's catalog file."""
         for partition, store in sorted(self._serving.items(), key=itemgetter(0)):
             yield store.reader, partition
 
@@ -320,14 +323,14 @@ class ReplicaHost:
                 await changed.wait()
 
     def unaligned(self) -> list[PartitionId]:
-        """Return the partitions whose membership differs from the target."""
+        """Return the partitions whose current members differ from those that the metadata ring assigns."""
         return self._members.unaligned()
 
     def statistics(self, remote: Collection[ReplicaId] | None = None) -> ReplicaStatistics:
         """Return the replica counts for metrics and readiness.
 
-        A cluster node passes the `remote` replicas that are in service. It counts only the partitions that it leads, so the sum
-        over all nodes counts each replica once.
+        A cluster node passes the in-service replicas of other nodes as `remote`. It then counts only the partitions that it
+        leads, so the sum over all nodes counts each replica once.
         """
         leaders = {partition: store.replica for partition, store in self._serving.items()}
         members, unaligned = self._voters, self.unaligned()
@@ -352,12 +355,12 @@ class ReplicaHost:
     # --- reports from the stores
 
     def on_report(self, store: ReplicaStore, reports: Sequence[Report]) -> None:
-        """Dispatch the reports of a store. Called on the event loop."""
+        """Pass each state change that a replica store reports, such as `Serving`, to its handler. Runs on the event loop."""
         for report in reports:
             getattr(self, self._reports[type(report)])(store, report)
 
     def on_failure(self, store: ReplicaStore, failure: Exception) -> None:
-        """Stop serving the partitions of a store that has failed."""
+        """Stop serving the partitions whose leaders are in a replica store that has failed."""
         _log.error("replica_store_failed", drive=store.replica, cause=str(failure))
         self._stop_serving_from(store)
         self._wake.set()
@@ -444,7 +447,7 @@ class ReplicaHost:
         Resumed: "_on_resumed",
         Unreadable: "_on_unreadable",
     }
-    """The handler of each report type, by name, so that subclasses can override it."""
+    """The name of the handler method for each `Report` type. Names are used so that subclasses can override the methods."""
 
     # --- suspicion
 
@@ -456,10 +459,7 @@ class ReplicaHost:
             self._stall(store)
 
     def _stalled(self) -> set[ReplicaStore]:
-        """Return the stores whose drives are stalled.
-
-        If most are slow, the machine is overloaded, so no new store is suspected.
-        """
+        """Return the replica stores on stalled drives. If most drives are slow, assume overload and add no new suspects."""
         now = monotonic()
         before = now - STALLED_S - self._scheduling_lag.allowance_s(now)
         slow = {store for store in self.stores if (store.busy_since or now) < before}
@@ -468,7 +468,7 @@ class ReplicaHost:
         return self._hanging | (slow & known if are_many else slow)
 
     def _reject_if_full(self) -> None:
-        """Reject writes to partitions that have a majority of full drives, instead of letting them time out."""
+        """Reject writes to partitions in which most voters' drives are full, instead of letting those writes time out."""
         before = monotonic() - FULL_S
         full = {s.replica for s in self.stores if (s.full_since or before) < before}
         if not (full or self._unassigned or self._stuck):
@@ -490,7 +490,7 @@ class ReplicaHost:
         return store is None or not store.is_usable
 
     def _stall(self, store: ReplicaStore) -> None:
-        """Make a store with a stalled drive ineligible for leadership for `SUSPECT_S`, and fail its pending commands."""
+        """Bar a replica store on a stalled drive from leading for `SUSPECT_S`, and fail its pending commands."""
         now = monotonic()
         if now >= self._suspect_until.get(store.replica, 0.0):
             _log.warning("replica_store_stalled", drive=store.replica)
@@ -510,6 +510,6 @@ class ReplicaHost:
         }
 
     def _responding(self) -> set[ReplicaId]:
-        """Return the stores that are responding now, including suspect ones. They lead only if no healthy store can."""
+        """Return the replica stores that respond now, including suspect ones. A suspect one leads only as a last resort."""
         stalled = self._stalled()
         return {s.replica for s in self.stores if s.is_usable and s not in stalled}

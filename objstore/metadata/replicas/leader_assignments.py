@@ -51,7 +51,6 @@ class LeaderAssignments:
         return self._assignments[partition]
 
     async def load(self) -> None:
-        """Load the assignments from the control store."""
         item = await self._control.get(KEY)
         if item is not None:
             self._assignments = list(decode_assignments(item.value))
@@ -60,7 +59,7 @@ class LeaderAssignments:
     async def assign(
         self, leaders: Mapping[PartitionId, ReplicaId], *, above: Mapping[PartitionId, Epoch]
     ) -> dict[PartitionId, LeaderAssignment]:
-        """Assign leaders, each with a new epoch that is higher than its partition's previous epoch and than `above`.
+        """Assign partition leaders. Each new epoch exceeds both the partition's last epoch and its value in `above`.
 
         Raises `Unavailable`, or `OperationAborted` if another process has changed the assignments in the meantime.
         """

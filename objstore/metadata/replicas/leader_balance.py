@@ -1,4 +1,4 @@
-"""Leader balancing: spreads leaders evenly over healthy drives, for example after a drive returns. Pure.
+"""Leader balancing: spreads leaders evenly over healthy drives, for example after a drive returns. Does no I/O.
 
 A leadership transfer pauses the writes of its partition for a few milliseconds, so needless transfers are avoided:
 
@@ -22,14 +22,14 @@ __all__ = ["LeaderBalance", "balancing_moves"]
 STEADY_S: Final = 5.0
 STEADY_S_MAX: Final = 900.0
 FORGIVEN_S: Final = 900.0
-"""Each period of this length in good health cancels one past failure of a replica."""
+"""Each healthy period of this length cancels one past failure of a replica, which shortens its wait to receive leaders."""
 GAP_MIN: Final = 4
 MOVES_MAX: Final = 8
 EVERY_S: Final = 0.5
 
 
 class LeaderBalance:
-    """Decides on leadership transfers. Call `observe` regularly with the healthy replicas."""
+    """Plans leadership transfers that spread partition leaders evenly over drives. Call `observe` regularly."""
 
     def __init__(self, *, steady_s: float = STEADY_S) -> None:
         self._steady_s = steady_s
@@ -48,7 +48,7 @@ class LeaderBalance:
             self._healthy_since.setdefault(replica, now)
 
     def fit(self, now: float) -> set[ReplicaId]:
-        """Return the replicas that have been healthy for long enough to receive more leaders."""
+        """Return the replica stores that have been healthy for long enough to take over the leadership of more partitions."""
         return {
             replica
             for replica, since in self._healthy_since.items()
@@ -66,7 +66,7 @@ class LeaderBalance:
         voters_of: Mapping[PartitionId, Collection[ReplicaId]],
         now: float,
     ) -> dict[PartitionId, ReplicaId]:
-        """Return the next leadership transfers, as the new leader of each partition."""
+        """Return the next leadership transfers, as a mapping from partition to new leader."""
         self._next_at = now + EVERY_S
         fit = self.fit(now)
         gap_max = 1 if self._is_moving else GAP_MIN - 1
@@ -83,9 +83,10 @@ def balancing_moves(
     gap_max: int,
     moves_max: int,
 ) -> dict[PartitionId, ReplicaId]:
-    """Return transfers from the busiest replicas to the least busy, if any two leader counts differ by more than `gap_max`.
+    """Return leadership transfers from the replica stores that lead the most partitions to those that lead the fewest.
 
-    Each transfer is between `fit` replicas, goes to a voter of the partition, and reduces the imbalance.
+    Nothing moves unless two leader counts differ by more than `gap_max`. Only stores listed in `fit` take part, and each
+    transfer goes to a voter of the partition and reduces the imbalance.
     """
     load = Counter(dict.fromkeys(fit, 0))
     load.update(leader for leader in leaders.values() if leader in load)

@@ -4,7 +4,7 @@ One process holds all stores and is the only one that assigns leaders. Everythin
 
 Reads need no quorum read check here, for these reasons:
 
-* A partition stops serving, in the host's table, before another leader is assigned.
+* A partition stops serving, in the `ReplicaHost` routing table, before another leader is assigned.
 * The new leader serves only after it has applied its own opening entry, and therefore everything that any earlier leader can have
   acknowledged.
 * Every read and acknowledgement of this process goes through that table. A lookup finds the leader and reads its file in one step
@@ -58,7 +58,7 @@ _log = structlog.get_logger("objstore.replicas")
 
 
 class LocalCoordinator(ReplicaHost):
-    """The replica host of a standalone node, which assigns leaders and changes membership itself."""
+    """The `ReplicaHost` of a standalone node. It also assigns partition leaders and changes partition membership."""
 
     def __init__(
         self, control: ControlStore, wanted: Mapping[PartitionId, Sequence[ReplicaId]]
@@ -72,7 +72,7 @@ class LocalCoordinator(ReplicaHost):
         """The last leader assignment error, so that it is logged only once."""
         self._assigning = asyncio.Lock()
         self._takeover_s: dict[PartitionId, float] = {}
-        """The timeout of each failover in progress."""
+        """For each partition in failover, how long its newly assigned leader may take to start serving."""
 
     # --- leader assignment
 
@@ -158,7 +158,7 @@ class LocalCoordinator(ReplicaHost):
         self._unassigned = frozenset()
 
     async def _assign(self, leaders: Mapping[PartitionId, ReplicaId]) -> None:
-        """Assign leaders: stop serving, commit the new epochs, then notify the stores. Linearizable reads need this order."""
+        """Stop serving the partitions, commit their new epochs, then notify the replicas. This order keeps reads linearizable."""
         async with self._assigning:
             served = {p: self._serving[p] for p in leaders if p in self._serving}
             self._stop_serving(leaders)
@@ -179,7 +179,7 @@ class LocalCoordinator(ReplicaHost):
                         store.post(LeaderChanged(partition, name.epoch, name.leader))
 
     def _resume_serving(self, served: Mapping[PartitionId, ReplicaStore]) -> None:
-        """Let the old leaders serve again after a new assignment could not be stored. No replica has seen the new epochs."""
+        """Let the old leaders serve again after storing a new assignment failed. This is safe, as no replica saw its epochs."""
         for partition, store in served.items():
             is_leader = self._used_epochs.get(partition, 0) < self._assignments[partition].epoch
             is_healthy = store.failure is None and self._trust.votes(store.replica, partition)
@@ -190,7 +190,7 @@ class LocalCoordinator(ReplicaHost):
     # --- membership
 
     async def _reconcile(self) -> None:
-        """Move each partition's membership one step toward its target. A leader outside the target is replaced last."""
+        """Move each partition one step toward its target members. A leader that is not a target member is replaced last."""
         unaligned = self.unaligned()
         if not unaligned:
             return

@@ -68,12 +68,12 @@ _SLICE_END: Final = (
     "ORDER BY entry LIMIT ?)"
 )
 LOADED_BYTES: Final = 1024 * 1024
-"""The limit on applied entries that are loaded into memory at startup. The file may retain many more."""
+"""The maximum size of the applied log entries that a replica loads into memory at startup. More may remain on disk."""
 READ_ENTRIES: Final = 512
 READ_BYTES: Final = 1024 * 1024
-"""Limits on one read of entries for a lagging follower. A single larger entry is read alone."""
+"""The maximum size of one read of log entries for a lagging follower. An entry above this size is read alone."""
 SLICE_ENTRIES: Final = 8_192
-"""The number of entries that one compaction transaction deletes."""
+"""The maximum number of log entries that one compaction transaction deletes."""
 
 
 class LogEnd(NamedTuple):
@@ -86,7 +86,7 @@ class LogEnd(NamedTuple):
 
 
 def log_ends(connection: apsw.Connection) -> dict[PartitionId, LogEnd]:
-    """Return the end of each log in a file. Raises `apsw.Error`, `CorruptRecord` or `UnknownFormat`."""
+    """Return the end of each partition log in a catalog file. Raises `apsw.Error`, `CorruptRecord` or `UnknownFormat`."""
     rows: Iterable[Any] = connection.execute(_ENDS, (EntryKind.MEMBERSHIP,)).fetchall()
     return {
         partition: LogEnd(epoch, entry, decode_membership(membership))
@@ -95,22 +95,22 @@ def log_ends(connection: apsw.Connection) -> dict[PartitionId, LogEnd]:
 
 
 def is_one_statement(readies: Sequence[Ready]) -> bool:
-    """Return whether the pending writes of these logs take one SQL statement: a single append, as is usual for a follower."""
+    """Return whether persisting these `Ready` batches takes one SQL statement: a single log append, as is usual on a follower."""
     writing = [ready for ready in readies if ready.must_persist]
     return len(writing) == 1 and writing[0].may_send_appends_early and len(writing[0].entries) == 1
 
 
 class ReplicaLog:
-    """The log tables of all replicas in one file. Writes become part of the caller's open transaction."""
+    """The log tables of all replicas in one catalog file. Writes become part of the caller's open transaction."""
 
     def __init__(self, connection: apsw.Connection) -> None:
         self._execute = connection.execute
         self._many = connection.executemany
         self.promises: dict[PartitionId, tuple[Epoch, ReplicaId]] = {}
-        """The last promised epoch and leader of each partition, updated before the promise is sent. Any thread may read it."""
+        """The latest epoch and leader promised in each partition. Set before the promise is sent; any thread may read it."""
 
     def create(self) -> None:
-        """Create the tables if they do not exist, and load the promises."""
+        """Create the log tables if they do not exist, and load the epoch and leader that each replica has promised."""
         self._execute(_SCHEMA)
         rows: Iterable[Any] = self._execute(_PROMISES).fetchall()
         self.promises.update({partition: (epoch, leader) for partition, epoch, leader in rows})
@@ -154,7 +154,7 @@ class ReplicaLog:
     def entries_after(
         self, partition: PartitionId, after: int, *, upto: int
     ) -> tuple[int, list[Entry]]:
-        """Return the epoch of entry `after` and a batch of the following entries. The batch is empty if they were compacted."""
+        """Return the epoch of the log entry at index `after`, and the next batch of entries (empty if they were compacted)."""
         epoch = self._execute(_EPOCH_AT, (partition, after)).get
         if epoch is None:
             row = self._execute(_SELECT, (partition,)).fetchone()
@@ -173,7 +173,7 @@ class ReplicaLog:
         return epoch, entries
 
     def persist(self, partition: PartitionId, ready: Ready) -> None:
-        """Persist the snapshot metadata, entries and hard state of a `Ready`. Its snapshot must already be installed."""
+        """Write the snapshot metadata, log entries and hard state of a `Ready`. The caller installs any snapshot rows first."""
         snapshot = ready.snapshot
         if snapshot is not None:
             payload = encode_membership(snapshot.membership)
@@ -194,7 +194,7 @@ class ReplicaLog:
             self._set_hard_state(partition, ready.hard_state)
 
     def set_membership(self, partition: PartitionId, membership: bytes) -> None:
-        """Store the membership that is in effect at the applied index."""
+        """Store a partition's membership as of its last applied log entry."""
         self._execute(_SET_MEMBERSHIP, (membership, partition))
 
     def _set_hard_state(self, partition: PartitionId, hard: HardState) -> None:
@@ -205,7 +205,7 @@ class ReplicaLog:
             self._execute(_PUT, (*row, encode_membership(Membership())))
 
     def compact(self, partition: PartitionId, index: int) -> bool:
-        """Delete one batch of the applied entries up to an index. Return whether more remain."""
+        """Delete one batch of a partition's applied log entries up to `index`. Return whether more are left to delete."""
         end = self._execute(_SLICE_END, (partition, index, SLICE_ENTRIES)).get
         if end is None:
             return False

@@ -1,4 +1,4 @@
-"""Low-space tracking: finds from periodic probes which drives have reached their reserve at the same time.
+"""Low-space tracking: uses periodic probes to find drives that are down to their free-space reserve at the same time.
 
 Probes are up to 0.5 seconds apart. In between, space may have been freed on one drive while another filled up, so the latest
 probes do not prove that both were full at once. Two drives count as full together only if the periods in which probes found them
@@ -15,14 +15,14 @@ __all__ = ["LowDrives"]
 
 
 class LowDrives:
-    """The stores whose drives have reached their free-space reserve."""
+    """Tracks which replica stores are on drives that are down to their free-space reserve."""
 
     def __init__(self) -> None:
         self._spans: dict[ReplicaId, tuple[float, float]] = {}
-        """The times of the first and the latest consecutive probe that found each drive at its reserve."""
+        """For each drive that is down to its free-space reserve, the times of the first and the latest probe that found this."""
 
     def note(self, replica: ReplicaId, now: float, *, lacks_room: bool) -> None:
-        """Record whether a free-space probe found a store's drive at its reserve."""
+        """Record whether a probe found the drive of a replica store down to its free-space reserve."""
         if not lacks_room:
             self._spans.pop(replica, None)
         else:
@@ -34,11 +34,11 @@ class LowDrives:
 
     @property
     def replicas(self) -> frozenset[ReplicaId]:
-        """The stores whose drives were down to their free-space reserve at the latest probe."""
+        """The replica stores whose drives were down to their free-space reserve at the latest probe."""
         return frozenset(self._spans)
 
     def simultaneous(self) -> Iterator[frozenset[ReplicaId]]:
-        """Yield the sets of stores that are known to have been at their reserve at the same time."""
+        """Yield each set of replica stores whose drives were down to their free-space reserve at the same time."""
         for moment in {first for first, _ in self._spans.values()}:
             yield frozenset(
                 replica

@@ -83,7 +83,7 @@ __all__ = ["ReplicaMachine"]
 _DIVERGED: Final = "its state differs from that of another replica"
 BEHIND_BYTES_MAX: Final = 8 * 1024 * 1024
 BEHIND_PARTITIONS: Final = 64
-"""Limits on the committed but unapplied entries of a whole file. They bound memory use and the duration of a failover."""
+"""Limits on a catalog file's backlog of committed but unapplied entries, which bound memory use and failover time."""
 
 
 class ReplicaMachine:
@@ -118,9 +118,9 @@ class ReplicaMachine:
         self._applying: dict[PartitionId, PartitionReplica] = {}
         """The replicas whose committed entries the next transaction applies."""
         self._backlog_scale = 1.0 + crc32(replica.encode()) % 64 / 64
-        """A per-store factor on how many entries followers leave unapplied, so that they do not all stall the quorum at once."""
+        """A factor on the follower backlog limits. It differs per drive, so that followers do not all pause to apply at once."""
         self.clock: Clock | None = None
-        """The clock that stamps proposed entries in a cluster, where the gateways' clocks differ."""
+        """The clock with which a leader timestamps log entries. Set only in a cluster, where the gateways' clocks differ."""
         self._handlers: dict[type[object], Callable[..., None]] = {
             Proposal: self._on_proposal,
             Deliver: self._on_deliver,
@@ -140,7 +140,7 @@ class ReplicaMachine:
     # --- inputs
 
     def take(self, event: Event, now: Instant) -> None:
-        """Process an event. Its writes and messages follow in later calls of `work`."""
+        """Process an incoming event in memory. Later calls of `work` perform the resulting writes and send the messages."""
         self._handlers[type(event)](event, now)
 
     def next_deadline(self) -> Instant | None:
@@ -159,13 +159,13 @@ class ReplicaMachine:
         return {partition: replica.log for partition, replica in self._replicas.items()}
 
     def snapshot_point(self, partition: PartitionId) -> Snapshot | None:
-        """Return the snapshot metadata of a partition's state, or None while it has committed entries left to apply."""
+        """Return the metadata for a snapshot of a partition, or None while its replica has committed entries left to apply."""
         replica = self._replicas.get(partition)
         return None if replica is None or replica.behind else replica.log.snapshot_point()
 
     @property
     def has_cleanup(self) -> bool:
-        """Whether there are obsolete snapshot rows or log entries to delete when the store is idle."""
+        """Whether the catalog file has obsolete snapshot rows or log entries, which `clean_up` deletes during idle time."""
         return bool(self._leftovers) or self.history.has_surplus
 
     @property
@@ -192,7 +192,7 @@ class ReplicaMachine:
         return True
 
     def catch_up(self, partition: PartitionId | None = None) -> None:
-        """Make the next transaction apply all committed entries of a partition; by default, of any one that is behind."""
+        """Make the next transaction apply a partition's committed log entries. By default, pick any partition with a backlog."""
         if partition is None:
             partition = next(iter(self._lagging), None)
         if partition in self._lagging:
@@ -256,7 +256,7 @@ class ReplicaMachine:
                 self._applying[replica.partition] = replica
 
     def _commit(self) -> None:
-        """Persist and apply the pending work of all logs in one transaction. Exclude a failing command or replica, and retry."""
+        """Persist and apply the pending work of all logs in one transaction. If a command or replica fails, retry without it."""
         while True:
             self._applier.results, self._applier.hashes = [], []
             try:
@@ -303,7 +303,7 @@ class ReplicaMachine:
         self._transaction.roll_back()
 
     def _finish(self, now: Instant) -> None:
-        """After the COMMIT: deliver results, send messages and advance the logs."""
+        """Deliver command results, send consensus messages and advance the partition logs. Runs after the COMMIT."""
         readies, self._readies = self._readies, []
         applied, self._applying = self._applying, {}
         bootstraps, self._bootstraps = self._bootstraps, []
@@ -359,7 +359,7 @@ class ReplicaMachine:
         self._mark_dirty(replica)
 
     def _compare_hashes(self) -> None:
-        """Report the state hashes to the logs, and stop any replica whose hash differs from that of a peer."""
+        """Pass the new state hashes to the partition logs, and stop any replica whose hash differs from that of a peer."""
         hashes, self._applier.hashes = self._applier.hashes, []
         for replica, index, digest in hashes:
             replica.log.report_state_hash(index, digest)
@@ -389,7 +389,7 @@ class ReplicaMachine:
             self._outlet.report(Serving(replica.partition, epoch, replica.log.membership))
 
     def _drop_pending(self, replica: PartitionReplica) -> None:
-        """Fail the pending proposals with an unknown outcome, because the next leader may still commit them."""
+        """Fail a replica's pending commands with an "outcome unknown" error, because the next leader may still commit them."""
         for pending in replica.pending.values():
             for ticket in pending.tickets:
                 self._outlet.answer(ticket, DriveUnavailable("the outcome is unknown"))
@@ -434,7 +434,7 @@ class ReplicaMachine:
             self._mark_dirty(replica)
 
     def _is_stale_snapshot(self, partition: PartitionId, message: Message) -> bool:
-        """Return whether a message refers to a snapshot that a newer transfer has replaced. It is then dropped."""
+        """Return whether a message asks to install a snapshot whose rows a newer transfer has replaced. The caller drops it."""
         return isinstance(message, InstallSnapshot) and not self._stage.has_staged(
             partition, message.snapshot.index
         )

@@ -1,4 +1,4 @@
-"""Tracking of recently offline replicas, for which the other replicas retain log entries. Pure."""
+"""Tracking of recently offline replicas, for which the other replicas retain log entries. Does no I/O."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ class OfflineReplicas:
         self._until: dict[ReplicaId, float] = {}
 
     def leave(self, replica: ReplicaId, now: float) -> None:
-        """Start retaining entries for a replica that has gone offline."""
+        """Record that a replica has gone offline, so that the others retain log entries for it for up to `RETAIN_S`."""
         self._until[replica] = now + RETAIN_S
 
     def record_return(self, replica: ReplicaId, now: float) -> None:
-        """Record that a replica has returned. Its entries are retained for up to `CATCH_UP_S`, so that it can catch up."""
+        """Record that a replica is back online. Log entries stay retained for up to `CATCH_UP_S`, so that it can catch up."""
         if replica in self._until:
             self._until[replica] = min(self._until[replica], now + CATCH_UP_S)
 
     def retained_for(self, now: float) -> frozenset[ReplicaId]:
-        """Return the replicas for which entries are currently retained."""
+        """Return the offline or recently returned replicas for which log entries are currently retained."""
         if self._until:
             self._until = {replica: until for replica, until in self._until.items() if now < until}
         return frozenset(self._until)

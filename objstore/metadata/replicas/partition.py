@@ -49,19 +49,22 @@ class _Stamped(msgspec.Struct, frozen=True, array_like=True):
     """The payload of a log entry in a cluster: a batch of commands with the leader's timestamp."""
 
     at: Instant
-    """The time of the proposal on the leader's clock."""
+    """The time, on the leader's clock, at which the leader proposed this log entry."""
     commands: tuple[AnyCommand, ...]
 
 
 _STAMPED: Final = RecordCodec(_Stamped, version=2)
 BEHIND_ENTRIES: Final = 64
 BEHIND_BYTES: Final = 1024 * 1024
-"""A follower applies its committed entries at this size or at `BEHIND_ENTRIES`, both scaled by a per-store factor of 1 to 2."""
+"""A follower applies its backlog of committed entries once that reaches this size, or `BEHIND_ENTRIES` entries.
+
+Both limits are multiplied by a factor between 1 and 2 that differs per drive.
+"""
 COMPACT_EVERY: Final = 16
 COMPACT_BYTES: Final = 4 * 1024 * 1024
-"""The on-disk log is compacted after `COMPACT_EVERY` in-memory compactions, or after one if this many bytes were appended."""
+"""The number of appended bytes after which the on-disk log is compacted early, instead of waiting for `COMPACT_EVERY`."""
 RETAINED_BYTES: Final = 64 * 1024
-"""The applied entries that each log keeps in memory for lagging followers. With 256 logs, that is 16 MiB per file."""
+"""The size of the applied entries that each log keeps in memory for lagging followers: 16 MiB for a file with 256 logs."""
 SNAPSHOT_MS: Final = 15_000
 """A snapshot is sent again if the follower has not responded for this long, unless the transfer is still running."""
 TRANSFER_MS: Final = 500
@@ -69,7 +72,7 @@ TRANSFER_MS: Final = 500
 
 
 def log_config(replica: ReplicaId) -> LogConfig:
-    """Return the configuration that all partition logs of a store use."""
+    """Return the consensus configuration for the partition logs of one replica store."""
     return LogConfig(
         replica=replica,
         retained_bytes=RETAINED_BYTES,
@@ -81,7 +84,7 @@ def log_config(replica: ReplicaId) -> LogConfig:
 
 
 class _Payload(bytes):
-    """An encoded payload that keeps its original commands, so that replicas in this process need not decode it."""
+    """An encoded log entry payload that also keeps the command objects, so that replicas in this process need not decode it."""
 
     commands: tuple[Command, ...] = ()
     at = Instant(0)
@@ -90,8 +93,8 @@ class _Payload(bytes):
 def encode_commands(commands: tuple[AnyCommand, ...], now: Instant | None = None) -> bytes:
     """Encode commands as the payload of a log entry. In a cluster, `now` is the leader's time.
 
-    Command times are clamped to `now`. A time in the future would show up as Last-Modified, and would expire stored results
-    early.
+    Command times are clamped to `now`. A time in the future would show up as Last-Modified, and would expire the results kept
+    for retries early.
     """
     if now is None:
         payload = _Payload(_PAYLOAD.encode(commands))
@@ -105,12 +108,12 @@ def encode_commands(commands: tuple[AnyCommand, ...], now: Instant | None = None
 
 
 def is_cluster_entry(entry: Entry) -> bool:
-    """Return whether a command entry has the cluster format, with the leader's timestamp."""
+    """Return whether a log entry with commands uses the cluster format, which includes the leader's timestamp."""
     return isinstance(entry.payload, bytes) and entry.payload[:1] == b"\x02"
 
 
 def read_entry(entry: Entry) -> tuple[tuple[Command, ...], Instant]:
-    """Return the commands and the timestamp of an entry, in either format."""
+    """Return the commands and the timestamp of a log entry. Accepts both the standalone and the cluster format."""
     payload = entry.payload
     if isinstance(payload, _Payload):
         return payload.commands, payload.at
@@ -123,7 +126,7 @@ def read_entry(entry: Entry) -> tuple[tuple[Command, ...], Instant]:
 
 
 def commands_in(entries: Sequence[Entry]) -> list[Command]:
-    """Return the commands of several entries, in log order."""
+    """Return all catalog commands in the given log entries, in log order."""
     commands = [entry for entry in entries if entry.kind is EntryKind.COMMAND]
     return [command for entry in commands for command in read_entry(entry)[0]]
 
@@ -148,15 +151,15 @@ class PartitionReplica:
     opening: tuple[Epoch, int] | None = None
     """For a new leader: its epoch, and the index that it must apply before it serves."""
     behind: list[Entry] = field(default_factory=list)
-    """The apply backlog: committed entries that the log considers applied, but that are not in the tables yet."""
+    """The committed log entries that the consensus layer has released, but that are not applied to the catalog tables yet."""
     behind_bytes: int = 0
     compact_to: int = 0
-    """Entries up to this index may be deleted from the file once they are applied."""
+    """Log entries up to this index may be deleted from the catalog file once they have been applied to its tables."""
     compactions: int = 0
     added_bytes: int = 0
 
     def note(self, ready: Ready) -> None:
-        """Record the committed entries and the compaction point from the log's output (`Ready`), to process them later."""
+        """Add the committed entries of a consensus `Ready` to the apply backlog, and record how far the log may be compacted."""
         if ready.snapshot is not None:
             self.behind.clear()
             self.behind_bytes = self.compact_to = self.compactions = 0
@@ -179,7 +182,7 @@ class PartitionReplica:
             self.compact_to = self.compactions = self.added_bytes = 0
 
     def is_far_behind(self, scale: float) -> bool:
-        """Return whether enough committed entries have accumulated to apply them now. `scale` multiplies the limits."""
+        """Return whether the backlog of committed entries is large enough to apply now. `scale` multiplies the size limits."""
         return (
             len(self.behind) >= BEHIND_ENTRIES * scale or self.behind_bytes >= BEHIND_BYTES * scale
         )

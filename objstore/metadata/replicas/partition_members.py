@@ -1,4 +1,4 @@
-"""The current and the target members of each partition, as known to the replica host.
+"""The current and the target members of each partition, as known to `ReplicaHost`.
 
 A leader's report is authoritative. Until a partition has a leader, its membership is taken from the most up-to-date log found. A
 drive that was offline may list only former members, none of which could be assigned as leader.
@@ -27,11 +27,11 @@ class PartitionMembers:
         self.known: dict[PartitionId, Membership] = {}
         """The current membership of each partition. Read-only for callers."""
         self.wanted: dict[PartitionId, tuple[ReplicaId, ...]] = {}
-        """The target members of each partition. Change them through `want`."""
+        """The target members of each partition. To change them, call the `want` method."""
         self._ends: dict[PartitionId, tuple[int, int]] = {}
         """For each partition, the last position of the replica log from which its current membership was taken."""
         self._are_aligned = False
-        """Caches that all partitions match their targets, because `unaligned` is called ten times per second."""
+        """True once all partitions were found to have their target members. Cached, as `unaligned` runs ten times per second."""
         self.want(wanted)
 
     def want(self, wanted: Mapping[PartitionId, Sequence[ReplicaId]]) -> None:
@@ -39,7 +39,7 @@ class PartitionMembers:
         self._are_aligned = False
 
     def find(self, ends: Mapping[PartitionId, LogEnd]) -> None:
-        """Adopt the memberships in a file's logs, unless a more up-to-date log or a leader has provided one."""
+        """Take each partition's membership from a catalog file's log, unless a newer log or the leader has provided one."""
         for partition, end in ends.items():
             if end.membership.voters and end[:2] > self._ends.get(partition, (-1, 0)):
                 self._record(partition, end.membership, end[:2])
@@ -49,7 +49,7 @@ class PartitionMembers:
         self._record(partition, membership, _FROM_LEADER)
 
     def unaligned(self) -> list[PartitionId]:
-        """Return the partitions whose membership differs from the target."""
+        """Return the partitions whose current members differ from their target members."""
         if self._are_aligned:
             return []
         found = [

@@ -1,4 +1,4 @@
-"""Replica planning for a partition: the choice of leader, and the next change toward the target membership. Pure."""
+"""Planning for one partition: chooses its leader, and the next change toward its target members. Does no I/O."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def next_change(
     has_caught_up: Callable[[ReplicaId], bool],
     gone: Collection[ReplicaId] = (),
 ) -> MembershipChange | None:
-    """Return the next single-replica change toward the target voters, `wanted`. Return None if there is none, or none yet.
+    """Return the next membership change toward the target voters in `wanted`, or None if no change is needed or possible yet.
 
     Replicas are added before others are removed, so that no step reduces redundancy. Two kinds are removed first: a learner
     outside the target, because nothing depends on it, and a permanently lost voter, because it raises the quorum without
@@ -49,7 +49,7 @@ def next_change(
 def keeps_quorum(
     membership: Membership, change: MembershipChange, offline: Collection[ReplicaId]
 ) -> bool:
-    """Return whether a majority of the voters is online after a change. Otherwise the change would stop the partition."""
+    """Return whether most voters would be online after a membership change. If not, the change would halt the partition."""
     voters = (change.applied_to(membership) or membership).voters
     return 2 * sum(voter in offline for voter in voters) < len(voters)
 
@@ -86,7 +86,7 @@ def matches_target(membership: Membership | None, wanted: Sequence[ReplicaId]) -
 def with_majority_in(
     members_of: Mapping[PartitionId, Membership], replicas: Collection[ReplicaId]
 ) -> frozenset[PartitionId]:
-    """Return the partitions that have a majority of their voters among these replicas."""
+    """Return the partitions in which a majority of the voters is among the given replicas."""
     return frozenset(
         partition
         for partition, members in members_of.items()

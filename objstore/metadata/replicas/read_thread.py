@@ -35,7 +35,7 @@ T = TypeVar("T")
 STALLED_S: Final = 1.0
 WATCH_EVERY_S: Final = 0.2
 BLOCK_S: Final = 0.002
-"""The longest time for which the event loop waits for the thread."""
+"""The longest time for which the event loop blocks to wait for lookup results. Later results arrive asynchronously."""
 
 _FAULTS: Final = (Corrupt, apsw.Error)
 
@@ -44,7 +44,7 @@ _Result = tuple[asyncio.Future[Any], Any, BaseException | None]
 
 
 class FileFault(Exception):
-    """A lookup failed because a file is damaged or its drive is faulty."""
+    """A catalog lookup failed because the catalog file is damaged or its drive is faulty."""
 
     def __init__(self, file: object, cause: Exception) -> None:
         super().__init__(str(cause))
@@ -53,7 +53,7 @@ class FileFault(Exception):
 
 
 class _ThreadState(Generic[S]):
-    """The state of one reader thread. It is replaced, with the thread, when a lookup hangs."""
+    """The state of one catalog read thread. When a lookup hangs, a new thread with a new state takes over."""
 
     def __init__(self) -> None:
         self.is_replaced = False
@@ -70,7 +70,7 @@ class ReadThread(Generic[S]):
         self._on_end = on_end
         self._queue: SimpleQueue[_Item | None] = SimpleQueue()
         self._collected: list[_Item] = []
-        """The lookups requested in this event loop iteration, which are passed to the thread together."""
+        """The lookups requested in this event loop iteration, which are passed to the read thread together."""
         self._results: deque[_Result] = deque()
         self._wakeups: SimpleQueue[None] = SimpleQueue()
         self._is_blocking = False
@@ -82,7 +82,7 @@ class ReadThread(Generic[S]):
         self._scheduling_lag = SchedulingLag()
 
     def run(self, call: Callable[[], Awaitable[T]]) -> asyncio.Future[T]:
-        """Schedule a call that only reads files and never waits for the event loop.
+        """Run `call` on the read thread. It may only read catalog files, and must never wait for the event loop.
 
         The future fails with `DriveUnavailable` if the call hangs, and with `FileFault` if its file is damaged or unreadable.
         """
@@ -98,13 +98,13 @@ class ReadThread(Generic[S]):
         return future
 
     def record_file(self, file: S) -> None:
-        """Record which file the running lookup reads next, so that a hang or an error is attributed to it."""
+        """Record which catalog file the running lookup reads next, so that a hang or an error is attributed to that file."""
         state = getattr(_thread_local, "state", None)
         if state is not None:
             state.file = file
 
     def close(self) -> None:
-        """Stop the thread after it has finished the queued lookups."""
+        """Stop the read thread after it has finished the queued lookups."""
         self._enqueue()
         self._queue.put(None)
 
@@ -116,7 +116,7 @@ class ReadThread(Generic[S]):
         self._collected.clear()
 
     def _dispatch(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Pass this loop iteration's lookups to the thread, and wait briefly for them unless it is busy with earlier ones."""
+        """Pass the collected lookups to the read thread. If it was idle, block for up to `BLOCK_S` to get their results."""
         self._is_blocking = self._state.since is None and self._queue.empty()
         self._enqueue()
         if self._is_blocking:
@@ -139,7 +139,7 @@ class ReadThread(Generic[S]):
         loop.call_later(WATCH_EVERY_S, self._watch)
 
     def _watch(self) -> None:
-        """Watchdog: replace the thread if its lookup hangs. Reschedules itself while there is work."""
+        """Replace the read thread if its current lookup hangs. This check repeats on a timer while lookups are pending."""
         state, now = self._state, monotonic()
         self._scheduling_lag.note(now - self._due, now)
         self._deliver()  # results of lookups that finished before one hung
@@ -216,7 +216,7 @@ def _run_lookup(state: _ThreadState[Any], item: _Item) -> _Result:
 
 
 def _drive(awaitable: Awaitable[Any]) -> Any:
-    """Run a coroutine to completion without an event loop. It may yield, but must not wait for anything."""
+    """Run a coroutine to completion without an event loop. The coroutine may use `sleep(0)`, but must not await a future."""
     steps = awaitable.__await__()
     while True:
         try:

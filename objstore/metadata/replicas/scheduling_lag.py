@@ -15,7 +15,7 @@ from typing import Final
 __all__ = ["SchedulingLag"]
 
 WAITS_PER_OPERATION: Final = 5
-"""How often one drive operation may wait to be scheduled: for a CPU, for the GIL, and behind other waiting threads."""
+"""The assumed number of scheduling delays in one drive operation: for a CPU, for the GIL, and behind other threads."""
 HALF_LIFE_S: Final = 5.0
 """The time in which an observed scheduling lag decays to half its value."""
 
@@ -37,11 +37,11 @@ class SchedulingLag:
             self._late_s, self._seen_at = late_s, now
 
     async def sleep(self, seconds: float) -> None:
-        """Sleep, and record how late the timer fired."""
+        """Sleep, and record any delay in waking up as scheduling lag."""
         await self.wait(asyncio.Event(), seconds)
 
     async def wait(self, event: asyncio.Event, timeout_s: float) -> None:
-        """Wait for an event or a timeout, and record how late the timer fired."""
+        """Wait for an event or a timeout. If the wait outlasts the timeout, record the excess as scheduling lag."""
         due = monotonic() + timeout_s
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):

@@ -1,4 +1,4 @@
-"""Receivers of a partition snapshot: a local store, or a store on another node (`metadata.nodes.copies`)."""
+"""Receivers of a partition snapshot. The one here writes to a local catalog file; `metadata.nodes.copies` has the remote one."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ STAGE_S: Final = 30.0
 
 
 class SnapshotReceiver(Protocol):
-    """The receiver of a snapshot transfer. Its methods block, run on a thread, and may raise `Unavailable`."""
+    """The receiving end of a snapshot transfer. Its methods block the calling thread, and may raise `Unavailable`."""
 
     def stage(self, partition: PartitionId, copy: CopyId, piece: Slice | None) -> bool:
-        """Write one slice, or start a transfer if `piece` is None. Return False if a newer transfer has replaced this one."""
+        """Write one batch of snapshot rows, or start a transfer if `piece` is None. Return False if a newer transfer began."""
         ...
 
     def digest(self, partition: PartitionId) -> bytes:
@@ -32,25 +32,25 @@ class SnapshotReceiver(Protocol):
 
 
 class StagingStore(Protocol):
-    """The part of a replica store that the transport and snapshot transfers use."""
+    """The subset of the `ReplicaStore` interface that message delivery and snapshot transfers need."""
 
     @property
     def path(self) -> Path:
-        """The path of the store's catalog file."""
+        """The path of the catalog file that holds the replicas."""
         ...
 
     @property
     def queued(self) -> int:
-        """The number of events in the store's queue."""
+        """The number of events that are waiting for the replica store's writer thread."""
         ...
 
     def post(self, event: Event) -> None:
-        """Queue an event. Safe to call from any thread."""
+        """Queue an event for the replica store's writer thread. Safe to call from any thread."""
         ...
 
 
 class LocalReceiver:
-    """A snapshot receiver in this process."""
+    """A `SnapshotReceiver` that writes to a replica store in this process."""
 
     def __init__(self, store: StagingStore) -> None:
         self._store = store

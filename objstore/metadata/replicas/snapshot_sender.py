@@ -36,14 +36,14 @@ __all__ = ["SnapshotSender"]
 
 TRANSFERS_MAX: Final = 2
 DAMAGE_RETRY_S: Final = 1.0
-"""The pause after a snapshot transfer fails on damage again. Without it, the leader would retry in a tight loop."""
+"""The pause after repeated snapshot transfers hit a damaged row. Without it, the leader would retry in a tight loop."""
 
 _NUMBERS: Final = count()
-"""The counter of snapshot transfers. It is per process, so that a reopened store never reuses a number."""
+"""The source of snapshot transfer IDs. It is process-wide, so that a reopened replica store never reuses an ID."""
 
 
 class _SourceError(Exception):
-    """The local file is damaged or unreadable, so it cannot be the source of a snapshot."""
+    """The local catalog file is damaged or unreadable, so it cannot be the source of a snapshot."""
 
     def __init__(self, cause: Exception) -> None:
         super().__init__(str(cause))
@@ -51,7 +51,7 @@ class _SourceError(Exception):
 
 
 class SnapshotSender:
-    """The outgoing snapshot transfers of one store. `start` and `ended` are called on its writer thread."""
+    """Sends partition snapshots from one replica store. Call `start` and `ended` on that store's writer thread."""
 
     def __init__(
         self,
@@ -73,16 +73,16 @@ class SnapshotSender:
         """The number of snapshot rows sent so far, for metrics."""
 
     def close(self) -> None:
-        """Cancel the transfers that have not started."""
+        """Cancel the snapshot transfers that have not started."""
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     def note_repaired(self, partition: PartitionId) -> None:
-        """Record a row repair in a partition. A snapshot transfer that began earlier then does not report the old damage."""
+        """Record that a row of a partition was repaired, so that a running snapshot transfer does not report the old damage."""
         if (repaired := self._damaged.pop(partition, None)) is not None:
             repaired.set()
 
     def start(self, partition: PartitionId, target: ReplicaId, point: Snapshot) -> None:
-        """Start a transfer of the partition's current state, or queue it. Does nothing if that transfer is already running."""
+        """Start or queue sending a snapshot of a partition to `target`. Does nothing if that transfer is already running."""
         if (partition, target) in self._running:
             return
         if len(self._running) >= TRANSFERS_MAX:
@@ -102,7 +102,7 @@ class SnapshotSender:
         target: ReplicaId,
         point_of: Callable[[PartitionId], Snapshot | None],
     ) -> None:
-        """Record that a transfer has ended, and start the next queued one."""
+        """Record that a snapshot transfer has ended, and start the next queued one."""
         self._running.discard((partition, target))
         while self._waiting and len(self._running) < TRANSFERS_MAX:
             partition, target = self._waiting.popleft()
@@ -153,13 +153,13 @@ class SnapshotSender:
 def _stage(
     store: SnapshotReceiver, partition: PartitionId, copy: CopyId, piece: Slice | None
 ) -> None:
-    """Send one batch of snapshot rows and wait until it is written. Having only one in flight bounds memory use."""
+    """Send one batch of snapshot rows and wait until the receiver has written it. The wait bounds memory use."""
     if not store.stage(partition, copy, piece):
         raise DriveUnavailable("a newer snapshot transfer replaced this one")
 
 
 def _read(connection: apsw.Connection, partition: PartitionId) -> Iterator[Slice]:
-    """Yield the rows of a partition in slices, verifying their checksums so that damage is never replicated."""
+    """Yield the rows of a partition in batches, verifying their checksums so that damage is never replicated."""
     try:
         for piece in read_slices(connection, partition):
             verify(piece)

@@ -1,4 +1,4 @@
-"""Replica statistics for metrics and readiness. Pure."""
+"""Counts of catalog replicas and leaders, for metrics and readiness checks. Does no I/O."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class ReplicaStatistics(NamedTuple):
 
     states: Mapping[str, int]
     leads: Mapping[ReplicaId, int]
-    """The number of partitions that each in-service store leads."""
+    """The number of partitions that each in-service replica store leads."""
     partitions: int
     writable: int
     """The number of partitions with a serving leader and a quorum in service. Free space is not considered."""
@@ -41,7 +41,7 @@ def replica_statistics(
     in_service: Collection[ReplicaId],
     unreadable_count: int,
 ) -> ReplicaStatistics:
-    """Count replicas by state. `leaders` covers the served partitions, and `usable` has the stores that may lead."""
+    """Count replicas by state. `leaders` maps each served partition to its leader. Voters not in `usable` count as offline."""
     counts = dict.fromkeys(STATES, 0)
     for membership in members_of.values():
         counts["learner"] += len(membership.learners)

@@ -68,7 +68,7 @@ QUEUE_BYTES_MAX: Final = 64 * MIB
 EVENTS_MAX: Final = 2_048
 """The maximum number of queued events that the writer thread processes in one transaction."""
 IDLE_S: Final = 0.02
-"""A follower applies its backlog of committed entries after being idle for this long."""
+"""After this much idle time, a follower applies its backlog of committed log entries to the catalog tables."""
 FULL_RETRY_S: Final = 0.5
 
 _Future = asyncio.Future[CommandResult]
@@ -88,16 +88,16 @@ class ReplicaStore:
         vfs: str | None = None,
         kept_bytes: int = 0,
     ) -> None:
-        """Open the file, with a ballast file of `kept_bytes`. Raises `apsw.Error`."""
+        """Open the catalog file, and reserve `kept_bytes` of drive space for it in a ballast file. Raises `apsw.Error`."""
         self.path = path
         self.replica = replica
         self.stats = CatalogStats()
         self.full_since: float | None = None
         """The monotonic time at which writes began to fail because the drive is full. None while they succeed."""
         self.at_reserve: frozenset[PartitionId] = frozenset()
-        """Partitions with a majority of drives at their free-space reserve. They reject commands that add data."""
+        """Partitions in which most voters' drives are down to their free-space reserve. Commands that add data are rejected."""
         self.stuck: frozenset[PartitionId] = frozenset()
-        """Partitions with a majority of completely full drives. They reject all commands, including deletes."""
+        """Partitions that reject all commands, including deletes, because drives are completely full."""
         self.busy_since: float | None = None
         """The monotonic start time of the drive operation in flight. None while the writer is idle."""
         self._transport = transport
@@ -108,21 +108,21 @@ class ReplicaStore:
             self._ballast, lambda: open_catalog_writer(path, vfs=vfs)
         )
         self.identity = identity_of(path)
-        """The identity of the open files, which reveals if they are deleted or replaced."""
+        """The filesystem identity of the open catalog files. A later mismatch shows that they were deleted or replaced."""
         free_pages = FreePages(self._connection, path)
         self._wal = WalLimiter(self._connection, self.stats, self._ballast, free_pages)
         self._machine = ReplicaMachine(self._connection, replica, self)
         self.promises = self._machine.promises
-        """The last promised epoch and leader of each partition. Any thread may read it."""
+        """The latest epoch and leader that this replica has promised in each partition. Any thread may read it."""
         self.log_ends = log_ends(self._connection)
-        """The end of each partition's log when the file was opened."""
+        """The last log position and the membership of each partition at the time when the catalog file was opened."""
         self.reader = CatalogReader(path)
         self.copies = SnapshotSender(path, replica, transport, self.post)
         self._queue: SimpleQueue[Event | None] = SimpleQueue()
         self._batch_lock = threading.Lock()
-        """Held while a batch of commands is queued and while the queue is drained, so that the writer never sees half a batch."""
+        """Guards adding a batch of commands to the event queue and draining it, so that the writer never sees half a batch."""
         self._waiting: dict[_Future, tuple[Proposal, float]] = {}
-        """The commands without a result, each with the time of its submission; oldest first."""
+        """The submitted commands that have no result yet, each with its submission time, oldest first."""
         self._queued_bytes = 0
         self._proposals: list[Proposal] = []
         """The batch of commands that has not been queued for the writer thread yet."""
@@ -141,15 +141,18 @@ class ReplicaStore:
 
     @property
     def writer(self) -> ReplicaStore:
-        """The store itself. The `Store` interface of `SqlCatalog` submits commands to this property."""
+        """Return `self`. `SqlCatalog` submits commands through a store's `writer`, and this class is its own writer."""
         return self
 
     def stamp_by(self, clock: Clock | None) -> None:
-        """Set the clock with which this leader stamps log entries. A cluster needs it, because the gateways' clocks differ."""
+        """Set the clock with which leaders timestamp log entries. A cluster needs it, because the gateways' clocks differ."""
         self._machine.clock = clock
 
     def retain_for(self, replicas: frozenset[ReplicaId]) -> None:
-        """Retain log entries for these offline replicas, and release those retained for any others, even if the store is idle."""
+        """Set the offline replicas for which log entries are retained.
+
+        If a replica has left the set, wake the writer thread so that it deletes the entries that are no longer needed.
+        """
         history = self._machine.history
         is_over = not history.retained_for <= replicas
         history.retained_for = replicas
@@ -168,7 +171,7 @@ class ReplicaStore:
 
     @property
     def failure(self) -> Exception | None:
-        """The error that took the store out of service, or None."""
+        """The error that took this replica store out of service, or None."""
         return self._failure
 
     @property
@@ -178,24 +181,24 @@ class ReplicaStore:
 
     @property
     def is_usable(self) -> bool:
-        """Whether the store can lead partitions: it has not failed, is not full and is not closing."""
+        """Whether this replica store can lead partitions: it has not failed, its drive is not full, and it is not closing."""
         return self._failure is None and not self.is_full and not self._is_closing
 
     @property
     def is_over(self) -> bool:
-        """Whether the writer thread has exited, so that the file can be opened again."""
+        """Whether the writer thread has exited, so that the catalog file can be opened again."""
         return not self._thread.is_alive()
 
     # --- event loop
 
     def start(self) -> None:
-        """Start the writer thread. Results are delivered to the running event loop."""
+        """Start the writer thread. It delivers command results to the event loop that calls this method."""
         self._loop = asyncio.get_running_loop()
         self._transport.join(self.replica, self)
         self._thread.start()
 
     async def close(self) -> None:
-        """Process the queued events, truncate the WAL and close the file. Waits at most 5 seconds for a hung writer thread."""
+        """Process queued events, truncate the WAL and close the catalog file. Waits up to 5 seconds for the writer thread."""
         self._is_closing = True
         self._transport.leave(self.replica)
         self._queue_batch()
@@ -206,7 +209,7 @@ class ReplicaStore:
         self.reader.close()
 
     def abandon(self, cause: Exception) -> None:
-        """Take the store out of service immediately, because its drive is missing or cannot be trusted."""
+        """Take this replica store out of service immediately, because its drive is missing or cannot be trusted."""
         if self._failure is None:
             self._failure = cause
         self._transport.leave(self.replica)
@@ -240,7 +243,7 @@ class ReplicaStore:
         return future
 
     def _queue_batch(self) -> None:
-        """Queue the current batch for the writer thread, which turns it into one log entry per partition."""
+        """Pass the collected commands to the writer thread, which turns them into one log entry per partition."""
         proposals, self._proposals = self._proposals, []
         self._batching.note_started()
         with self._batch_lock:
@@ -257,10 +260,7 @@ class ReplicaStore:
         self.log_ends = created | self.log_ends
 
     async def force(self, epochs: Mapping[PartitionId, Epoch]) -> None:
-        """Durably make this replica the only voter of these partitions.
-
-        Raises `DriveUnavailable` if that fails for any of them.
-        """
+        """Durably make this replica the only voter of the given partitions. Raises `DriveUnavailable` if any change fails."""
 
         def ends(logs: Mapping[PartitionId, PartitionLog]) -> dict[PartitionId, LogEnd]:
             return {
@@ -278,10 +278,7 @@ class ReplicaStore:
             raise DriveUnavailable("a replica could not be made the only voter", drive=self.replica)
 
     async def inspect_logs(self, inspect: Callable[[Mapping[PartitionId, PartitionLog]], T]) -> T:
-        """Call `inspect` with the partition logs on the writer thread, and return its result.
-
-        Never returns if the store stops.
-        """
+        """Call `inspect` with the partition logs on the writer thread and return its result. Hangs if that thread has exited."""
         done = asyncio.Event()
         loop = asyncio.get_running_loop()
         found: list[T] = []
@@ -295,17 +292,14 @@ class ReplicaStore:
         return found[0]
 
     async def between_rounds(self, change: Callable[[apsw.Connection], T]) -> T:
-        """Call `change` with the write connection, on the writer thread between transactions.
-
-        Never returns if the store stops.
-        """
+        """Call `change` with the write connection, on the writer thread between transactions. Hangs if that thread has exited."""
         return await self.inspect_logs(lambda _logs: change(self._connection))
 
     def post(self, event: Event) -> None:
         self._queue.put(event)
 
     def fail_waiting(self, *, since: float = inf) -> None:
-        """Fail the pending commands submitted up to the time `since` with an unknown outcome. Callers retry at the new leader."""
+        """Fail pending commands with "outcome unknown", so that callers retry. Those submitted after `since` keep waiting."""
         late = list(takewhile(lambda item: item[1][1] <= since, self._waiting.items()))
         for future, _ in late:
             self._resolve(future, DriveUnavailable("the outcome is unknown", drive=self.replica))
@@ -371,7 +365,7 @@ class ReplicaStore:
             self._close_file()
 
     def _close_file(self) -> None:
-        """Close the file. After a failure, skip the checkpoint and leave its contents to WAL recovery."""
+        """Close the catalog file. After a failure, skip the checkpoint, so that the next open recovers from the WAL."""
         self.busy_since = None
         if self._failure is not None:
             self._connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
@@ -401,7 +395,7 @@ class ReplicaStore:
             self.busy_since = None
 
     def _apply_backlog(self) -> None:
-        """Apply all committed entries before closing, to speed up the next start. On a full drive, that start applies them."""
+        """Apply all committed log entries before closing, to speed up the next start. Give up if the drive is full."""
         with contextlib.suppress(apsw.FullError):
             while self._machine.is_behind:
                 self._machine.catch_up()
@@ -466,7 +460,7 @@ class ReplicaStore:
             self._loop.call_soon_threadsafe(function, *arguments)
 
     def _next_batch(self) -> list[Event] | None:
-        """Wait for an event, and return it with the other queued events, up to the batch limits. Return None on shutdown."""
+        """Wait for an event, and return it with the other queued events, up to the batch size limits. Return None on shutdown."""
         events = self._wait()
         if events is not None:
             with self._batch_lock:
@@ -517,7 +511,7 @@ class ReplicaStore:
             return None if event is None else [event]
 
     def _has_events(self) -> bool:
-        """Return whether events are queued, so that maintenance should yield."""
+        """Return whether events are queued for the writer thread, in which case WAL maintenance should stop early."""
         return not self._queue.empty()
 
     @property

@@ -1,4 +1,4 @@
-"""Stripe balancing: gives each node its share of the leaders of every spread bucket. Pure.
+"""Stripe balancing: gives each node its share of the leaders of every spread bucket. Does no I/O.
 
 A spread bucket uses every eighth partition (`objstore.metadata.partitioning`), so there are eight *stripes* of partitions, and
 each bucket lies on one of them. Even leader counts per drive do not imply even counts per stripe: by chance, one of six nodes
@@ -22,7 +22,7 @@ from objstore.model.names import NodeId, PartitionId
 __all__ = ["stripe_swaps"]
 
 TOLERANCE: Final = 1.2
-"""A node may lead this multiple of its fair share of a bucket's partitions, and always one partition more than it."""
+"""A node may lead up to this multiple of its fair share of a bucket's partitions, or its share plus one if that is more."""
 SWAPS_MAX: Final = 4
 
 
@@ -32,7 +32,7 @@ def stripe_swaps(
     fit: Collection[ReplicaId],
     node_of: Mapping[ReplicaId, NodeId],
 ) -> dict[PartitionId, ReplicaId]:
-    """Return leadership swaps among the `fit` replicas that even out each bucket's leaders per node. Empty if none is needed."""
+    """Return leadership swaps that spread each bucket's leaders evenly over nodes. Only replicas listed in `fit` take part."""
     movable = {p: leader for p, leader in leaders.items() if leader in fit and leader in node_of}
     counts = Counter((node_of[leader], p % STRIPES) for p, leader in movable.items())
     limits = {

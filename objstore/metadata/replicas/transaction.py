@@ -20,7 +20,7 @@ class Transaction:
         self._is_synced = True
 
     def begin(self, *, is_synced: bool, is_one_statement: bool = False) -> None:
-        """Begin a transaction. Without `is_synced`, it becomes durable only with the next synced transaction."""
+        """Begin a transaction. If `is_synced` is False, its commit skips fsync and is durable after the next synced commit."""
         if is_synced is not self._is_synced:
             level = "FULL" if is_synced else "NORMAL"
             # This pragma takes effect when it is compiled, so a cached statement would do nothing.
@@ -30,7 +30,7 @@ class Transaction:
             self._connection.execute("BEGIN")
 
     def commit(self) -> None:
-        """Commit the open transaction. A single statement has already committed itself."""
+        """Commit the open transaction. Does nothing if it was a single statement, which SQLite has already committed."""
         if self._connection.in_transaction:
             self._connection.execute("COMMIT")
 

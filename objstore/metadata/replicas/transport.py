@@ -20,13 +20,13 @@ from objstore.model.names import PartitionId
 __all__ = ["LocalTransport"]
 
 QUEUED_MAX = 20_000
-"""Messages to a store are dropped while it has this many events queued."""
+"""Consensus messages to a replica store are dropped while it has at least this many events queued."""
 
 
 class LocalTransport:
-    """Delivers messages to the stores of this process.
+    """Delivers consensus messages to the replica stores of this process.
 
-    All writer threads read its table, so a change replaces the whole table.
+    All writer threads read its routing table, so an update replaces the whole table instead of changing it in place.
     """
 
     def __init__(self) -> None:
@@ -47,7 +47,7 @@ class LocalTransport:
         return None if store is None else LocalReceiver(store)
 
     def send(self, target: ReplicaId, messages: Sequence[tuple[PartitionId, Message]]) -> None:
-        """Queue messages at the target store. They are dropped if it is missing or overloaded."""
+        """Queue consensus messages at the target replica store. They are dropped if that store is missing or overloaded."""
         store = self._stores.get(target)
         if store is not None and store.queued < QUEUED_MAX:
             store.post(Deliver(messages))

@@ -1,4 +1,4 @@
-"""Damage tracking, which decides the replicas that may lead. Pure; used by the replica `host`.
+"""Damage tracking, which decides the replicas that may lead. Used by `ReplicaHost`; does no I/O.
 
     * A replica is *damaged* if it found a damaged row while applying, or its history has diverged. It stops participating.
     * A replica is *unreadable* if a lookup found a damaged row or page. It keeps voting, and leads only as a last resort.
@@ -24,7 +24,7 @@ __all__ = ["ReplicaTrust", "is_damage", "is_failure", "is_unreadable"]
 
 UNRECOVERABLE_S: Final = 600.0
 SETTLED_S: Final = 3.0
-"""How long an unreadable replica is kept before its replacement, so that a failed lookup can first try all others."""
+"""How long an unreadable replica is kept before it is replaced, so that the failed lookup can first try the other replicas."""
 _DAMAGE: Final = (Corrupt, apsw.CorruptError, apsw.NotADBError)
 _FAILURE: Final = (apsw.IOError, apsw.ReadOnlyError, apsw.CantOpenError, OSError)
 
@@ -45,7 +45,7 @@ def is_unreadable(fault: Exception) -> bool:
 
 
 class ReplicaTrust:
-    """Tracks the damaged and the unreadable replicas."""
+    """Tracks the replicas that have stopped because of damage or that failed a lookup, and decides which ones may lead."""
 
     def __init__(self) -> None:
         self._damaged: set[tuple[ReplicaId, PartitionId]] = set()
@@ -81,10 +81,7 @@ class ReplicaTrust:
         others: Collection[ReplicaId],
         now: float,
     ) -> bool:
-        """Record that a lookup found damage in a replica.
-
-        Return whether one of the responding voters, `others`, may be intact.
-        """
+        """Record that a lookup found damage in a replica. Return whether any responding voter in `others` may be intact."""
         if now < self._unrecoverable_until.get(partition, 0.0):
             return False
         self._unreadable.setdefault((replica, partition), (now, cause))
@@ -97,17 +94,21 @@ class ReplicaTrust:
         return False
 
     def forget(self, replica: ReplicaId) -> None:
-        """Clear the unreadable marks of a store that has been removed."""
+        """Forget which replicas were unreadable in a replica store that has been removed."""
         self._unreadable = {k: v for k, v in self._unreadable.items() if k[0] != replica}
 
     def votes(self, replica: ReplicaId, partition: PartitionId) -> bool:
-        """Return whether a replica participates in its partition, which a damaged one does not."""
+        """Return whether a replica still takes part in consensus for a partition. False if it stopped because of damage."""
         return (replica, partition) not in self._damaged
 
     def eligible(
         self, partition: PartitionId, voters: Collection[ReplicaId], *groups: Collection[ReplicaId]
     ) -> set[ReplicaId]:
-        """Return the voters that may lead, from the first of `groups` that has any. Unreadable replicas are the last resort."""
+        """Return the voters that may lead a partition.
+
+        `groups` are sets of replicas in order of preference; the first one with a suitable voter is used. Unreadable replicas
+        are returned only if no group has a readable voter.
+        """
         able = {voter for voter in voters if self.votes(voter, partition)}
         readable = {voter for voter in able if (voter, partition) not in self._unreadable}
         for candidates in (readable, able):
@@ -117,13 +118,13 @@ class ReplicaTrust:
         return set()
 
     def damaged_of(self, replica: ReplicaId) -> Iterator[PartitionId]:
-        """Yield the partitions in which a store's replica has stopped because of damage."""
+        """Yield the partitions in which the given replica has stopped because of damage."""
         return (partition for holder, partition in self._damaged if holder == replica)
 
     def unreadable_of(
         self, replica: ReplicaId, now: float
     ) -> Iterator[tuple[PartitionId, Exception]]:
-        """Yield the partitions that have been unreadable in a store for `SETTLED_S`, each with its error.
+        """Yield the partitions in which a replica has been unreadable for at least `SETTLED_S`, each with the read error.
 
         An I/O error is reported as `CorruptRecord`, because an unreadable sector also requires a rebuild.
         """

@@ -50,7 +50,7 @@ _TAIL: Final = (
 
 
 class UnappliedWrites:
-    """The extents that the unapplied commands of some partitions may add or relocate."""
+    """The data extents that logged but not yet applied catalog commands may add or relocate."""
 
     def __init__(self) -> None:
         self._added: list[Extent] = []
@@ -59,7 +59,10 @@ class UnappliedWrites:
         self._replaces: dict[DataId, DataId] = {}
 
     def add(self, commands: Sequence[Command], versioned: Collection[BucketId]) -> None:
-        """Record one partition's unapplied commands in log order. `versioned` has the buckets that start with versioning on."""
+        """Record a partition's unapplied commands, given in log order.
+
+        `versioned` lists the buckets that have versioning enabled before the first of these commands.
+        """
         enabled = dict.fromkeys(versioned, True)
         uploads: dict[str, list[DataId]] = {}
         for command in commands:
@@ -96,7 +99,10 @@ class UnappliedWrites:
             self._replaces[extent.data_id] = old
 
     def with_applied(self, applied: Iterable[Extent]) -> Iterator[Extent]:
-        """Yield the extents of unapplied writes and the `applied` ones, each also with its locations after pending moves."""
+        """Yield the extents that unapplied writes add, and then the extents in `applied`.
+
+        If an unapplied command moves an extent's shards, that extent is yielded again with its new locations.
+        """
         for extents in (self._added, applied):
             for extent in extents:
                 yield extent
@@ -106,7 +112,10 @@ class UnappliedWrites:
                     yield replace(extent, misplaced=move.misplaced, ring_version=version)
 
     def resolve(self, lost: Collection[DataId]) -> tuple[list[Owner], set[DataId]]:
-        """Return the objects whose unapplied writes need the `lost` data, and the data IDs to look for in the catalog tables."""
+        """Find what depends on the data IDs in `lost`.
+
+        Return the objects whose unapplied writes need that data, and the data IDs to look up in the catalog tables.
+        """
         ids = {*lost, *(old for new, old in self._replaces.items() if new in lost)}
         return [owner for data_id, owner in self._owners.items() if data_id in ids], ids
 
@@ -114,7 +123,7 @@ class UnappliedWrites:
 def read_unapplied(
     path: Path, partitions: Collection[PartitionId], logs: Iterable[Path]
 ) -> UnappliedWrites:
-    """Return the writes in the `logs` files that the catalog file `path` has not applied yet."""
+    """Return the writes that are logged in any of the catalog files in `logs`, but not yet applied in the one at `path`."""
     writes = UnappliedWrites()
     with closing(open_catalog_reader(path)) as connection:
         rows: list[Any] = connection.execute(_CURSORS).fetchall()

@@ -1,1 +1,1 @@
-"""Catalog access for worker processes, which do not own its files."""
+"""Catalog access for worker processes. Only the main process writes the catalog files."""

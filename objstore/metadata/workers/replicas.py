@@ -50,7 +50,7 @@ class WorkerStore:
 
 
 class WorkerReplicas:
-    """A worker's view of which file serves each partition. Use it from one event loop."""
+    """A worker process's view of which catalog file holds the leader of each partition. Use it from one event loop."""
 
     def __init__(self, page: Words, main: FramedConnection) -> None:
         self._page = page
@@ -58,11 +58,11 @@ class WorkerReplicas:
         self._writer = RemoteWriter(main)
         self._open: dict[int, WorkerStore] = {}
         self._hanging: dict[int, WorkerStore] = {}
-        """The files with a read that has not returned."""
+        """The catalog files that must not be read, because an earlier read of them still hangs."""
         self._opening = asyncio.Lock()
 
     async def open(self) -> None:
-        """Open the catalog files that the main process currently serves partitions from, and close all others."""
+        """Open the catalog files from which the main process serves partitions, and close the ones that it no longer lists."""
         async with self._opening:
             files = {file.number: file for file in await FILES.call(self._main, None)}
             for number in [number for number in self._open if number not in files]:
@@ -89,13 +89,13 @@ class WorkerReplicas:
         return StorageFull("the catalog's drives are full") if is_stuck else None
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
-        """Yield the partitions that currently have a leader, each with the reader of its file."""
+        """Yield the partitions that currently have a leader, each with the reader of that leader's catalog file."""
         for partition in map(PartitionId, range(PARTITIONS_COUNT)):
             if self.is_serving(partition):
                 yield self.at(partition).reader, partition
 
     async def wait_for_change(self, timeout_s: float) -> None:
-        """Open any serving file that this worker has not opened yet, then sleep for one poll interval."""
+        """Open any leader's catalog file that this worker has not opened yet, then sleep for one poll interval."""
         serving = {self._page[SERVING_WORD + number] for number in range(PARTITIONS_COUNT)}
         if serving - self._open.keys() - self._hanging.keys() - {0}:
             with suppress(TimeoutError, Unavailable):
@@ -106,7 +106,10 @@ class WorkerReplicas:
     async def suspect(
         self, store: object, partitions: Sequence[PartitionId], error: Exception
     ) -> bool:
-        """Report a failed read to the main process. After a SQLite error the file is closed, and reopened if it still serves."""
+        """Report a failed catalog read to the main process, and return whether a retry can succeed.
+
+        After a SQLite error the catalog file is closed. It is reopened later if it still holds a leader.
+        """
         number = next((number for number, known in self._open.items() if known is store), None)
         if number is None:
             return True
@@ -119,7 +122,7 @@ class WorkerReplicas:
             return True
 
     def hangs(self, store: Store) -> None:
-        """Stop reading a file. The main process monitors the drive itself and assigns other leaders."""
+        """Stop reading a catalog file because a read hangs. The main process detects the stall itself and moves the leaders."""
         for number in [number for number, known in self._open.items() if known is store]:
             self._hanging[number] = self._open.pop(number)
 

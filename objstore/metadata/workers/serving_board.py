@@ -42,7 +42,7 @@ __all__ = [
 Suspect: TypeAlias = Callable[[ReplicaStore, Sequence[PartitionId], Exception], Awaitable[bool]]
 
 SERVING_WORD: Final = 16
-"""The index in shared memory of the first of the words that name each partition's serving store."""
+"""The shared memory index of the first per-partition word. Each holds the number of the catalog file serving its partition."""
 _FULL_WORD: Final = SERVING_WORD + PARTITIONS_COUNT
 """The index in shared memory of the bitmap that marks the partitions whose drives are full."""
 _WORD_BITS: Final = 64
@@ -54,12 +54,12 @@ class Suspicion(msgspec.Struct, frozen=True, array_like=True):
     number: int
     partitions: tuple[int, ...]
     is_damage: bool
-    """Whether the file is corrupt or unreadable. Otherwise the fault may be in the worker itself."""
+    """True if the catalog file is corrupt or unreadable. If False, the fault may be in the worker process itself."""
     cause: str
 
 
 class ServedFile(msgspec.Struct, frozen=True, array_like=True):
-    """A catalog file that serves partitions, or did so recently."""
+    """A catalog file that workers may read, because it holds a partition leader or did so earlier."""
 
     number: int
     path: str
@@ -85,7 +85,7 @@ def is_full(page: Words, partition: PartitionId) -> bool:
 
 
 class ServingBoard:
-    """Publishes the local coordinator's leader assignments to the workers. Use it from the coordinator's event loop."""
+    """Publishes to worker processes which catalog file serves each partition. Use it from the local coordinator's event loop."""
 
     def __init__(self, page: WritableWords, suspect: Suspect) -> None:
         self._page = page
@@ -98,7 +98,7 @@ class ServingBoard:
         router.register(SUSPECT, self._investigate)
 
     def show(self, partition: PartitionId, store: ReplicaStore | None) -> None:
-        """Publish the store that now serves a partition, or None."""
+        """Publish to the workers which replica store now serves a partition. None means that the partition has no leader."""
         self._page[SERVING_WORD + partition] = 0 if store is None else self._number(store)
 
     def show_full(self, partitions: Collection[PartitionId]) -> None:

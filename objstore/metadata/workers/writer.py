@@ -48,18 +48,18 @@ SUBMIT: Final = Method[_Proposal, CommandResult]("catalog.submit", 60.0, request
 
 
 class RemoteWriter:
-    """Submits commands to the main process."""
+    """Submits a worker process's catalog commands to the main process, which writes them."""
 
     def __init__(self, main: FramedConnection) -> None:
         self._main = main
 
     def submit(self, partition: PartitionId, command: Command) -> asyncio.Future[CommandResult]:
-        """Send a command. Raises `SlowDown` if the main process is far behind, and `Unavailable` if it has exited."""
+        """Send a command to the main process. Raises `SlowDown` if that process is overloaded, and `Unavailable` if it exited."""
         return self._main.submit(SUBMIT, _Proposal(partition, command))
 
 
 class RemoteStore:
-    """A store for `SqlCatalog` with a local reader and a remote writer."""
+    """A worker's backend for `SqlCatalog`: reads the catalog file directly, and sends writes to the main process."""
 
     def __init__(self, path: Path, main: FramedConnection) -> None:
         self.writer = RemoteWriter(main)

@@ -33,12 +33,12 @@ def assignments(*reports, seconds=10):
     return made
 
 
-def test_no_leader_is_assigned_without_a_quorum_of_reports():
+def test_no_leader_is_assigned_unless_a_quorum_of_nodes_reports_its_status():
     assert assignments(report("a")) == []
 
 
 @pytest.mark.parametrize(("down", "delay_s"), [("bd", 0.0), ("d", 2.0)])
-def test_leader_that_does_not_report_is_replaced(down, delay_s):
+def test_leader_whose_node_sends_no_status_reports_is_replaced(down, delay_s):
     """A node that responds to heartbeats may still be stuck in its startup."""
     assert assignments(report("a", down), report("c", down))[0] == (delay_s, "r-a")
 
@@ -53,7 +53,7 @@ def test_isolated_gateway_causes_no_leader_change():
     assert assignments(report("a"), report("b", serving={0: 1}), report("c"), gateway) == []
 
 
-def test_takeover_timeout_doubles_after_each_failure():
+def test_leader_takeover_timeout_doubles_after_each_failed_takeover():
     times = [now for now, _ in assignments(*map(report, "abc"), seconds=75)]
     assert [later - earlier for earlier, later in pairwise(times)] == [6.5, 12.5, 24.5, 24.5]
 

@@ -16,7 +16,7 @@ async def has_failed(node):
     return node == "a"
 
 
-def test_former_coordinator_cannot_write(tmp_path):
+def test_former_coordinator_cannot_write_to_the_control_store(tmp_path):
     """A coordinator that was paused for a minute would otherwise act on outdated decisions."""
 
     async def scenario():

@@ -32,7 +32,7 @@ def observe(cluster, seconds=FAILOVER_S + 6):
 
 
 @pytest.mark.parametrize("lost", range(3))
-def test_readiness_during_ordinary_failover_is_unchanged(lost):
+def test_nodes_stay_ready_during_an_ordinary_leader_failover(lost):
     cluster = Cluster(Random(1), 3)
     cluster.nodes[lost].stop()
     assert {texts for tick in observe(cluster) for texts in tick} == {("", "")}
@@ -58,7 +58,7 @@ def test_nodes_stay_ready_and_warn_if_partitions_are_unavailable_everywhere():
     assert all(f"{lost} of 16 catalog partitions" in notice for _, notice in history[-1])
 
 
-def test_broken_link_without_etcd_makes_only_its_two_nodes_unready():
+def test_broken_network_link_during_an_etcd_outage_makes_only_its_two_nodes_unready():
     cluster = Cluster(Random(1), 3)
     cluster.etcd.is_up = False
     cluster.cuts = {frozenset(cluster.nodes[:2])}
@@ -68,7 +68,7 @@ def test_broken_link_without_etcd_makes_only_its_two_nodes_unready():
     assert observe(cluster)[-1] == [("", "")] * 3
 
 
-def test_readiness_after_cold_start_without_etcd_fails_on_all_nodes():
+def test_no_node_is_ready_after_a_cold_start_during_an_etcd_outage():
     cluster = Cluster(Random(1), 3)
     cluster.etcd.is_up = False
     for node in cluster.nodes:
@@ -76,7 +76,7 @@ def test_readiness_after_cold_start_without_etcd_fails_on_all_nodes():
     assert all("no catalog partition" in problem for problem, _ in observe(cluster)[-1])
 
 
-def test_node_without_the_availability_rpc_counts_as_available():
+def test_older_node_that_lacks_the_availability_rpc_counts_as_available():
     cluster = Cluster(Random(1), 3)
     older = cluster.nodes[2]
     older.router = Router()

@@ -33,7 +33,7 @@ def test_call_in_flight_is_cancelled_by_new_leader_assignment(tmp_path):
     asyncio.run(scenario())
 
 
-def test_assignment_with_older_epoch_is_ignored(tmp_path):
+def test_leader_assignment_with_an_older_epoch_is_ignored(tmp_path):
     """A control store that was rolled back must not reinstate old leaders."""
 
     async def scenario():

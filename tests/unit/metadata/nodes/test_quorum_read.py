@@ -55,7 +55,7 @@ def test_concurrent_quorum_checks_share_one_rpc_to_one_node():
     asyncio.run(scenario())
 
 
-def test_slow_node_is_queried_last():
+def test_quorum_check_queries_a_recently_slow_node_last():
     """A hung node must not delay every read until the failure detector marks it down."""
 
     async def scenario():
@@ -83,7 +83,7 @@ def test_voter_that_follows_another_leader_does_not_confirm_the_old_one():
     asyncio.run(scenario())
 
 
-def test_late_response_counts_if_no_other_voter_confirms():
+def test_quorum_check_accepts_a_late_confirmation_if_no_other_voter_confirms():
     """Otherwise a leader behind a saturated link would keep its role but serve no reads."""
 
     async def scenario():
@@ -102,7 +102,7 @@ def test_late_response_counts_if_no_other_voter_confirms():
     asyncio.run(scenario())
 
 
-def test_check_stops_waiting_when_another_leader_is_assigned():
+def test_quorum_check_stops_waiting_when_another_leader_is_assigned():
     """The caller must retry on the new leader immediately."""
 
     async def scenario():
@@ -114,7 +114,7 @@ def test_check_stops_waiting_when_another_leader_is_assigned():
     asyncio.run(scenario())
 
 
-def test_response_that_arrives_at_the_hedge_timeout_counts(monkeypatch):
+def test_quorum_check_accepts_a_confirmation_that_arrives_at_the_hedge_timeout(monkeypatch):
     """Otherwise a confirmed leader would reject a read."""
     monkeypatch.setattr(leader_proof, "HEDGE_S", 0.0)
 
@@ -134,7 +134,7 @@ def test_response_that_arrives_at_the_hedge_timeout_counts(monkeypatch):
         asyncio.run(scenario(turns))
 
 
-def test_response_of_wrong_length_confirms_nothing():
+def test_quorum_check_fails_if_the_response_has_the_wrong_length():
     """The read must fail instead of waiting forever."""
 
     class Garbled(Node):

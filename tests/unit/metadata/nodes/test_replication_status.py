@@ -69,7 +69,7 @@ def test_no_replica_may_be_removed_while_a_partition_has_no_leader():
     assert not can_spare("a", 2, [ReplicationStatus(VOTERS, {0: Holders(VOTERS, VOTERS)})])
 
 
-def test_status_is_collected_from_all_leader_nodes(tmp_path, monkeypatch):
+def test_replication_status_is_collected_from_all_leader_nodes(tmp_path, monkeypatch):
     """Each node knows only the partitions that it leads."""
     make_small(monkeypatch)
 

@@ -30,7 +30,7 @@ class Store:
         self._loop.call_soon_threadsafe(self.events.put_nowait, event)
 
 
-def test_entries_arrive_intact_and_large_batches_use_the_bulk_connection():
+def test_log_entries_arrive_intact_and_large_batches_use_the_bulk_connection():
     """A large batch on the RPC connection would delay heartbeats, and its node would appear down."""
 
     async def scenario():
@@ -51,7 +51,9 @@ def test_entries_arrive_intact_and_large_batches_use_the_bulk_connection():
     asyncio.run(scenario())
 
 
-def test_snapshot_slice_is_stored_by_its_target(monkeypatch):
+def test_snapshot_rows_reach_the_remote_replica_and_the_sender_learns_if_they_were_stored(
+    monkeypatch,
+):
     """The sender continues only when the slice is in the remote node's file."""
     monkeypatch.setattr(copies.STAGE, "timeout_s", 300.0)
     monkeypatch.setattr(snapshot_receiver, "STAGE_S", 300.0)

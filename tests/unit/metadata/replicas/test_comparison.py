@@ -39,7 +39,7 @@ def test_comparison_reports_how_a_replica_differs_from_two_healthy_ones(other, a
     assert list(compare_replicas({P: frozenset((A, B, C))}, readings)) == [(P, agreement, text)]
 
 
-def test_lagging_replicas_at_the_same_index_must_match():
+def test_lagging_replicas_with_equal_applied_index_but_different_hashes_are_reported_as_different():
     readings = {
         A: {P: GOOD},
         B: {P: ReplicaReading(6, b"1", b"")},

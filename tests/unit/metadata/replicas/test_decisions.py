@@ -31,7 +31,7 @@ def test_partitions_of_a_lost_leader_are_spread_over_the_other_replicas():
     assert sorted(chosen.values()) == ["b", "b", "b", "c", "c", "c"]
 
 
-def test_new_leader_is_replaced_only_after_its_timeout():
+def test_assigned_leader_that_does_not_serve_is_replaced_only_after_its_timeout():
     named = picture({0: "a", 1: "b"}, serving=())
     assert missing_leaders(named, is_late=lambda _partition: False) == {}
     assert missing_leaders(named, is_late=lambda partition: partition == 0) == {0: "c"}
@@ -44,7 +44,7 @@ def test_leader_on_a_full_drive_stays_if_most_drives_are_full():
     assert missing_leaders(full, is_late=lambda _partition: False, full="a") == {0: "c"}
 
 
-def test_membership_changes_are_batched_and_the_leader_moves_last():
+def test_membership_changes_are_batched_and_the_leader_is_replaced_after_new_voters_join():
     """A leader outside the target stays until all target members are voters."""
     wanted = ("b", "c", "d")
     growing = picture(dict.fromkeys(range(40), "a"), wanted=wanted)

@@ -46,7 +46,9 @@ async def write(group, kit, count):
         await group.catalog.submit(BUCKET, b"k", kit.put(b"k", b"%d" % number))
 
 
-def test_returning_store_does_not_count_until_it_has_caught_up(tmp_path, monkeypatch) -> None:
+def test_discard_check_does_not_rely_on_a_returning_replica_until_it_has_caught_up(
+    tmp_path, monkeypatch
+) -> None:
     # The store that is cut off must not lead the bucket, so a slow start must not reassign the leaders.
     monkeypatch.setattr(local_coordinator, "TAKEOVER_S", RETRY_TIMEOUT_S)
     monkeypatch.setattr(local_coordinator, "TAKEOVER_S_MAX", RETRY_TIMEOUT_S)
@@ -71,7 +73,9 @@ def test_returning_store_does_not_count_until_it_has_caught_up(tmp_path, monkeyp
     asyncio.run(scenario())
 
 
-def test_discard_check_waits_for_a_recently_stalled_store(tmp_path, monkeypatch) -> None:
+def test_discard_check_waits_for_a_replica_whose_drive_recently_stalled(
+    tmp_path, monkeypatch
+) -> None:
     """No store is discarded while another one is still suspect."""
     monkeypatch.setattr(replica_host, "SUSPECT_S", 1.0)
 

@@ -43,7 +43,7 @@ def first_held(tables):
     [((), 1_000, 8), ((B,), 1_000, 0), ((C,), 1_000, 8), ((B,), 99, 8)],
     ids=["nobody", "a member", "a stranger", "too much"],
 )
-def test_entries_are_retained_for_offline_members_up_to_a_limit(
+def test_log_entries_are_retained_for_offline_replicas_up_to_a_size_limit(
     kept, monkeypatch, missed, bytes_max, expected
 ):
     """Without the limit, a drive that never returns would fill all others."""
@@ -55,7 +55,7 @@ def test_entries_are_retained_for_offline_members_up_to_a_limit(
     assert first_held(tables) == expected
 
 
-def test_retained_entries_are_deleted_in_batches(kept, monkeypatch):
+def test_retained_log_entries_are_deleted_in_batches(kept, monkeypatch):
     """Deleting a gigabyte in one transaction would block all writes."""
     monkeypatch.setattr(log, "SLICE_ENTRIES", 3)
     tables, replica = kept

@@ -53,7 +53,7 @@ def test_assignment_raises_the_epoch_and_leaves_other_partitions_unchanged(story
     story(scenario)
 
 
-def test_concurrent_assignments_of_one_epoch_reject_the_second(story):
+def test_second_of_two_concurrent_leader_assignments_is_rejected(story):
     """The loser reloads the assignments, and its next attempt uses a higher epoch."""
 
     async def scenario(control):
@@ -70,7 +70,7 @@ def test_concurrent_assignments_of_one_epoch_reject_the_second(story):
     story(scenario)
 
 
-def test_failed_write_leaves_the_assignments_unchanged(story):
+def test_failed_control_store_write_leaves_the_leader_assignments_unchanged(story):
     """No replica may learn of an epoch that is not in the control store."""
 
     async def scenario(control):

@@ -52,7 +52,7 @@ def test_recently_returned_replica_receives_no_leaders():
     assert balance.moves(without("c"), VOTERS, STEADY_S + EVERY_S) != {}
 
 
-def test_flapping_drive_waits_twice_as_long_after_each_failure():
+def test_flapping_drive_waits_twice_as_long_for_leaders_after_each_failure():
     balance = LeaderBalance()
     leaders, moved, now = without("c"), 0, 0.0
     while now < 3600:
@@ -79,7 +79,7 @@ def test_old_drive_failures_no_longer_delay_leader_balancing():
     assert "c" in balance.fit(later + 1 + 2 * STEADY_S)
 
 
-def test_small_imbalance_causes_no_transfer():
+def test_small_leader_imbalance_causes_no_leadership_transfer():
     """Each transfer briefly pauses writes."""
     leaders = {number: NAMES[number % 3] for number in VOTERS}
     leaders[0] = "b"
@@ -87,7 +87,7 @@ def test_small_imbalance_causes_no_transfer():
     assert settle(LeaderBalance(), leaders)[2] == 0
 
 
-def test_balancing_terminates_and_never_raises_the_highest_load():
+def test_leader_balancing_terminates_and_never_raises_the_highest_leader_count():
     rng = random.Random(5)
     names = [f"n{number}" for number in range(6)]
     for _ in range(100):

@@ -9,7 +9,7 @@ def found(low):
     return {frozenset(replicas) for replicas in low.simultaneous()}
 
 
-def test_drives_that_were_full_one_after_another_do_not_count_together():
+def test_drives_that_were_full_one_after_another_are_not_reported_as_full_simultaneously():
     """Otherwise uploads are rejected although a majority always had space."""
     low = LowDrives()
     low.note("a", 1.0, lacks_room=True)
@@ -21,7 +21,7 @@ def test_drives_that_were_full_one_after_another_do_not_count_together():
     assert found(low) == {frozenset("b")}
 
 
-def test_drives_that_are_still_full_at_the_next_probe_count_together():
+def test_drives_that_are_still_full_at_the_next_probe_are_reported_as_full_simultaneously():
     low = LowDrives()
     for at, replica in ((1.0, "a"), (1.2, "b"), (1.5, "a"), (1.7, "b")):
         low.note(replica, at, lacks_room=True)

@@ -83,7 +83,9 @@ def stage(connection, index):
     )
 
 
-def test_snapshot_above_the_applied_index_replaces_the_rows(machine, effects, connection):
+def test_snapshot_newer_than_the_applied_index_replaces_the_partition_rows(
+    machine, effects, connection
+):
     """Rule 7: a follower that lacks compacted entries continues after the snapshot."""
     stage(connection, 5)
     deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(5, 1, ALL)))
@@ -92,7 +94,7 @@ def test_snapshot_above_the_applied_index_replaces_the_rows(machine, effects, co
     assert [report.membership for report in effects.reports] == [ALL]
 
 
-def test_snapshot_below_the_applied_index_is_not_installed(machine, effects, connection):
+def test_snapshot_older_than_the_applied_index_is_not_installed(machine, effects, connection):
     """Rule 7: applied state never goes back."""
     stage(connection, 2)
     deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(2, 1, ALL)))

@@ -105,21 +105,21 @@ def test_follower_acknowledges_an_entry_before_applying_it(follower):
     assert follower.machine.snapshot_point(PARTITION).index == 3
 
 
-def test_apply_backlog_is_bounded(follower):
+def test_backlog_of_committed_but_unapplied_entries_is_bounded(follower):
     """A new leader must apply it before serving, so it bounds the failover time."""
     for index in range(1, 400):
         follower.append(no_ops(index, index), after=index - 1, commit=index)
         assert index - follower.cursor < 128
 
 
-def test_new_leader_applies_its_backlog_before_serving(follower):
+def test_new_leader_applies_all_committed_entries_before_serving(follower):
     follower.append(no_ops(1, 3), after=0, commit=3)
     assert follower.cursor == 0
     follower.take(Lead(PARTITION, Epoch(2)))
     assert follower.cursor == 3
 
 
-def test_backlog_is_applied_exactly_once_after_a_restart(follower):
+def test_unapplied_log_entries_are_applied_exactly_once_after_a_restart(follower):
     kit = CommandKit(bucket_record().bucket_id)
     commands = [kit.make(OpenShard), kit.put(b"a", b"1"), kit.put(b"b", b"2")]
     entries = [
@@ -148,7 +148,7 @@ def test_log_is_compacted_in_batches_and_stays_bounded(follower):
     )
 
 
-def test_state_hashes_are_compared_at_the_same_index(tmp_path):
+def test_replica_state_hashes_are_compared_at_the_same_log_index(tmp_path):
     """Replicas apply in batches of different sizes. Comparing different indexes would stop a healthy replica."""
     kit = CommandKit(bucket_record().bucket_id)
     entries = [
@@ -193,7 +193,7 @@ def test_log_entries_with_and_without_a_leader_timestamp_are_decoded():
     assert read_entry(Entry(1, 1, bytes.fromhex(TWO))) == (commands, Instant(9))
 
 
-def test_entry_loaded_from_a_file_is_decoded():
+def test_log_entry_without_cached_commands_is_decoded_from_its_bytes():
     """Only an entry that this process proposed keeps its original commands."""
     kit = CommandKit(bucket_record().bucket_id)
     commands = (kit.make(OpenShard), kit.put(b"k", b"1"))

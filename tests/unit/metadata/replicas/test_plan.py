@@ -40,7 +40,7 @@ def test_voter_is_not_removed_while_a_learner_catches_up():
     assert next_change(membership, ("a", "b", "d"), "a", has_caught_up=lambda _peer: False) is None
 
 
-def test_unresponsive_leader_is_the_last_choice():
+def test_unresponsive_leader_is_chosen_again_only_if_no_other_voter_is_usable():
     chosen = choose_leader(("a", "b"), {"b": 100}, usable=("a", "b"), wanted=("a", "b"), avoid="a")
     assert chosen == "b"
     assert choose_leader(("a",), {}, usable=("a",), wanted=(), avoid="a") == "a"

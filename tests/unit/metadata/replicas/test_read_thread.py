@@ -37,7 +37,7 @@ def lane(told):
     lane.close()
 
 
-def test_each_caller_gets_its_own_result_or_error(lane):
+def test_concurrent_lookups_each_get_their_own_result_or_error(lane):
 
     async def found(number):
         await asyncio.sleep(0)  # as a page does between its scans
@@ -55,7 +55,7 @@ def test_each_caller_gets_its_own_result_or_error(lane):
     assert isinstance(refusal, NoSuchKey)
 
 
-def test_cancelled_lookup_does_not_affect_others(lane):
+def test_cancelled_lookup_does_not_affect_other_lookups(lane):
 
     async def found():
         return 1
@@ -69,7 +69,7 @@ def test_cancelled_lookup_does_not_affect_others(lane):
     assert asyncio.run(scenario()) == 1
 
 
-def test_hung_lookup_does_not_block_others(lane, told, monkeypatch):
+def test_hung_lookup_does_not_block_other_lookups(lane, told, monkeypatch):
     """Its caller gets an error and a new thread takes over. The file is reported when it hangs and when it recovers."""
     monkeypatch.setattr("objstore.metadata.replicas.read_thread.STALLED_S", 0.0)
     monkeypatch.setattr("objstore.metadata.replicas.read_thread.WATCH_EVERY_S", 0.01)

@@ -17,7 +17,7 @@ def test_scheduling_lag_extends_the_drive_timeout_and_decays():
     assert lateness.allowance_s(3_700.0) < 0.001
 
 
-def test_late_timer_is_recorded_as_lag():
+def test_timer_that_fires_late_is_recorded_as_scheduling_lag():
     """The test blocks the event loop. A wait whose event arrives in time records no lag."""
 
     async def scenario():

@@ -158,7 +158,7 @@ class YieldingList(list):
             sleep(0.001)
 
 
-def test_commands_of_one_event_loop_iteration_form_one_entry(tmp_path):
+def test_commands_of_one_event_loop_iteration_form_one_log_entry(tmp_path):
     """Each entry costs a commit in three files, so the writer thread must not split a batch."""
 
     async def scenario(group, client):
@@ -291,7 +291,9 @@ def test_majority_of_full_drives_fails_writes_quickly_and_recovers(
     run(tmp_path, scenario, vfs="faulty")
 
 
-def test_full_leader_keeps_serving_reads_if_the_control_store_is_full(tmp_path, drive, monkeypatch):
+def test_leader_on_a_full_drive_keeps_serving_reads_if_no_new_leader_can_be_recorded(
+    tmp_path, drive, monkeypatch
+):
     """No other leader can be assigned. Writes fail without waiting, although the other replicas have space."""
 
     async def scenario(group, client):
@@ -408,7 +410,7 @@ def test_committed_writes_survive_a_restart(tmp_path):
 
 
 @pytest.mark.system
-def test_new_store_replaces_a_lost_one_by_snapshot(tmp_path):
+def test_replacement_for_a_lost_replica_is_filled_from_a_snapshot(tmp_path):
     """The snapshot is sent in slices and verified. The new replica is promoted before the old one is removed."""
 
     async def scenario(group, client):
@@ -431,7 +433,7 @@ def test_new_store_replaces_a_lost_one_by_snapshot(tmp_path):
 
 
 @pytest.mark.system
-def test_leaders_move_back_to_a_returning_store(tmp_path):
+def test_leaders_move_back_to_a_replica_store_that_comes_back_online(tmp_path):
     """Writers see only a short delay."""
 
     async def scenario(group, client):
@@ -461,7 +463,7 @@ def test_leaders_move_back_to_a_returning_store(tmp_path):
     run(tmp_path, scenario)
 
 
-def test_returning_store_catches_up_from_the_log_without_a_snapshot(tmp_path):
+def test_returning_replica_catches_up_from_the_log_without_a_snapshot(tmp_path):
     """The retained entries are deleted afterwards."""
 
     async def scenario(group, client):
@@ -490,7 +492,9 @@ def test_returning_store_catches_up_from_the_log_without_a_snapshot(tmp_path):
     run(tmp_path, scenario)
 
 
-def test_entries_are_retained_for_a_lost_store_while_the_coordinator_is_busy(tmp_path):
+def test_log_entries_are_retained_for_a_replica_that_goes_offline_while_the_coordinator_is_busy(
+    tmp_path,
+):
     """The coordinator waits for a slow leader assignment, and a store that leaves meanwhile must not need a snapshot."""
 
     async def scenario(group, client):
@@ -522,7 +526,7 @@ def log_length(path):
         return connection.execute(sql, (PARTITION,)).get
 
 
-def test_store_that_lost_acknowledged_entries_catches_up(tmp_path):
+def test_replica_that_lost_acknowledged_log_entries_catches_up(tmp_path):
     """A failing filesystem can lose synced data, so the leader must probe the log again."""
 
     async def scenario(group, client):
@@ -549,7 +553,9 @@ def test_store_that_lost_acknowledged_entries_catches_up(tmp_path):
     run(tmp_path, scenario)
 
 
-def test_returning_store_learns_the_commit_index_without_new_writes(tmp_path, monkeypatch):
+def test_returning_replica_learns_the_commit_index_even_if_no_new_writes_arrive(
+    tmp_path, monkeypatch
+):
     """The commit index is persisted only with the next entry, so a restart can lose it."""
 
     async def scenario(group, client):
@@ -578,7 +584,7 @@ def test_returning_store_learns_the_commit_index_without_new_writes(tmp_path, mo
 
 
 @pytest.mark.system
-def test_damaged_row_is_not_copied_to_a_new_store(tmp_path):
+def test_damaged_row_is_not_copied_to_a_new_replica(tmp_path):
     """The transfer verifies every row. The source steps down, and the next leader sends the intact row."""
 
     async def scenario(group, client):

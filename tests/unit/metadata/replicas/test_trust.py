@@ -49,7 +49,7 @@ def test_damage_on_all_replicas_causes_no_further_failovers():
     assert doubt(trust, A, partition=Q)
 
 
-def test_store_is_not_replaced_before_all_other_replicas_were_tried():
+def test_unreadable_replica_is_not_replaced_until_lookups_had_time_to_try_the_others():
     """If the row is damaged everywhere, a discarded store could not be rebuilt."""
     trust = ReplicaTrust()
     doubt(trust, A, now=10.0)
@@ -76,7 +76,7 @@ def test_unreadable_replica_keeps_leading_if_the_others_have_stopped():
     assert list(trust.damaged_of(B)) == [P]
 
 
-def test_replacement_store_is_not_marked_unreadable():
+def test_replacement_of_an_unreadable_replica_is_not_marked_unreadable():
     trust = ReplicaTrust()
     doubt(trust, A)
     trust.forget(A)
@@ -104,7 +104,9 @@ def test_read_error_is_treated_as_damage():
         (apsw.BusyError("lock"), False, False),
     ],
 )
-def test_newer_format_and_write_errors_are_not_damage(fault, is_damaged, cannot_be_read):
+def test_unknown_format_errors_and_write_errors_are_not_classified_as_damage(
+    fault, is_damaged, cannot_be_read
+):
     """Such a catalog must not be discarded and rebuilt."""
     assert is_damage(fault) is is_damaged
     assert is_unreadable(fault) is cannot_be_read

@@ -30,7 +30,7 @@ def test_unapplied_shard_move_references_both_old_and_new_locations():
     assert list(writes.with_applied([OLD])) == [OLD, moved]
 
 
-def test_lost_replacement_extent_is_attributed_to_the_object_of_the_original():
+def test_lost_extent_of_an_unapplied_replacement_resolves_to_the_original_data_id():
     """No row names the new extent yet."""
     new = replace(OLD, data_id=b"n" * 24)
     writes = UnappliedWrites()

@@ -71,7 +71,7 @@ async def found(side):
     return state.version.body.data
 
 
-def test_read_without_leader_waits(tmp_path) -> None:
+def test_worker_read_waits_until_the_partition_has_a_leader(tmp_path) -> None:
     """During a leader change, the old file may lack writes that the new leader acknowledges."""
 
     async def scenario():
@@ -93,7 +93,9 @@ def test_read_without_leader_waits(tmp_path) -> None:
     asyncio.run(scenario())
 
 
-def test_write_without_leader_on_full_drives_fails_fast(tmp_path, monkeypatch) -> None:
+def test_worker_write_fails_immediately_if_drives_are_full_and_there_is_no_leader(
+    tmp_path, monkeypatch
+) -> None:
     """The leader is lost, and the control store has no space to record another one."""
 
     async def put(*_, **__):
@@ -117,7 +119,7 @@ def test_write_without_leader_on_full_drives_fails_fast(tmp_path, monkeypatch) -
     asyncio.run(scenario())
 
 
-def test_read_after_leader_change_uses_the_new_file(tmp_path) -> None:
+def test_worker_reads_the_catalog_file_of_the_new_leader_after_a_leader_change(tmp_path) -> None:
     """A write that the new leader acknowledged is not in the old leader's file."""
 
     async def scenario():
@@ -163,7 +165,7 @@ def test_worker_does_not_open_a_catalog_file_that_was_replaced_on_disk(tmp_path)
     asyncio.run(scenario())
 
 
-def test_failed_read_is_reported_and_the_file_reopened(tmp_path) -> None:
+def test_worker_reports_a_failed_read_and_reopens_the_catalog_file(tmp_path) -> None:
     """The main process checks the drive, and a healthy drive keeps serving."""
 
     async def scenario():
@@ -200,7 +202,7 @@ def damage(path):
     connection.close()
 
 
-def test_damaged_row_moves_the_leadership(tmp_path) -> None:
+def test_damaged_row_found_by_a_worker_moves_leadership_to_another_replica(tmp_path) -> None:
     """The next leader serves the lookup and the replica is marked as damaged, whichever process found the row."""
 
     async def scenario():

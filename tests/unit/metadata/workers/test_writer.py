@@ -51,7 +51,7 @@ async def linked(directory, writer):
 PUT = CommandKit(BucketId(bytes(16))).put(b"k")
 
 
-def test_every_command_type_can_be_sent() -> None:
+def test_worker_can_send_every_command_type_to_the_main_process() -> None:
     """A command that is missing from the union would work only without workers."""
     assert set(typing.get_args(AnyCommand)) == {
         *Command.__subclasses__(),
@@ -59,7 +59,7 @@ def test_every_command_type_can_be_sent() -> None:
     }
 
 
-def test_commands_and_results_arrive_unchanged(tmp_path) -> None:
+def test_commands_and_results_pass_unchanged_between_worker_and_main_process(tmp_path) -> None:
     """This includes inline bodies, conditions and IDs."""
 
     async def scenario():
@@ -83,7 +83,7 @@ def test_commands_and_results_arrive_unchanged(tmp_path) -> None:
     asyncio.run(scenario())
 
 
-def test_each_command_has_its_own_outcome_and_needs_no_task(tmp_path) -> None:
+def test_concurrent_commands_finish_independently_and_create_no_asyncio_tasks(tmp_path) -> None:
     async def scenario():
         writer = Recording()
         async with linked(tmp_path, writer) as (remote, link):
@@ -105,7 +105,7 @@ def test_each_command_has_its_own_outcome_and_needs_no_task(tmp_path) -> None:
     asyncio.run(scenario())
 
 
-def test_full_queue_is_reported_as_slow_down(tmp_path) -> None:
+def test_full_command_queue_in_the_main_process_raises_slow_down_in_the_worker(tmp_path) -> None:
     async def scenario():
         async with linked(tmp_path, Recording(SlowDown())) as (remote, _):
             with pytest.raises(SlowDown):
