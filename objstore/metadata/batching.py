@@ -19,13 +19,13 @@ __all__ = ["CommitBatching"]
 
 WAIT_MAX_S: Final = 0.008
 IN_FLIGHT_MAX_S: Final = 0.025
-"""The longest time that a commit in flight delays the next one. It may be waiting for another partition's quorum."""
+"""The longest time that a running commit, which may be waiting for a quorum, delays the commit of the next batch."""
 EXPECTED_MAX: Final = 32
-"""A batch of this size never waits for more commands."""
+"""A batch with at least this many commands is committed without waiting for more."""
 
 
 class CommitBatching:
-    """Calls `commit` on the event loop when a batch is due. The callback must tolerate an empty queue."""
+    """Calls `commit` on the event loop when the queued catalog commands should be committed. The queue may be empty by then."""
 
     def __init__(self, commit: Callable[[], None]) -> None:
         self._commit = commit
@@ -52,12 +52,12 @@ class CommitBatching:
             self._timer = asyncio.get_running_loop().call_later(wait_s, self._run)
 
     def note_started(self) -> None:
-        """Record the start of a commit. Under load, later commands wait for its end."""
+        """Record the start of a commit. Under load, commands that are queued from now on wait until it ends."""
         self._started_s = monotonic()
         self._until_s = self._started_s + IN_FLIGHT_MAX_S
 
     def note_committed(self, committed: int, queued: int) -> None:
-        """Record the end of a commit, and start a short wait for more commands. The caller must `schedule` queued ones."""
+        """Record the end of a commit, and start a short wait for more commands. Then call `schedule` if any are queued."""
         self._cancel_timer()
         now = monotonic()
         # Expect only 5/6 of the clients: the slowest would delay the rest, and the server would idle during the commit.

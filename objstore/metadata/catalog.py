@@ -45,25 +45,25 @@ __all__ = [
 ]
 
 ANY_TIME_MS: Final = 2**62
-"""A timestamp later than any clock reading, even from a clock that ran ahead."""
+"""A cutoff time that matches every entry: it is later than any timestamp, even one from a clock that ran ahead."""
 
 DueItem: TypeAlias = tuple[PartitionId, BucketId, DueEntry]
 
 
 class VersionState(Struct, frozen=True):
-    """The result of a lookup: the bucket partition's versioning state, and the object version or None."""
+    """The result of `Catalog.find`: the bucket's versioning state, and the object version, or None if it was not found."""
 
     versioning: Versioning
     version: ObjectVersion | None
 
 
 class PartitionState(Struct, frozen=True, array_like=True):
-    """The state of a bucket in one of its partitions."""
+    """The versioning state and the usage of a bucket in one of its partitions."""
 
     partition: PartitionId
     versioning: Versioning
     generation: int
-    """Orders the versioning changes of a spread bucket."""
+    """A counter that orders the versioning changes of a bucket that is spread over several partitions."""
     usage: Usage
 
 
@@ -84,7 +84,7 @@ class VersionsPage(Struct, frozen=True):
 
 
 class UploadsPage(Struct, frozen=True):
-    """Open uploads in order of key, then initiation; `last_marker` names the last item of the page."""
+    """A page of open multipart uploads, sorted by key and then by start time. `last_marker` identifies its last entry."""
 
     uploads: Sequence[Upload]
     common_prefixes: Sequence[bytes]
@@ -100,9 +100,9 @@ class Catalog(Protocol):
         ...
 
     async def submit_all(self, bucket: BucketRecord, make: type[Command], **fields: object) -> None:
-        """Propose a command of the class `make`, such as `OpenShard`, to every partition of the bucket.
+        """Propose a command to every partition of a bucket.
 
-        `fields` are the command's fields, except `bucket_id`.
+        `make` is the command's class, such as `OpenShard`. `fields` are its fields, except `bucket_id`.
         """
         ...
 
@@ -114,7 +114,7 @@ class Catalog(Protocol):
         *,
         with_data: bool = True,
     ) -> VersionState:
-        """Look up an object's current version, or the one with this ID. Without `with_data`, inline bytes may be omitted."""
+        """Look up an object's current version, or `version_id`. If `with_data` is False, inline data may be omitted."""
         ...
 
     async def list_current(
@@ -135,7 +135,8 @@ class Catalog(Protocol):
     ) -> VersionsPage:
         """Return versions and delete markers, keys ascending, newest first (s3 rule 5.4).
 
-        `with_arrivals` replaces each size by the time at which the version arrived in this store, or -1 for a damaged record.
+        If `with_arrivals` is True, the size field of each row instead holds the time at which this server or cluster received the
+        version, or -1 if its record is damaged.
         """
         ...
 
@@ -148,7 +149,7 @@ class Catalog(Protocol):
         after: tuple[bytes, UploadId | None],
         limit: int,
     ) -> UploadsPage:
-        """Return open uploads (s3 rule 5.5)."""
+        """Return a page of a bucket's open multipart uploads (s3 rule 5.5)."""
         ...
 
     async def find_upload(
@@ -174,7 +175,7 @@ class Catalog(Protocol):
     async def usage(self, bucket: BucketRecord) -> Usage: ...
 
     async def partition_states(self, bucket: BucketRecord) -> Sequence[PartitionState]:
-        """Return the state of every partition of a spread bucket, in any order. Older releases do not support this read."""
+        """Return a bucket's versioning state and usage in each of its partitions, unordered. Older releases lack this call."""
         ...
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:
@@ -193,13 +194,13 @@ class Catalog(Protocol):
     async def repairs(
         self, *, limit: int, after: Mapping[PartitionId, RepairPosition] = ...
     ) -> Sequence[tuple[PartitionId, RepairItem]]:
-        """Return the repair queue entries with their partitions, oldest first. `after` has each partition's resume position."""
+        """Return the oldest repair queue entries with their partitions. `after` maps a partition to its last entry read."""
         ...
 
     async def changes(
         self, bucket: BucketRecord, after: Mapping[PartitionId, int], limit: int
     ) -> Sequence[LogPage]:
-        """Return up to `limit` change log entries for each partition in `after`, which maps it to the last change read."""
+        """Read a bucket's change logs. `after` maps each partition to its last change read; `limit` applies per partition."""
         ...
 
     async def local_changes(
@@ -214,9 +215,7 @@ class Catalog(Protocol):
         partition: PartitionId,
         names: Sequence[tuple[ObjectKey, VersionId]],
     ) -> Sequence[ObjectVersion | None]:
-        """Return versions with their inline bytes from a partition that this node leads. They can be stale after a leader
-        change.
-        """
+        """Look up versions, with inline data, in a partition that this node leads. A leader change can make them stale."""
         ...
 
     async def local_version_names(
@@ -226,18 +225,18 @@ class Catalog(Protocol):
         after: tuple[bytes, int] | None,
         limit: int,
     ) -> Sequence[tuple[ObjectKey, VersionId, int]]:
-        """List (key, version ID, sequence) of a bucket's versions after a (key, sequence), in a partition led by this node."""
+        """List (key, version ID, sequence) of a bucket's versions in a partition that this node leads, past `after`."""
         ...
 
     async def change_logs(self) -> Sequence[LogPage]:
-        """Return a page without changes for each change log that is enabled or not empty, in partitions that this node leads."""
+        """Return the state of every change log that is enabled or not empty, in the partitions that this node leads."""
         ...
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
         """Return the lifecycle checks that are scheduled at or before `until` in one work queue (`lane`).
 
-        This covers the partitions that this node leads. Each bucket partition with such checks returns its earliest ones, up to
-        an equal share of `limit` and at least one.
+        This covers the partitions that this node leads. `limit` is divided equally among the bucket partitions that have such
+        checks. Each of them returns its earliest checks, and at least one.
         """
         ...
 
@@ -256,9 +255,9 @@ class Catalog(Protocol):
     async def references(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
     ) -> tuple[Sequence[Extent], ReferencePosition | None]:
-        """Return a slice of all extents that a partition refers to, and the position of the next slice, or None at the end.
+        """Return a batch of all extents that a partition refers to, and the next scan position (None at the end).
 
-        A reference that exists throughout the walk is returned at least once. An unreachable partition raises `Unavailable`, and
+        A reference that exists throughout the scan is returned at least once. An unreachable partition raises `Unavailable`, and
         an unreadable row raises `CorruptRecord`. The caller must not take either to mean that there is no reference.
         """
         ...

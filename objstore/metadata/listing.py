@@ -40,11 +40,11 @@ STEP_FIRST: Final = 64
 STEP_MIN: Final = 4
 
 Row: TypeAlias = tuple[Any, ...]
-"""A row as the cursor returns it; its first column is the key."""
+"""A database row in a bucket listing. Its first column is the object key."""
 
 
 class Position(NamedTuple):
-    """The start of a listing scan: an object key and, optionally, the last version or upload of it that was read (`sub`)."""
+    """The start of a listing scan. If `sub` is set, the scan resumes after that version or upload of the object `key`."""
 
     key: bytes
     sub: Any = None
@@ -54,7 +54,7 @@ class Cursor(Protocol):
     """A source of rows in key order."""
 
     def scan(self, start: Position, upper: bytes, limit: int) -> Sequence[Row]:
-        """Return up to `limit` rows from a position, with keys below `upper`."""
+        """Return up to `limit` listing rows, beginning at `start`, whose object keys sort before `upper`."""
         ...
 
 
@@ -72,7 +72,7 @@ class Page(Struct):
 
 
 Steps: TypeAlias = Generator[None, None, Page]
-"""A generator that builds and returns a page. It yields after every scan, so that the caller can let other tasks run."""
+"""A generator that builds a listing page. It yields after every database scan, so that other tasks can run."""
 
 
 def successor(prefix: bytes) -> bytes:
@@ -82,7 +82,7 @@ def successor(prefix: bytes) -> bytes:
 
 
 def start_after(key: bytes, *, prefix: bytes, delimiter: bytes, sub: object = None) -> Position:
-    """Return the scan position after a listing marker. `sub` is the marker's version or upload within its object key."""
+    """Return the scan position after a listing marker, which is an object `key` and optionally a version or upload (`sub`)."""
     if not key or key < prefix:
         return Position(prefix)
     common = _common_prefix(key, prefix, delimiter)
@@ -118,7 +118,7 @@ class _Grouping(Struct):
     limit: int
 
     def take(self, rows: Sequence[Row]) -> bytes | None:
-        """Add rows until the page is full. If the rows end inside a common prefix, return the first key after that prefix."""
+        """Add rows to the listing page until it is full. If they end inside a common prefix, return the key that follows it."""
         page = self.page
         index = 0
         while index < len(rows):

@@ -67,9 +67,8 @@ P = TypeVar("P")
 
 _START: Final[Mapping[PartitionId, Any]] = MappingProxyType({})
 _FIRST_REPAIR: Final[RepairPosition] = (Instant(-1), DataId(b""), -1)
-"""A position before every entry of the repair queue."""
 SCANS_PER_TURN: Final = 8
-"""A listing yields to the event loop after this many scans."""
+"""A listing yields to the event loop after this many database scans."""
 
 _Scan = Callable[[CatalogReader, Sequence[int], Position, bytes, int], Sequence[Row]]
 
@@ -90,7 +89,7 @@ class SqlCatalog:
         *,
         among: Collection[PartitionId] | None = None,
     ) -> None:
-        """`among` restricts listings and usage queries to the given partitions of a bucket."""
+        """If `among` is given, listings and usage queries read only those partitions of a bucket."""
         self._among = among
         self._stores = FixedStores(stores) if isinstance(stores, Sequence) else stores
 
@@ -149,7 +148,7 @@ class SqlCatalog:
         limit: int,
         with_arrivals: bool = False,
     ) -> VersionsPage:
-        """List versions. If the marker's version was deleted, restart at its key's newest version, so that none is skipped."""
+        """List object versions. If the marker's version was deleted, restart at that key's newest version to skip none."""
 
         async def read(
             partitions: Sequence[PartitionId], after: tuple[bytes, VersionId | None], limit: int
@@ -412,7 +411,7 @@ class SqlCatalog:
             raise _no_bucket(bucket) from error
 
     def _reader(self, group: Sequence[PartitionId]) -> CatalogReader:
-        """Return the reader of the one file that serves these partitions. Raises `DriveUnavailable` if a leader has moved."""
+        """Return the reader of the catalog file that serves these partitions. Raises `DriveUnavailable` if several do."""
         reader, *others = {self._stores.at(partition).reader for partition in group}
         if others:
             raise DriveUnavailable("a partition has moved to another drive")
@@ -431,7 +430,7 @@ class SqlCatalog:
 
 
 SEQUENCE_END: Final = 2**62
-"""Larger than every sequence number."""
+"""A value above every version's sequence number. A listing that resumes from it starts at the key's newest version."""
 
 
 async def submit_to_each(
@@ -470,7 +469,10 @@ async def _page(steps: Steps) -> Page:
 
 
 def _version_rows(rows: Sequence[Row], inside: bytes | None) -> list[Any]:
-    """Convert scanned rows to `VersionRow`s. A key's first row is its latest version, unless the page began `inside` it."""
+    """Convert scanned rows to `VersionRow`s, and flag the first row of each object key as its latest version.
+
+    `inside` is a key whose latest version was on an earlier page, so none of its rows is flagged.
+    """
     shaped = []
     previous = inside
     for row in rows:

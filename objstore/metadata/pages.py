@@ -52,15 +52,15 @@ class _Entries(NamedTuple):
 
 @dataclass(frozen=True)
 class PageKind(Generic[P]):
-    """The differences between listings of objects, versions and uploads."""
+    """The functions that adapt page merging to one kind of listing: objects, versions or multipart uploads."""
 
     entries_of: Callable[[P], _Entries]
     page_of: Callable[[_Entries, _Marker | None], P]
-    """Builds a page from merged entries and the marker of its last entry."""
+    """Builds a listing page from the merged entries and the marker of the last entry."""
     key_of: Callable[[Any], bytes]
     id_of: Callable[[Any], Any]
     resume_at: Callable[[_Marker], Any]
-    """Converts a truncated page's last marker to the next request's `after`, or to None if the page must be read again."""
+    """Converts a truncated listing page's last marker to the start of the next request. None means: read the page again."""
 
 
 CURRENT_PAGES: Final = PageKind[ListPage](
@@ -104,7 +104,7 @@ async def merged_page(
     after: object,
     limit: int,
 ) -> P:
-    """Merge the listings of several nodes or files into one page. `weights` has the number of partitions of each source."""
+    """Merge the listings of several sources (nodes or catalog files) into one page. `weights` are their partition counts."""
     if len(weights) == 1:
         return (await fetch([PageRequest(0, after, limit)]))[0]
     total = sum(weights)
@@ -147,7 +147,7 @@ def _share(limit: int, fraction: float) -> int:
 def _follow_ups(
     kind: PageKind[P], parts: Sequence[_Entries], keys: Sequence[bytes], after: object, limit: int
 ) -> list[PageRequest]:
-    """Return further requests to the sources whose listings ended too early to complete the merged page."""
+    """Return further listing requests for the nodes or catalog files that returned too few rows to fill the merged page."""
     requests = []
     for source, part in enumerate(parts):
         if part.end is not None and (missing := limit - bisect_right(keys, part.end[0])) > 0:

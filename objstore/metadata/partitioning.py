@@ -20,8 +20,10 @@ __all__ = ["CLUSTER_SPREAD", "PARTITIONS_COUNT", "partition_of", "partitions_of"
 
 PARTITIONS_COUNT: Final = 256
 CLUSTER_SPREAD: Final = 32
-"""The number of partitions of a new bucket in a cluster. With 16, one of six nodes holds up to 1.75 times its share of a
-bucket. A larger value makes listings, CreateBucket and DeleteBucket proportionally slower.
+"""The number of partitions of a new bucket in a cluster.
+
+Fewer partitions balance worse: with 16, one of six nodes holds up to 1.75 times its share of a bucket. More partitions make
+listings, CreateBucket and DeleteBucket proportionally slower.
 """
 
 

@@ -32,11 +32,11 @@ _Position = TypeVar("_Position")
 
 
 class Queue(NamedTuple, Generic[_Entry, _Position]):
-    """A partition's queue, read from after the position `after`."""
+    """One partition's GC queue or repair queue. Reading resumes after the position in the field `after`."""
 
     partition: PartitionId
     read: Callable[[_Position, int], Sequence[_Entry]]
-    """Returns up to the given number of entries after a position."""
+    """A function that takes a queue position and a limit, and returns the queue entries after that position."""
     after: _Position
     position_of: Callable[[_Entry], _Position]
 

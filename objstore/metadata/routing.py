@@ -26,20 +26,20 @@ T = TypeVar("T")
 
 
 class Route(Enum):
-    """The partitions that a read needs."""
+    """Specifies the metadata partitions to which a catalog read is sent."""
 
     KEY = auto()
-    """The partition that holds the object key."""
+    """The read goes to the partition that holds the object key."""
     BUCKET = auto()
-    """All partitions of the bucket."""
+    """The read goes to all partitions of the bucket."""
     FIRST = auto()
     """The read goes to the bucket's first partition only."""
     CURSORS = auto()
-    """The read goes to the partitions that are keys of its argument `after`, which holds their change log positions."""
+    """The read goes to each partition in its argument `after`, which maps partitions to change log positions."""
     WALK = auto()
-    """One partition, which is scanned in slices. The read returns a slice and the position of the next one."""
+    """The read scans one partition in batches. Each call returns a batch and the position of the next one."""
     LOCAL = auto()
-    """One partition that this node must lead, or all that it currently leads if the read has no argument `partition`."""
+    """The read stays on this node. It covers its `partition` argument if it has one, or else all partitions led here."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,9 +49,9 @@ class Read:
     name: str
     route: Route
     merge: PageKind[Any] | Callable[[Sequence[Any]], Any]
-    """Combines the results of several nodes."""
+    """Combines the results that several nodes returned for this read."""
     is_large: bool
-    """Whether the response can exceed an RPC frame."""
+    """Whether the response to this read can exceed the size limit of an RPC frame."""
 
     def partitions(self, arguments: Mapping[str, Any]) -> Sequence[PartitionId]:
         """Return the partitions that must have a leader before the read can run."""
@@ -91,7 +91,7 @@ def _routed(
 
 
 class RoutedCatalog(ABC):
-    """The read methods of `Catalog`. A subclass decides how a read reaches the leaders."""
+    """Base class that implements the read methods of `Catalog`. A subclass decides how a read reaches the partition leaders."""
 
     find = _routed(SqlCatalog.find, Route.KEY)
     find_upload = _routed(SqlCatalog.find_upload, Route.KEY)

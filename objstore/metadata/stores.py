@@ -1,4 +1,4 @@
-"""The catalog files that a process reaches, and the mapping from partitions to them."""
+"""The catalog files that a process can access, and the mapping from metadata partitions to those files."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Writer(Protocol):
     """Commits commands to a catalog file: `CatalogWriter`, or a proxy for the process that owns the file."""
 
     def submit(self, partition: PartitionId, command: Command) -> Awaitable[CommandResult]:
-        """Queue a command. The awaitable returns its result once it is durable."""
+        """Queue a catalog command. The awaitable returns the command's result once the commit is durable."""
         ...
 
 
@@ -32,7 +32,7 @@ class Store(Protocol):
 
     @property
     def reader(self) -> CatalogReader:
-        """The read connection that this event loop uses."""
+        """The read-only connection to the catalog file, for use on this process's event loop."""
         ...
 
 
@@ -40,11 +40,11 @@ class Stores(Protocol):
     """Maps each partition to the catalog file that currently serves its reads and writes."""
 
     def at(self, partition: PartitionId) -> Store:
-        """Return the store of a partition. Raises `Unavailable` if no store currently serves it."""
+        """Return the writer and reader of the catalog file that serves a partition. Raises `Unavailable` if no file does."""
         ...
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
-        """Return each partition that can be read here, with the reader of its catalog file. Empty ones may be left out."""
+        """Return each partition that this process can read, with its catalog file's reader. Empty partitions may be omitted."""
         ...
 
 

@@ -46,7 +46,7 @@ COMMAND_FAULTS: Final = (
 
 
 class Applier:
-    """Applies commands to one partition of one catalog file. It must be re-created after a rollback."""
+    """Applies commands to one partition of a catalog file. It caches rows, so it must be re-created after a rollback."""
 
     def __init__(
         self,
@@ -58,11 +58,11 @@ class Applier:
     ) -> None:
         self.state = SqlState(connection, partition, inline_ids, is_replicated=is_replicated)
         self.is_cluster_entry = False
-        """Whether other nodes, which may run another release, apply the current log entry too."""
+        """Whether the current log entry is also applied by other cluster nodes, which may run a different release."""
         self._results = OpResults(connection, partition)
 
     def read_ahead(self, commands: Sequence[Command]) -> None:
-        """Prefetch the rows that a batch of commands will read. This does not affect their results."""
+        """Prefetch the rows that a batch of commands will read, as an optimization."""
         keys: dict[BucketId, list[ObjectKey]] = {}
         for command in commands:
             if type(command) is PutVersion:
@@ -75,7 +75,7 @@ class Applier:
                 self.state.read_ahead(bucket, bucket_keys)
 
     def apply(self, command: Command) -> Answer:
-        """Apply a command, or return its stored result if it is a duplicate."""
+        """Apply a command. If its operation ID has been applied before, return the stored result instead."""
         known = self._results.find(command.op_id)
         if known is not None:
             return _result_of(known)

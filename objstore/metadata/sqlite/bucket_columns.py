@@ -26,7 +26,7 @@ def state_columns(bucket: BucketPartition) -> tuple[int, str]:
 
 
 def deletion_in(is_open: int) -> int:
-    """Return the ID of the DeleteBucket attempt that blocks writes to the bucket, or 0. `is_open` stores it negated."""
+    """Decode the `is_open` column: return the ID of the DeleteBucket attempt that blocks writes to the bucket, or 0 for none."""
     return max(0, -is_open)
 
 

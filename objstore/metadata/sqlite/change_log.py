@@ -57,7 +57,10 @@ def active_logs(connection: apsw.Connection) -> list[LogPage]:
 def read_page(
     connection: apsw.Connection, number: int, location: Any, after: int, limit: int
 ) -> LogPage:
-    """Return change log entries after a position, or from the oldest retained one. `location` is (bucket ID, partition)."""
+    """Return the change log entries that follow the entry number `after`. `location` is (bucket ID, partition).
+
+    If the log has been trimmed beyond `after`, the page starts at the oldest remaining entry.
+    """
     with connection:  # read from one snapshot
         log = load_log(connection, number) or ChangeLog(LogState())
         state = log.state

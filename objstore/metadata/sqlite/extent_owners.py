@@ -1,4 +1,4 @@
-"""Reverse lookup from extents to their objects, for reports that name objects instead of files."""
+"""Reverse lookup from extents to the objects that own them, so that damage reports can list object keys instead of files."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ class Owner(NamedTuple):
     bucket_id: BucketId
     key: bytes
     version_id: str
-    """Empty if the owner is an open upload."""
+    """The ID of the object version that owns the extent; empty if an open multipart upload owns it."""
 
 
 def owners_of(
     path: Path, partitions: Collection[PartitionId], data_ids: Collection[DataId]
 ) -> Iterator[tuple[Owner, DataId]]:
-    """Yield the objects and uploads that refer to these data IDs, with each ID. Scans all rows, and skips damaged ones."""
+    """Yield (owner, data ID) for each version or upload that refers to one of `data_ids`. This full scan skips damaged rows."""
     with closing(open_catalog_reader(path)) as connection:
         for partition in partitions:
             with suppress(apsw.CorruptError, UnicodeDecodeError):

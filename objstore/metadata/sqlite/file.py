@@ -35,7 +35,7 @@ APPLICATION_ID: Final = 0x6F626A63
 BASE_FORMAT: Final = 1
 """The format version of a new catalog file, stored in `user_version`."""
 SETTINGS_FORMAT: Final = 2
-"""The catalog format that adds tables for bucket settings and the lifecycle schedule. Their first write upgrades a file."""
+"""The format version that adds the bucket settings and lifecycle schedule tables. A file is upgraded when it first needs them."""
 CHANGES_FORMAT: Final = 3
 """Format version that adds the change log and the restore window. A file is upgraded when either is first used."""
 FORMAT_VERSION: Final = CHANGES_FORMAT
@@ -43,7 +43,7 @@ FORMAT_VERSION: Final = CHANGES_FORMAT
 
 
 def _schema(version: int) -> str:
-    """Return the statements that `objstore.metadata.sqlite.schema` generated for a format."""
+    """Return the generated SQL script that creates the tables of one catalog format version."""
     return Path(__file__).with_name(f"catalog-{version}.sql").read_text(encoding="utf-8")
 
 
@@ -54,11 +54,11 @@ FORMAT: Final = FileFormat(
     extensions={number: partial(_schema, number) for number in (SETTINGS_FORMAT, CHANGES_FORMAT)},
 )
 WRITER_CACHE_KIB: Final = 4 * 1024
-"""The writer's page cache is small: SQLite scans all of it in every commit, and most written pages are never read again."""
+"""The size of the writer's page cache. It is small because every commit scans it, and most written pages are not read again."""
 WRITER_SPILL_KIB: Final = 32 * 1024
 """Dirty pages stay in memory up to this size, so that applying a batch writes nothing before COMMIT."""
 READER_CACHE_KIB: Final = 2 * 1024
-"""A reader's page cache is small: every process has one per file, and every commit invalidates it. The kernel caches the file."""
+"""The size of a reader's page cache. It is small because each process has one per file, and every commit invalidates it."""
 
 
 def open_catalog_writer(path: Path, *, vfs: str | None = None) -> apsw.Connection:
@@ -87,10 +87,10 @@ def open_catalog_reader(path: Path) -> apsw.Connection:
 
 
 def identity_of(path: Path) -> FileIdentity:
-    """Return the inodes that a catalog's paths currently refer to. Raises `OSError` if a file is missing.
+    """Return the current inode numbers of a catalog's database, WAL and WAL index. Raises `OSError` if a file is missing.
 
-    After a directory was wiped, the paths may refer to other files than the open ones. A database without its WAL looks like
-    an older state.
+    A caller compares them with earlier values to detect that the open files were deleted or replaced, for example when a
+    directory was wiped. The WAL is included because a database without its WAL looks like an older state.
     """
     names = (f"{path}{suffix}" for suffix in ("", "-wal", "-shm"))
     return tuple((status.st_dev, status.st_ino) for status in map(os.stat, names))

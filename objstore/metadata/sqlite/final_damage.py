@@ -22,7 +22,7 @@ _IS_REPLICATED: Final = "SELECT 1 FROM sqlite_schema WHERE name='replicas'"
 def decode_unless_lost(
     execute: Callable[..., Any], codec: RecordCodec[T], record: bytes
 ) -> T | None:
-    """Decode a record, or return None if it is damaged beyond repair. `execute` runs a statement on the record's database."""
+    """Decode a catalog record. If it is damaged, raise `CorruptRecord`, or return None if no replica has an intact copy."""
     try:
         return codec.decode(record)
     except CorruptRecord:

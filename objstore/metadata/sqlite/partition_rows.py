@@ -45,7 +45,7 @@ __all__ = [
 ]
 
 ROWS_MAX: Final = 250
-"""Maximum number of rows per snapshot slice: 32 MiB with the largest inline objects, and usually far less."""
+"""Maximum number of rows in one batch of a snapshot. That is 32 MiB with the largest inline objects, and usually far less."""
 PURGED_ROWS: Final = 500
 
 
@@ -54,16 +54,15 @@ class _Table(msgspec.Struct, frozen=True, array_like=True):
     columns: tuple[str, ...]
     primary_key: tuple[str, ...]
     file_format: int
-    """The format version that introduced the table. Older files lack it."""
+    """The catalog format version that introduced this table. Files in an earlier format do not have the table."""
 
     @property
     def key(self) -> str:
-        """The SQL sort key of the rows within a bucket or a partition."""
         return ", ".join(f't."{name}"' for name in self.primary_key[1:])
 
     @property
     def copied(self) -> tuple[str, ...]:
-        """The columns that a snapshot includes: all except the IDs that are local to one file."""
+        """The table's columns that are included in a snapshot: all except the IDs that are valid only in one catalog file."""
         local = {"shard", "partition"} | _LOCAL.get(self.name, set())
         return tuple(name for name in self.columns if name not in local)
 
@@ -72,7 +71,7 @@ class _Table(msgspec.Struct, frozen=True, array_like=True):
         return "inline_id" in self.columns
 
     def select(self, owner: str) -> str:
-        """Return the query for this table's snapshot rows, filtered by the column that `owner` names, with inline data."""
+        """Return the SQL query that reads this table for a snapshot. It selects rows by the column whose name is in `owner`."""
         columns = ", ".join(
             "i.digest, i.data" if name == "inline_id" else f't."{name}"' for name in self.copied
         )
@@ -113,12 +112,12 @@ class Slice(NamedTuple):
 
 
 def staged(partition: int) -> PartitionId:
-    """Return the hidden partition number that holds a received snapshot until it is installed."""
+    """Return the temporary partition number under which the rows of a received snapshot are stored until it is installed."""
     return PartitionId(-1 - partition)
 
 
 def doomed(partition: int) -> PartitionId:
-    """Return the hidden partition number that holds replaced rows until they are purged."""
+    """Return the temporary partition number under which the rows that a snapshot replaced are stored until they are deleted."""
     return PartitionId(-1_000_000 - partition)
 
 
@@ -140,7 +139,7 @@ def read_slices(connection: apsw.Connection, partition: int) -> Iterator[Slice]:
 
 
 def verify(piece: Slice) -> None:
-    """Raise `CorruptRecord` if a row fails its checksum, so that damage is never copied."""
+    """Raise `CorruptRecord` if a row in a batch of snapshot rows fails its checksum, so that damage is never copied."""
     table = _TABLES[piece.table]
     if table.columns[-1] == "record":
         for row in piece.rows:
@@ -165,7 +164,7 @@ def digest_of(connection: apsw.Connection, partition: int) -> bytes:
 
 
 class SliceDigest:
-    """Computes the digest of a snapshot incrementally, slice by slice."""
+    """Computes the digest of a partition snapshot incrementally, one batch of rows at a time."""
 
     def __init__(self) -> None:
         self._hash = xxhash.xxh3_128()
@@ -191,21 +190,20 @@ class SnapshotStage:
         self._inline_ids = inline_ids
         self._buckets: dict[tuple[int, bytes], int] = {}
         self._copies: dict[int, CopyId] = {}
-        """The snapshot transfer in progress for each partition, by the temporary partition number that holds its rows."""
 
     def begin(self, partition: int, copy: CopyId) -> None:
-        """Start a snapshot transfer. Rows staged by an earlier transfer are deleted, and its further slices are ignored."""
+        """Start receiving a snapshot. An earlier transfer for the partition is canceled, and its rows are deleted."""
         target = staged(partition)
         while self.purge(target):
             pass
         self._copies[target] = copy
 
     def accepts(self, partition: int, copy: CopyId) -> bool:
-        """Return whether a transfer is the active one for its partition."""
+        """Return whether `copy` identifies the snapshot transfer that is currently in progress for the partition."""
         return self._copies.get(staged(partition)) == copy
 
     def add(self, partition: int, copy: CopyId, piece: Slice) -> None:
-        """Stage a slice of a snapshot. Slices of a superseded transfer are ignored."""
+        """Store a batch of received snapshot rows for later installation. Batches of a canceled transfer are ignored."""
         if not self.accepts(partition, copy):
             return
         target = staged(partition)
@@ -234,7 +232,7 @@ class SnapshotStage:
             self._buckets[target, piece.bucket_id] = self._connection.last_insert_rowid()
 
     def install(self, partition: int) -> None:
-        """Replace a partition's rows with the staged ones. Call this in the transaction that replaces the log."""
+        """Replace a partition's rows with the received snapshot. Call this in the transaction that replaces its log."""
         while self.purge(doomed(partition)):  # rows from the previous install, if not yet purged
             pass
         for table in _present(self._connection, _NUMBERED):
@@ -244,7 +242,7 @@ class SnapshotStage:
         self._forget(staged(partition))
 
     def has_staged(self, partition: int, applied: int) -> bool:
-        """Return whether a complete snapshot with this applied index is staged."""
+        """Return whether a snapshot of the partition at log index `applied` has been fully received and can be installed."""
         found = self._execute(
             "SELECT applied FROM partitions WHERE partition=?", (staged(partition),)
         ).get
@@ -266,7 +264,7 @@ class SnapshotStage:
         return sorted(PartitionId(number) for number in found)
 
     def purge(self, number: int) -> bool:
-        """Delete one batch of the rows under a partition number. Return False once none are left."""
+        """Delete one batch of the rows that are stored under a partition number. Return False once no rows are left."""
         bucket = self._execute("SELECT number FROM shards WHERE partition=? LIMIT 1", (number,)).get
         if bucket is not None:
             return self._purge_bucket(bucket)

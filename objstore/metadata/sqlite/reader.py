@@ -69,7 +69,7 @@ _NO_BLOCKS: Final = Extent(DataId(bytes(16)), 0, 0, 1, Scheme(1, 0), 1)
 
 
 class BucketPartitionView(NamedTuple):
-    """A reader's view of a bucket partition: its number, versioning state and usage."""
+    """The state of a bucket in one partition, as read from a catalog file: its row number, versioning state and usage."""
 
     number: int
     versioning: Versioning
@@ -142,7 +142,7 @@ class CatalogReader:
         partition: PartitionId,
         names: Sequence[tuple[ObjectKey, VersionId]],
     ) -> list[ObjectVersion | None]:
-        """Look up several versions by key and ID. Current ones share a transaction, which is faster than repeated `find`."""
+        """Look up several object versions by key and version ID. Current versions are read in one transaction, for speed."""
         terms = [(key, bucket_id, partition) for key, _ in names]
         with self._connection:
             rows: list[Any] = self._connection.executemany(sql.FIND_CURRENT, terms).fetchall()
@@ -162,7 +162,7 @@ class CatalogReader:
         key: ObjectKey,
         version_id: VersionId | None,
     ) -> tuple[Versioning, ObjectVersion | None]:
-        """Search `objects` and `versions` in one snapshot, because any commit may move a version between them."""
+        """Find a version in the tables `objects` and `versions`, in one transaction, as a commit may move it between them."""
         self._execute("SAVEPOINT look_up")
         try:
             row = self._execute(sql.FIND_CURRENT, (key, bucket_id, partition)).get
@@ -200,7 +200,7 @@ class CatalogReader:
         limit: int,
         columns: str = sql.VERSION_COLUMNS,
     ) -> list[Row]:
-        """Return rows of all versions, newest first within a key; the last column is the sequence."""
+        """Return listing rows of all object versions, newest first within a key. The last column is the sequence number."""
         key = start.key
         rows: list[Row] = []
         if start.sub is not None:
@@ -215,20 +215,20 @@ class CatalogReader:
     def scan_arrivals(
         self, buckets: Sequence[int], start: Position, upper: bytes, limit: int
     ) -> list[Row]:
-        """Return listing rows of all versions, with the time at which each arrived in this store in place of its size."""
+        """Like `scan_versions`, but the size column holds the time at which this server or cluster received the version."""
         rows = self.scan_versions(buckets, start, upper, limit, sql.RECORD_COLUMNS)
         return [(*row[:3], _arrival(row[3]), *row[4:]) for row in rows]
 
     def scan_uploads(
         self, buckets: Sequence[int], start: Position, upper: bytes, limit: int
     ) -> list[Row]:
-        """Return (key, record, upload id) of open uploads."""
+        """Return listing rows of open multipart uploads, as (object key, encoded upload record, upload ID)."""
         terms = (start.key, start.sub or "", upper, limit, *buckets)
         rows: list[Any] = self._execute(sql.list_uploads(len(buckets)), terms).fetchall()
         return [self._listed_upload(*row) for row in rows]
 
     def _listed_upload(self, key: ObjectKey, record: bytes, upload_id: UploadId) -> Row:
-        """Return an upload's listing row. A corrupt one is listed without attributes, so that a client can abort it."""
+        """Build a multipart upload's listing row. A damaged upload is listed without attributes, so a client can abort it."""
         if decode_unless_lost(self._execute, UPLOAD_CODEC, record) is None:
             unknown = CanonicalId("")
             record = UPLOAD_CODEC.encode(Upload(upload_id, key, Instant(0), unknown, unknown))
@@ -267,13 +267,13 @@ class CatalogReader:
     def garbage(
         self, partition: PartitionId, before: Instant, after: int, limit: int
     ) -> list[Garbage]:
-        """Return GC queue entries that are older than `before`, starting after the sequence number `after`."""
+        """Return the GC queue entries that were queued earlier than `before` and have a sequence number above `after`."""
         terms = (partition, before, after, limit)
         rows: list[Any] = self._execute(sql.READ_GARBAGE, terms).fetchall()
         return [self._garbage(*row) for row in rows]
 
     def _garbage(self, sequence: int, since: int, is_part: int, record: bytes) -> Garbage:
-        """Decode a GC entry. A corrupt one gets an empty extent to let it leave the queue; the orphan sweep frees its data."""
+        """Decode a GC queue entry. A damaged one gets an empty extent so that GC drops it; the orphan sweep frees its data."""
         extent = garbage_extent(self._execute, is_part, record)
         return Garbage(sequence, Instant(since), extent or _NO_BLOCKS)
 
@@ -285,7 +285,7 @@ class CatalogReader:
         return [RepairItem._make((*row[:5], EXTENT_CODEC.decode(row[5]))) for row in rows]
 
     def has_change_logs(self) -> bool:
-        """Return False if the file has never had a change log."""
+        """Return whether the catalog file has the change log tables. If not, none of its buckets has ever had a change log."""
         return format_of(self._connection) >= CHANGES_FORMAT
 
     def change_logs(self) -> list[LogPage]:
@@ -317,7 +317,7 @@ class CatalogReader:
     def extents(
         self, partition: PartitionId, after: ReferencePosition | None, limit: int
     ) -> tuple[list[Extent], ReferencePosition | None]:
-        """Return a page of the extents of all versions and parts, without the GC queue, and the position to continue from."""
+        """Return a batch of the extents that object versions and parts refer to, and the next scan position."""
         found, position = self.readable(partition, after, limit)
         return [reference.extent for reference in found], position
 
@@ -330,16 +330,16 @@ class CatalogReader:
     def references(
         self, partition: PartitionId, after: ReferencePosition | None, limit: int
     ) -> tuple[list[Extent], ReferencePosition | None]:
-        """Return a page of all referenced extents, including the GC queue, and the position to continue from."""
+        """Return a batch of the extents that versions, parts and the GC queue refer to, and the next scan position."""
         found, position = read_references(self._execute, partition, after, limit)
         return [reference.extent for reference in found], position
 
     def partitions(self) -> Sequence[PartitionId]:
-        """Return the partitions that have state in this file."""
+        """Return the partitions that are stored in this catalog file."""
         return list(self.applied())
 
     def applied(self) -> dict[PartitionId, int]:
-        """Return the applied index of each partition in this file."""
+        """Return the index of the last applied log entry for each partition in this catalog file."""
         rows: list[Any] = self._execute(sql.SELECT_PARTITIONS).fetchall()
         return dict(rows)
 

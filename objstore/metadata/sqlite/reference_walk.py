@@ -1,13 +1,13 @@
-"""The reference walk: lists, in slices, all references to data on drives, so that the orphan sweep keeps that data.
+"""The reference walk: a batched scan of all extents that the catalog refers to. The orphan sweep must not delete them.
 
     for each bucket partition, by bucket ID:   objects and versions by key, then parts of open and finished uploads
     then the GC queue
 
-A walk is many short reads with concurrent writers, so it would miss a reference that moved from the unvisited part to the
-visited part. That cannot happen. A version moves only between `objects` and `versions` *under the same key*, and one slice
-reads both tables over the same key range in one snapshot. Parts do not move, and a retired version moves to a later key.
-Anything that leaves these tables goes to the GC queue, which is read last. So every reference that exists during the whole
-walk is returned at least once; some are returned twice.
+A walk is many short reads with concurrent writers, so it would miss a reference that moved from the unvisited part to the visited
+part. That cannot happen. A version moves only between `objects` and `versions` *under the same key*, and one batch reads both
+tables over the same key range in one snapshot. Parts do not move, and a retired version moves to a later key. Anything that
+leaves these tables goes to the GC queue, which is read last. So every reference that exists during the whole walk is returned at
+least once; some are returned twice.
 
 A record that is damaged beyond repair refers to nothing readable. For the sweep, it protects the extent that its damaged
 bytes still appear to name. If it is the record of a current object, the sweep fails instead, until the operator has dealt
@@ -31,9 +31,8 @@ from objstore.model.versioned import ENVELOPE_BYTES, RecordCodec, is_sealed
 __all__ = ["Reference", "ReferencePosition", "garbage_extent", "read_references"]
 
 _LAST: Final = 2**62
-"""An upper bound for all sequence numbers and timestamps."""
 _KEYS_END: Final = b"\xff\xff"
-"""Sorts after every object key, which is UTF-8, and after the keys of retired versions."""
+"""An upper bound for key scans. It sorts after all object keys, including the prefixed keys kept for point-in-time restore."""
 _VERSIONS, _PARTS, _GARBAGE = range(3)
 
 _Execute = Callable[..., Any]
@@ -59,7 +58,6 @@ class Reference(NamedTuple):
 
 
 _Step = tuple[list[Reference], int, ReferencePosition | None]
-"""One step of a scan for extent references: those found, the number of rows read, and the next position."""
 
 
 def read_references(
@@ -70,9 +68,9 @@ def read_references(
     *,
     with_garbage: bool = True,
 ) -> tuple[list[Reference], ReferencePosition | None]:
-    """Read the references in about `limit` rows per table. Return them and the next position, which is None at the end.
+    """Scan about `limit` rows per table for extent references. Return the references and the next position (None at the end).
 
-    With `with_garbage=False`, only live data is listed, and an extent that is deleted during the walk may be omitted.
+    If `with_garbage` is False, the GC queue is skipped, so an extent that is deleted during the scan may be omitted.
     """
     position: ReferencePosition | None = after or ReferencePosition()
     found: list[Reference] = []
@@ -100,9 +98,10 @@ def _of_versions(
     limit: int,
     is_sweep: bool,  # noqa: FBT001 - see `_STEPS`
 ) -> _Step:
-    """Read the references of objects and versions in one key range.
+    """Read the extent references of the current and noncurrent versions in one key range.
 
-    When resuming within a key, its current object is read again, because an unvisited version may have become current.
+    If the scan resumes in the middle of a key's versions, it reads that key's current object again. A version that the scan had
+    not yet reached may have become current in the meantime.
     """
     row = execute(sql.WALK_NEXT_BUCKET, (partition, position.bucket_id)).fetchone()
     if row is None:

@@ -1,4 +1,4 @@
-"""The free-space check of an unreplicated catalog. It keeps small objects from using the drive's reserve, which deletes need."""
+"""The free-space check of an unreplicated catalog. It rejects small objects on a nearly full drive, so deletes still work."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Reserve:
         self._is_reached = False
 
     def is_reached(self, weight_bytes: int) -> bool:
-        """Return whether the drive's free space is down to its reserve. Pass the size of each command that needs space."""
+        """Return whether the drive's free space is down to its reserve. `weight_bytes` is the size of the pending write."""
         now = monotonic()
         self._unseen_bytes += weight_bytes
         if now >= self._check_at_s or self._unseen_bytes >= CHECK_INTERVAL_BYTES:

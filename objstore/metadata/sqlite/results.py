@@ -27,7 +27,7 @@ RETENTION_MS: Final = 20_000
 
 
 class OpResults:
-    """Command results by operation ID, including those staged in the open transaction."""
+    """Stores the result of each catalog command by operation ID, including results that are not yet committed."""
 
     def __init__(self, connection: apsw.Connection, partition: PartitionId) -> None:
         self._execute = connection.execute
@@ -41,7 +41,7 @@ class OpResults:
             self._index(index, Instant(at), ids)
 
     def find(self, op_id: bytes) -> Outcome | None:
-        """Return the stored result of an operation, or None if it is new."""
+        """Return the stored result of the command with this operation ID, or None if there is none."""
         staged = self._staged.get(op_id)
         if staged is not None:
             return staged

@@ -50,7 +50,7 @@ class RowBuffer:
         self._changes.clear()
 
     def select(self, query: str, terms: tuple[Any, ...]) -> list[VersionRow]:
-        """Read version rows from the file. Undecodable text is replaced, so that a damaged row can still be removed."""
+        """Run a query for version rows. Invalid UTF-8 is replaced, so that a damaged version can still be deleted."""
         try:
             return list(map(VersionRow._make, self._execute(query, terms)))
         except UnicodeDecodeError:
@@ -90,7 +90,7 @@ class RowBuffer:
         self._added[inline_id] = data
 
     def remove_inline(self, inline_id: int) -> None:
-        """Delete inline data, which may have been added in the same transaction."""
+        """Delete the inline data of an object or part. Data that was added in this transaction is dropped from the buffer."""
         if self._added.pop(inline_id, None) is None:
             self._removed.append(inline_id)
 
@@ -149,7 +149,7 @@ def _with_text(row: VersionRow) -> VersionRow:
 
 
 def _chunks(items: Sequence[_T]) -> Iterator[Sequence[_T]]:
-    """Split rows into batches of the sizes for which multi-row statements exist."""
+    """Split rows into batches whose sizes match the predefined multi-row SQL statements."""
     start = 0
     while left := len(items) - start:
         size = sql.ROWS_MANY if left >= sql.ROWS_MANY else min(left, sql.ROWS_FEW)

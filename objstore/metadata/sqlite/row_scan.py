@@ -1,4 +1,4 @@
-"""A scan of one whole catalog partition with the row verifier. It continues past damaged rows, and holds one row in memory."""
+"""A scan that verifies every row of one catalog partition. It continues past damaged rows, and holds one row in memory."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ __all__ = ["DamagedRow", "scan_partition"]
 
 
 class DamagedRow(NamedTuple):
-    """A damaged row, or the unreadable remainder of a table."""
+    """A finding of the catalog scan: one damaged row, or a table that could not be read to its end."""
 
     cause: str
     owner: Owner | None = None
@@ -53,7 +53,7 @@ def scan_partition(connection: apsw.Connection, partition: PartitionId) -> Itera
 
 def _scan(verifier: RowVerifier, scopes: list[Scope]) -> Iterator[_Finding]:
     damaged_parts: dict[str, str] = {}
-    """Errors of damaged parts by upload ID, held until the version or upload that owns them is found."""
+    """The errors of damaged parts by upload ID. Each is reported when the scan reaches the part's version or upload."""
     for scope in scopes:
         try:
             for row in verifier.scan(scope):

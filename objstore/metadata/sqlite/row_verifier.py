@@ -1,4 +1,4 @@
-"""The row verifier of the catalog, which the scrub, `check`, `backup` and `restore` share. It is schema-driven and blocking.
+"""Verification of catalog rows, for the scrub and the commands `check`, `backup` and `restore`. Its calls block.
 
 A row is intact if its record matches its checksum, and if its columns, its index entry, its inline data and its parts match
 the record. Damage can change the type of a value or make text undecodable, so text is read as bytes.
@@ -45,9 +45,9 @@ __all__ = [
 
 READ_ERRORS: Final = (Corrupt, apsw.Error, ValueError, TypeError)
 WRONG_INLINE_ID: Final = ("the inline data is missing", "the inline data belongs to another object")
-"""Error messages for a row whose `inline_id` does not refer to its own data."""
+"""The error messages for a row whose `inline_id` column points to missing inline data, or to that of another object."""
 OBJECT_TABLES: Final = ("parts", "uploads", "objects", "versions")
-"""The tables that are scanned first. Parts come before their owners, so that a damaged part can be attributed to its object."""
+"""The tables that describe objects, in scan order. Parts come first, so a damaged part is known when its object is reached."""
 
 _TEXT_COLUMNS: Final = (
     "SELECT t.name, c.name, c.type='TEXT' FROM sqlite_schema t, pragma_table_info(t.name) c "
@@ -82,7 +82,7 @@ class Table(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def compared(self) -> list[str]:
-        """The columns to compare between replicas: all but the owner column and the partition's epoch, which may differ."""
+        """The columns to compare between replicas. The bucket's or partition's ID and the epoch are left out; they may differ."""
         local = {self.primary_key[0], "epoch" if self.name == "partitions" else ""}
         return [name for name in self.columns if name not in local]
 
@@ -128,12 +128,12 @@ class Scope(NamedTuple):
 
     table: Table
     owner: int
-    """The row number of the bucket partition, or the ID of the partition, that owns the rows: their first primary key column."""
+    """The value of the first primary key column in these rows: a bucket partition's row number, or a partition ID."""
     bucket_id: bytes
 
 
 class Verified(NamedTuple):
-    """The content of an intact version or part; empty for a row of another table."""
+    """The result of verifying an intact row. For a version or a part, it has the decoded record and any inline data."""
 
     record: ObjectVersion | Part | None = None
     inline: bytes | None = None
@@ -144,30 +144,29 @@ class ScannedRow(NamedTuple):
 
     columns: dict[str, Any]
     key: tuple[Any, ...] | None
-    """The row's sort key, or None if the row is out of order."""
+    """The row's sort key, or None if damage has put the row out of key order."""
     result: Verified | Exception
 
 
 class RowVerifier:
-    """Reads and verifies the rows of one partition, within a transaction of the caller."""
+    """Reads and verifies the catalog rows of one partition. The caller must hold a transaction."""
 
     def __init__(self, connection: apsw.Connection, partition: int) -> None:
         self.execute = connection.execute
         self.partition = partition
         self._text: dict[str, set[str]] = {}
-        """The names of the text columns of each table in the file."""
         row: Any
         for row in self.execute(_TEXT_COLUMNS).fetchall():
             self._text.setdefault(row[0], set()).update([row[1]] if row[2] else [])
         self.applied: int = self.execute(_APPLIED, (partition,)).get or 0
 
     def buckets(self, first: bytes = b"", only: bytes = b"") -> list[tuple[bytes, int]]:
-        """Return the ID and the number of each bucket partition, in ID order."""
+        """Return (bucket ID, row number) for each bucket in this partition, sorted by bucket ID."""
         found: list[Any] = self.execute(_BUCKETS, (self.partition, first, only)).fetchall()
         return found
 
     def scan(self, scope: Scope, after: tuple[Any, ...] = ()) -> Iterator[ScannedRow]:
-        """Verify a table's rows after a sort key. Raises one of `READ_ERRORS` if the rest of the table cannot be read."""
+        """Verify a table's rows that follow the sort key `after`. Raises one of `READ_ERRORS` if the table is unreadable."""
         last = after
         for condition, values in scope.table.after(after):
             for row in self.select(scope, condition, values):
@@ -183,7 +182,7 @@ class RowVerifier:
                 yield ScannedRow(row, key, result)
 
     def select(self, scope: Scope, condition: str, values: tuple[Any, ...]) -> Iterator[Any]:
-        """Yield rows by column name. A value of the wrong type is replaced by -1."""
+        """Yield the matching rows as dictionaries. A value to which damage has given the wrong type is replaced by -1."""
         table = scope.table
         if table.name not in self._text:
             return  # A file of an earlier format must give the same slices as one in which the table is empty.
@@ -278,7 +277,7 @@ def _is_content_of(record: ObjectVersion | Part, data: bytes) -> bool:
 def _key_after(
     table: Table, row: Mapping[str, Any], last: tuple[Any, ...]
 ) -> tuple[Any, ...] | None:
-    """Return a row's sort key, or None if it does not sort after `last`, which indicates damage."""
+    """Return a row's sort key. Return None if it does not sort after the previous key (`last`), which indicates damage."""
     try:
         key = table.key_of(row)
         is_later = not last or key > last
@@ -288,7 +287,7 @@ def _key_after(
 
 
 def intact_version(row: Mapping[str, Any]) -> ObjectVersion | None:
-    """Decode the version in a row's record, ignoring its other columns. Return None if the record is damaged or is no version."""
+    """Decode the object version in a row's `record` column. Return None if that is damaged or the row is not a version."""
     try:
         return VERSION_CODEC.decode(row["record"]) if "is_delete_marker" in row else None
     except READ_ERRORS:
@@ -296,7 +295,7 @@ def intact_version(row: Mapping[str, Any]) -> ObjectVersion | None:
 
 
 def name_of(row: Mapping[str, Any]) -> tuple[bytes, str]:
-    """Return a row's object key and version ID, where readable. The checksummed record is preferred over the columns."""
+    """Return the object key and version ID of a possibly damaged row: from its record if intact, else from its columns."""
     if version := intact_version(row):
         return version.key, version.version_id
     key = row.get("key")

@@ -307,7 +307,7 @@ def ddl(tables: Iterable[Table], *, if_not_exists: bool = False) -> str:
 
 
 def generated_files() -> dict[Path, str]:
-    """Return the content of the generated files. `tables.json` omits the tables that are marked as local to a file."""
+    """Return the content of the SQL files and of `tables.json`, which lists only the tables that snapshots copy."""
     tables = [
         json.dumps(
             [table.name, table.columns.keys(), table.primary_key.columns.keys(), _format(table)]

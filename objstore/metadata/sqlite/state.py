@@ -48,7 +48,7 @@ _ABOVE_ALL_KEYS: Final = b"\xff" * (KEY_BYTES_MAX + 1)
 
 
 class InlineIds:
-    """Allocates row IDs for inline data. They ascend across the file, so inserts always append to the B-tree."""
+    """Allocates row IDs for inline data. The IDs ascend across the whole catalog file, so inserts always append to the B-tree."""
 
     __slots__ = ("last",)
 
@@ -56,7 +56,7 @@ class InlineIds:
         self.last: int = connection.execute(sql.MAX_INLINE).get
 
     def next(self) -> int:
-        """Return a new ID. The IDs of a rolled-back transaction are not reused."""
+        """Return a new row ID for inline data. IDs that a rolled-back transaction allocated are not reused."""
         self.last += 1
         return self.last
 
@@ -176,7 +176,7 @@ class SqlState:
         return None if record is None else SETTINGS_CODEC.decode(record)
 
     def _has_format(self, version: int) -> bool:
-        """Return whether the file has the tables of a format version. Another partition may upgrade the file at any time."""
+        """Return whether the catalog file has at least this format version. A write to any partition can upgrade the file."""
         if self._format < version:
             self._format = format_of(self._connection)
         return self._format >= version

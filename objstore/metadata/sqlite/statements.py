@@ -1,6 +1,6 @@
 """The SQL statements of the hot paths. APSW's statement cache prepares each once per connection.
 
-The table `count` and the columns named `shard` refer to bucket partitions, not to data shards.
+The table `shards` and the columns named `shard` refer to bucket partitions, not to data shards.
 """
 
 # ruff: noqa: S608 - text is put together from constants of this module only
@@ -78,7 +78,7 @@ READ_DUE: Final = (
 ROWS_FEW: Final = 16
 ROWS_MANY: Final = 64
 BATCH_SIZES: Final = (ROWS_MANY, *range(ROWS_FEW, 0, -1))
-"""The row counts for which multi-row statements exist. Other counts are split into these, largest first."""
+"""The row counts for which multi-row SQL statements are predefined. A larger batch is split into these sizes, largest first."""
 
 
 def _marks(rows: int, each: str) -> str:
@@ -130,7 +130,7 @@ REMOVE_INLINE_ROWS: Final = {
 
 
 def with_text_as_bytes(query: str) -> str:
-    """Return a query of version rows that also works if damage has made a text column undecodable."""
+    """Rewrite a query of version rows to return text columns as bytes, so that damaged text causes no decoding error."""
     columns = (
         f"CAST({name} AS BLOB)" if name in VERSION_TEXT else name for name in _VERSION.split(", ")
     )

@@ -1,6 +1,6 @@
 """Superseded damage: a damaged version that the operator has dealt with, but that the bucket still retains.
 
-It is reported as a note, and raises no alarm. A noncurrent or retired version is superseded if
+It is reported as a note, and raises no alarm. A version that is noncurrent or kept for restore is superseded if
 
 * the current version has the same ETag and size;
 * the scrub found the damage first, and the version was then replaced or deleted; or
@@ -42,7 +42,7 @@ _REFERS: Final = " UNION ALL ".join(
 
 
 class DamageHistory(NamedTuple):
-    """The time at which the scrub first found each damaged version, and the current time."""
+    """The times at which the scrub first found each damaged object version (`found`), and the current time (`now`)."""
 
     found: Mapping[Owner, Instant] = MappingProxyType({})
     now: Instant = Instant(0)
@@ -50,7 +50,7 @@ class DamageHistory(NamedTuple):
     def is_superseded(self, connection: apsw.Connection, owner: Owner) -> bool:
         """Return whether the operator has already replaced, deleted or dismissed a damaged version.
 
-        It reads only columns, because the records may be damaged.
+        The check uses plain table columns and decodes no version records, because those may be damaged.
         """
         with suppress(*READ_ERRORS):
             damaged: Any = connection.execute(_NONCURRENT, owner).get
@@ -74,7 +74,7 @@ class DamageHistory(NamedTuple):
 
 
 def former_name(key: bytes, version_id: str) -> tuple[bytes, str]:
-    """Return the original object key and version ID of a version kept for point-in-time restore. Others are unchanged."""
+    """Return the original key and version ID of a version kept for point-in-time restore. Otherwise return the input."""
     if key.startswith(RETIRED):
         with suppress(ValueError):
             return key.removeprefix(RETIRED), parse_retired_id(version_id)[1]
@@ -82,5 +82,5 @@ def former_name(key: bytes, version_id: str) -> tuple[bytes, str]:
 
 
 def has_released_upload(connection: apsw.Connection, owner: Owner, upload_id: str) -> bool:
-    """Return whether a version no longer refers to the parts of an upload, because it was overwritten or deleted."""
+    """Return whether a version no longer refers to a multipart upload's parts, because the version was overwritten or deleted."""
     return not connection.execute(_REFERS, (*owner, upload_id.encode())).fetchall()

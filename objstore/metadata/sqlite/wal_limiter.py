@@ -53,7 +53,7 @@ class WalLimiter:
         self._page_bytes: int = connection.pragma("page_size")
         self._due_bytes = CHECKPOINT_BYTES
         self.is_checkpointed = True
-        """Whether the WAL is fully checkpointed, so that the next commit restarts it from the beginning."""
+        """Whether the WAL is fully checkpointed, so that the next commit can write from the start of the WAL file again."""
         connection.set_wal_hook(self._on_wal)
 
     @property
@@ -73,7 +73,7 @@ class WalLimiter:
 
     @property
     def is_oversized(self) -> bool:
-        """Whether the WAL is so large that it must be truncated, even though that blocks writes."""
+        """Whether the WAL is so large that it must be truncated, although truncation blocks writes."""
         return self._pages * self._page_bytes > TRUNCATE_BYTES
 
     @property
@@ -93,11 +93,14 @@ class WalLimiter:
 
     @property
     def growth_bytes(self) -> int:
-        """Upper bound of the space that a checkpoint will allocate; negative if the database has enough reusable pages."""
+        """The most space that a checkpoint would add to the database file; negative if its free pages exceed the WAL's size."""
         return self._pages * self._page_bytes - self._free_pages.reclaimable_bytes
 
     def maintain(self, has_writes: Callable[[], bool]) -> None:
-        """When idle: checkpoint, reclaim free pages until a write arrives, and restore the ballast file. Raises `apsw.Error`."""
+        """Run idle-time maintenance. Raises `apsw.Error`.
+
+        It checkpoints the WAL, returns free pages to the filesystem until a write arrives, and reallocates the ballast file.
+        """
         self.restart()
         self.reclaim(has_writes)
         self._ballast.allocate_if_due()
@@ -125,7 +128,7 @@ class WalLimiter:
         self._reset(apsw.SQLITE_CHECKPOINT_TRUNCATE)
 
     def restart(self) -> bool:
-        """Checkpoint the whole WAL but keep its blocks for reuse. Return whether that freed space. Raises `apsw.Error`."""
+        """Checkpoint the whole WAL, so that commits reuse its blocks. Return False if empty or blocked. Raises `apsw.Error`."""
         return not self.is_empty and self._reset(apsw.SQLITE_CHECKPOINT_RESTART)
 
     def free_space(self) -> bool:

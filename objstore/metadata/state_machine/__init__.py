@@ -1,1 +1,1 @@
-"""The catalog's state machine: each command produces one result. Pure."""
+"""The catalog's state machine, which applies commands to the metadata of buckets and objects. It does no I/O."""

@@ -116,7 +116,7 @@ def fence_bucket(state: CatalogState, bucket: BucketPartition, command: FenceSha
 
 
 def unfence_bucket(state: CatalogState, bucket: BucketPartition, command: UnfenceShard) -> Done:
-    """Lift the write block of one DeleteBucket attempt on a bucket partition. The block of another attempt stays."""
+    """Unblock writes to a bucket partition, but only if the command's DeleteBucket attempt is the one that blocked them."""
     if bucket.deletion == command.deletion:
         bucket.deletion = 0
         state.save_bucket(bucket)
@@ -137,16 +137,17 @@ def drop_fenced_bucket(state: CatalogState, command: DropFencedShard) -> Done:
 
 
 def versioning_rank(generation: int, versioning: Versioning) -> tuple[int, bool]:
-    """Return the sort key of a versioning change. Of two concurrent changes, enabling wins because it loses no data."""
+    """Return the sort key that orders versioning changes. In a tie, enabling beats suspending, because it loses no data."""
     return generation, versioning is Versioning.ENABLED
 
 
 def advance_versioning(
     state: CatalogState, bucket: BucketPartition, command: AdvanceVersioning
 ) -> Done:
-    """Keep the later of two versioning states, so that all partitions converge whatever the order of arrival.
+    """Set a bucket partition's versioning state, unless it already has a later one.
 
-    Under object lock, versioning stays enabled. That state then outranks the suspension in the other partitions.
+    All partitions of the bucket thus converge, in whatever order the commands arrive. With object lock, the partition stores
+    "enabled" even if the command suspends versioning. That state then outranks the suspension in the other partitions.
     """
     versioning = Versioning.ENABLED if has_object_lock(bucket) else command.versioning
     rank = versioning_rank(command.generation, versioning)

@@ -22,7 +22,7 @@ from objstore.model.versioned import ENVELOPE_BYTES
 __all__ = ["TRIMMED_ROWS_MAX", "advance_log", "check_delivered", "follow_settings", "record_change"]
 
 TRIMMED_ROWS_MAX: Final = 10_000
-"""Maximum number of changes that one command trims from the log. It must be the same on all replicas."""
+"""Maximum number of change log entries that one `AdvanceLog` command deletes. All replicas must use the same value."""
 _SERVER: Final = Actor()
 _WRITES: Final = frozenset({Cause.PUT, Cause.POST, Cause.COPY, Cause.COMPLETE})
 
@@ -47,8 +47,8 @@ def record_change(  # noqa: PLR0913 - `written` is only an optimization
 ) -> None:
     """Append an entry for a version to the change log, if the log is enabled.
 
-    `Actor.cause` takes precedence over `cause`. A caller that has the row's version passes it as `written`, to save decoding
-    it.
+    If the command's actor specifies a cause, it is logged instead of the argument `cause`. A caller that has already decoded
+    `row` can pass the result as `written`, so that it is not decoded again.
     """
     log = bucket.log
     if log is None or not log.state.epoch:
@@ -84,7 +84,7 @@ def record_change(  # noqa: PLR0913 - `written` is only an optimization
 
 
 def follow_settings(state: CatalogState, bucket: BucketPartition, settings: BucketSettings) -> None:
-    """Update the change log for new settings: new consumers start at its end, and removed ones lose their cursors."""
+    """Apply new bucket settings to the change log: new consumers start at its end, and removed consumers lose their cursors."""
     is_enabled = bool(settings.consumers or settings.feed)
     if bucket.log is None and not is_enabled:
         return
@@ -100,7 +100,7 @@ def follow_settings(state: CatalogState, bucket: BucketPartition, settings: Buck
 
 
 def advance_log(state: CatalogState, command: AdvanceLog) -> Done:
-    """Save the consumers' positions in the change log, then remove changes that none needs or that exceed its limits."""
+    """Save the consumers' positions in the change log, then delete entries that are consumed or exceed the age or size limit."""
     bucket = state.bucket(command.bucket_id)
     if bucket is None or bucket.log is None:
         return Done()
@@ -139,7 +139,7 @@ def _trim_point(
 
 
 def check_delivered(bucket: BucketPartition) -> None:
-    """Reject the deletion of a bucket while a consumer has undelivered changes."""
+    """Reject the deletion of a bucket while its change log has entries that a consumer has not yet received."""
     if bucket.log is not None:
         for name, cursor in bucket.log.state.cursors.items():
             if cursor.position < bucket.log.end:

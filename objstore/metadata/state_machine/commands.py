@@ -93,7 +93,10 @@ class Command(msgspec.Struct, frozen=True, array_like=True, tag=True, kw_only=Tr
 
     op_id: OpId
     at: Instant
-    """The gateway's time of the proposal. It becomes Last-Modified unless the key has a later one, but never orders commands."""
+    """The time at which the gateway proposed the command. It does not determine the order of commands.
+
+    A new version gets it as Last-Modified, unless the key's previous version is at least as recent.
+    """
     bucket_id: BucketId
 
 
@@ -105,11 +108,11 @@ class CloseShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Close an empty bucket partition to writes, and abort its open uploads. Can raise `BucketNotEmpty`."""
 
     spares_uploads: bool = False
-    """Whether open multipart uploads make the bucket non-empty, instead of being aborted."""
+    """If True, open multipart uploads cause `BucketNotEmpty`. If False, they are aborted."""
 
 
 class ReopenShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Undo a `CloseShard` because another partition of the bucket was not empty."""
+    """Reopen a bucket partition that `CloseShard` closed, when DeleteBucket fails because another partition is not empty."""
 
 
 class DropShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -130,9 +133,9 @@ class FenceShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """
 
     deletion: int
-    """The ID of one attempt to delete the bucket; positive."""
+    """A positive ID that identifies this attempt to delete the bucket."""
     spares_uploads: bool = False
-    """Whether open multipart uploads make the bucket non-empty, instead of being aborted."""
+    """If True, open multipart uploads cause `BucketNotEmpty`. If False, they are aborted when the bucket is dropped."""
 
 
 class UnfenceShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -145,11 +148,11 @@ class DropFencedShard(Command, frozen=True, array_like=True, tag=True, kw_only=T
     """Remove a bucket partition that `FenceShard` has blocked, and abort its uploads. Can raise `OperationAborted`."""
 
     deletion: int | None
-    """The ID of the DeleteBucket attempt that must have blocked writes to the partition; None for any attempt."""
+    """The partition is dropped only if the DeleteBucket attempt with this ID blocked it. None accepts any attempt."""
 
 
 class AdvanceVersioning(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Set the versioning state in one partition of a multi-partition bucket, unless it has a later one."""
+    """Set the versioning state in one partition of a multi-partition bucket, unless that partition has a later state."""
 
     versioning: Versioning
     generation: int
@@ -158,7 +161,8 @@ class AdvanceVersioning(Command, frozen=True, array_like=True, tag=True, kw_only
 class ApplySettings(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Store a revision of the bucket's settings. Can raise `OperationAborted`.
 
-    The rejection has the detail `settings_revision`: the partition has other settings with the same or a higher revision.
+    The command is rejected if the partition has different settings with the same or a higher revision. The error's detail
+    `settings_revision` then holds that revision.
     """
 
     settings: BucketSettings
@@ -174,18 +178,19 @@ class PutVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     conditions: Conditions = Conditions()
     quota: Quota | None = None
     trusted_at: Instant | None = None
-    """The latest possible current time, at which a default retention period starts. Only set for a bucket with object lock."""
+    """An upper bound on the current time, from which a default retention period is counted. Set only under object lock."""
     actor: Actor | None = None
 
 
 class MergeVersion(PutVersion, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Store a version or delete marker from another store, keeping its ID and date. Idempotent. Returns `Written`.
+    """Store an imported or replicated version or delete marker, keeping its ID and date. Idempotent. Returns `Written`.
 
-    It has no preconditions. Its `trusted_at` is the earliest possible current time, against which retention is checked.
+    The command has no preconditions. Its field `trusted_at` is a lower bound on the current time, and is used to decide whether a
+    retention period has expired.
     """
 
     is_update: bool = False
-    """Whether the command carries only tags and lock settings. An unknown version is then rejected with `NoSuchVersion`."""
+    """Whether the command only updates the tags and lock settings of a version. If that is missing, it raises `NoSuchVersion`."""
     bypass_governance: bool = False
 
 
@@ -207,7 +212,7 @@ class DeleteVersion(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
     etag: str | None = None
     """The ETag that the version must have, for a conditional DeleteObjects."""
     trusted_at: Instant | None = None
-    """The earliest possible current time, against which retention is checked. If None, no retention period has expired."""
+    """A lower bound on the current time, used to decide whether object lock retention has expired. If None, it has not."""
     bypass_governance: bool = False
     actor: Actor | None = None
 
@@ -215,8 +220,8 @@ class DeleteVersion(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
 class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Replace the tags or the ACL of a version (None for the current one). Returns `Written`.
 
-    Used until the cluster's feature level allows `UpdateAttributes`. An ACL change also carries the version's present tags,
-    for releases that do not know `acl`.
+    It is used until the cluster's feature level allows `UpdateAttributes`. An ACL change also carries the version's present tags,
+    because older releases ignore `acl` and always store `tags`.
     """
 
     key: ObjectKey
@@ -233,7 +238,7 @@ class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
 class UpdateAttributes(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Replace attributes of a version (None for the current one). Returns `Written`.
 
-    Each field after `version_id` is named after a field of `ObjectAttributes`. None leaves that attribute unchanged.
+    Each field after `version_id` replaces the field of `ObjectAttributes` with the same name, unless its value is None.
     """
 
     key: ObjectKey
@@ -251,7 +256,7 @@ class SetRetention(Command, frozen=True, array_like=True, tag=True, kw_only=True
     version_id: VersionId
     retention: Retention | None
     trusted_at: Instant | None = None
-    """The earliest possible current time, against which retention is checked. If None, no retention period has expired."""
+    """A lower bound on the current time, used to decide whether object lock retention has expired. If None, it has not."""
     bypass_governance: bool = False
     actor: Actor | None = None
 
@@ -268,7 +273,7 @@ class SetLegalHold(Command, frozen=True, array_like=True, tag=True, kw_only=True
 class RewrapKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Replace the encryption record of a version (None for the current one) or an upload. Can raise `OperationAborted`.
 
-    It is rejected unless the stored wrapped key is `expected`. A replay changes nothing.
+    The command is rejected unless the stored wrapped data key equals the field `expected`. Repeating it changes nothing.
     """
 
     key: ObjectKey
@@ -277,7 +282,7 @@ class RewrapKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     expected: WrappedKey
     encryption: Encryption
     respects_lock: bool = False
-    """Whether a locked version is rejected with `AccessDenied`. Clients cannot change its key, but rotation can."""
+    """If True, a version under object lock causes `AccessDenied`. Client requests set this; key rotation does not."""
 
 
 class CreateUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -319,9 +324,9 @@ class CompleteUpload(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
     object_size: int | None = None
     quota: Quota | None = None
     trusted_at: Instant | None = None
-    """The latest possible current time, at which a default retention period starts."""
+    """An upper bound on the current time, from which the bucket's default retention period is counted."""
     provenance: Provenance | None = None
-    """Set for an imported or replicated upload, which is then merged into the key's history like a `MergeVersion`."""
+    """The original identity of an imported or replicated upload. If set, the object is stored as by `MergeVersion`."""
     actor: Actor | None = None
 
 
@@ -352,7 +357,7 @@ class MoveShards(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     part: int
     misplaced: tuple[Misplaced, ...]
     placed_by: int = 0
-    """The data ring version that the extent must still have, or else the command fails with `OperationAborted`; 0 for any."""
+    """A precondition: the command raises `OperationAborted` unless the extent has this data ring version. 0 skips the check."""
     ring_version: int = 0
     """The data ring version that the extent's shard locations now refer to; 0 to keep the current version."""
 
@@ -372,7 +377,7 @@ class ReplaceExtent(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
 
 
 class RaiseFence(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Reject writes of data created before `stamp` from now on, so that the orphan sweep can delete it."""
+    """Prepare the orphan sweep: from now on, reject commits of data created before `stamp`, which the sweep may delete."""
 
     stamp: Instant
 
@@ -386,13 +391,16 @@ class ApplyLifecycle(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
     now: Instant
     """The current time from the trusted clock, which does not follow forward jumps of the system clock."""
     marker_id: VersionId
-    """A new version ID, in case the action adds a delete marker."""
+    """The version ID to use if the lifecycle action adds a delete marker."""
     has_failed_rewrite: bool = False
-    """Whether the job could not copy the data for a transition. An expiration that is due then no longer waits for it."""
+    """Whether the lifecycle job failed to copy the data for a storage class transition. If so, a due expiration runs instead."""
 
 
 class TransitionVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Switch a version to rewritten data and a new storage class, if that transition is still due. Returns `LifecycleApplied`."""
+    """Complete a lifecycle transition that had to copy the data. Returns `LifecycleApplied`.
+
+    The version gets its new extents and its new storage class, provided that the rules still require the transition.
+    """
 
     key: ObjectKey
     version_id: VersionId
@@ -400,17 +408,17 @@ class TransitionVersion(Command, frozen=True, array_like=True, tag=True, kw_only
     now: Instant
     storage_class: str
     replacements: tuple[tuple[DataId, Extent], ...]
-    """The ID of each old extent, with its copy."""
+    """Pairs of an old extent's data ID and the rewritten extent that replaces it."""
 
 
 class WalkBucket(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Schedule lifecycle checks for the next batch of a bucket's versions and uploads, after a rule change."""
+    """After lifecycle rules change, schedule lifecycle checks for the next batch of a bucket's versions and uploads."""
 
     now: Instant
 
 
 class PostponeDue(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Postpone a scheduled lifecycle check whose action failed, so that it does not block the others."""
+    """Postpone a scheduled lifecycle check whose action failed, so that it does not block the checks queued behind it."""
 
     key: ObjectKey
     entry_kind: int
@@ -432,10 +440,10 @@ class AdvanceLog(Command, frozen=True, array_like=True, tag=True, kw_only=True):
 
     cursors: dict[str, Cursor]
     now: Instant
-    """The trusted time, against which the age of changes is measured."""
+    """The current time from the trusted clock, used to compute the age of change log entries."""
     age_s: int
     bytes_max: int
-    """The change log's size limit. The oldest changes beyond it or beyond `age_s` are removed even if a consumer needs them."""
+    """The change log's size limit. Entries beyond this size or older than `age_s` are deleted even if they are undelivered."""
 
 
 class MarkReplication(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -443,7 +451,7 @@ class MarkReplication(Command, frozen=True, array_like=True, tag=True, kw_only=T
 
     destination: str
     versions: tuple[tuple[ObjectKey, VersionId, bool | None], ...]
-    """Object key, version ID and replication outcome: True if it failed, False if not, None if it will not be sent."""
+    """(object key, version ID, outcome). The outcome is True for failed, False for not failed, and None for not to be sent."""
 
 
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=True):
@@ -460,7 +468,7 @@ class Written(msgspec.Struct, frozen=True, array_like=True, tag=True):
 
 
 class Deleted(msgspec.Struct, frozen=True, array_like=True, tag=True):
-    """The result of a delete. `version_id` is that of the new marker or the removed version; None if S3 returns none."""
+    """The result of a delete. `version_id` identifies the new delete marker or the removed version; None if there is neither."""
 
     found: bool
     is_delete_marker: bool
@@ -482,9 +490,9 @@ class LifecycleApplied(msgspec.Struct, frozen=True, array_like=True, tag=True):
     """The result of a lifecycle command."""
 
     action: str = ""
-    """The value of the `Action` that was performed; empty if there was none."""
+    """The lifecycle action that the command performed, as a value of the enum `Action`; empty if it did nothing."""
     rewrite_class: str = ""
-    """The target storage class of a due transition for which the job must first rewrite `extents`."""
+    """Set if a transition is due but the lifecycle job must first copy the data in `extents`: the target storage class."""
     extents: tuple[Extent, ...] = ()
 
 
@@ -553,7 +561,7 @@ AnyCommand: TypeAlias = (
     | MarkReplication
 )
 GROWING: Final = (PutVersion, MergeVersion, PutPart, CreateUpload, SetTags, UpdateAttributes)
-"""Commands that add data. They are rejected early on a nearly full drive, to leave space for deletes."""
+"""Commands that add data. They are rejected on a nearly full drive, to leave space for deletes."""
 COMMAND_BYTES: Final = 512
 """Estimated size of a queued command, without inline data."""
 

@@ -31,7 +31,7 @@ __all__ = ["Completion", "validate_completion"]
 
 
 class Completion(Struct, frozen=True):
-    """The object that results from the listed parts, and the numbers of the uploaded parts that were not listed."""
+    """The result of validating CompleteMultipartUpload: the new object's properties, and the parts that the request omitted."""
 
     size: int
     etag: str
@@ -173,7 +173,7 @@ def _etag(listed: Sequence[PartHead]) -> str:
 
 
 def _runs(listed: Sequence[PartHead]) -> tuple[PartRun, ...]:
-    """Return the parts as runs of consecutive numbers and equal size."""
+    """Run-length encode a multipart object's part list: each run has consecutive part numbers and one part size."""
     runs: list[PartRun] = []
     first, count = listed[0], 0
     for head in listed:

@@ -53,12 +53,12 @@ UPLOAD: Final = 1
 WALK: Final = 2
 METADATA_LANE: Final = 0
 REWRITE_LANE: Final = 1
-"""The lifecycle queue for transitions that copy data. A separate job serves it, so that they never delay expiration."""
+"""The lifecycle queue for transitions that copy data. It has its own job, so that slow copies never delay expirations."""
 
 REDUCED: Final = "REDUCED_REDUNDANCY"
 _NO_TIME: Final = Instant(0)
 WALK_START: Final = DueEntry(ObjectKey(b""), WALK, "", METADATA_LANE, _NO_TIME, sequence=2**62)
-"""The entry that starts a rebuild of a bucket's lifecycle schedule. Its high sequence lets overdue actions run first."""
+"""The lifecycle schedule entry that starts a rebuild of the schedule. It sorts after overdue actions, so they run first."""
 
 
 def update_due_index(
@@ -68,7 +68,7 @@ def update_due_index(
     command: Any,
     result: CommandResult,
 ) -> None:
-    """Update the lifecycle schedule after a successful command. `before` has the bucket settings from before the command."""
+    """Update the lifecycle schedule after a successful command. `before` holds the bucket settings that preceded the command."""
     lifecycle = _lifecycle(bucket.settings)
     if bucket.settings is not before:
         if lifecycle != _lifecycle(before) or window_ms(bucket.settings) < window_ms(before):
@@ -93,7 +93,7 @@ def _lifecycle(settings: BucketSettings | None) -> Lifecycle | None:
 
 
 def needs_rewrite(row: VersionRow, storage_class: str) -> bool:
-    """Return whether a storage class transition changes the redundancy of shard data. Inline data is never rewritten."""
+    """Return whether a storage class transition must copy a version's data, because the new class has another redundancy."""
     has_extents = row.inline_id is None and row.size > 0
     return has_extents and (row.storage_class == REDUCED) != (storage_class == REDUCED)
 
@@ -106,7 +106,7 @@ class KeySchedule:
     def __init__(
         self, state: CatalogState, bucket: BucketPartition, key: ObjectKey, now: Instant = _NO_TIME
     ) -> None:
-        """`now` is the trusted current time. Without it, as for client commands, the earliest lifecycle action is scheduled."""
+        """`now` is the trusted current time. Client commands omit it; the earliest lifecycle action is then scheduled."""
         self._state = state
         self._bucket = bucket
         self._key = key
@@ -142,7 +142,7 @@ class KeySchedule:
         return rules.lone_marker(version_of(row)) if is_lone else None
 
     def due_expiration(self, row: VersionRow) -> Due | None:
-        """Return the expiration of a current version if it is due, even if a transition takes precedence."""
+        """Return the lifecycle expiration of a current version if it is due, ignoring any transition that would come first."""
         current = self._state.current(self._bucket, self._key)
         if self.rules is None or current is None or current.sequence != row.sequence:
             return None

@@ -13,7 +13,7 @@ __all__ = ["check_blocked", "check_encryption"]
 
 
 def check_encryption(settings: BucketSettings | None, encryption: Encryption | None) -> None:
-    """Reject a new object or upload that the bucket's configuration does not allow."""
+    """Reject a new object or upload whose encryption does not satisfy the bucket's encryption configuration."""
     default = None if settings is None else settings.encryption
     if default is None:
         return
@@ -24,7 +24,7 @@ def check_encryption(settings: BucketSettings | None, encryption: Encryption | N
 
 
 def check_blocked(default: DefaultEncryption, mode: EncryptionMode | None) -> None:
-    """Reject a write with a blocked encryption type. Gateways also call this, before they read the body."""
+    """Reject an SSE-C write if the bucket blocks SSE-C. Gateways also call this, before they read the request body."""
     if mode is EncryptionMode.CUSTOMER and default.blocks_customer_keys:
         raise AccessDenied(
             "This bucket has blocked upload requests that specify Server Side Encryption with "

@@ -100,10 +100,10 @@ def _apply_rules(
 
 
 def transition_version(state: CatalogState, command: TransitionVersion) -> LifecycleApplied:
-    """Switch a version to its rewritten data and its new class in one step, if that transition is still due.
+    """Switch a version to its rewritten data and its new storage class, if that lifecycle transition is still due.
 
-    The new extents never enter the GC queue here, so a repeated command cannot lose them. The job discards them if the result has
-    no action.
+    This function never queues the new extents for GC, so a repeated command cannot delete data that is in use. If the result
+    reports no action, the lifecycle job discards the new extents itself.
     """
     bucket = state.bucket(command.bucket_id)
     if bucket is None:
@@ -177,7 +177,7 @@ def _remove(
     row: VersionRow,
     action: Action,
 ) -> None:
-    """Expire a version through the ordinary delete commands, so that the same object lock check applies."""
+    """Expire a version by applying the same delete commands as a client would, so that object lock is enforced."""
     target = {**_header(command), "key": command.key, "actor": Actor(cause=Cause.EXPIRE)}
     if action is not Action.EXPIRE:
         version_id = VersionId(row.version_id)

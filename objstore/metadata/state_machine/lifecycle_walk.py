@@ -26,7 +26,7 @@ WALK_ROWS: Final = 200
 
 
 class _Position(msgspec.Struct, frozen=True, array_like=True):
-    """The last row that a rebuild of the lifecycle schedule has visited. An empty object key is the start of a table."""
+    """The last row that a rebuild of the lifecycle schedule has visited. An empty `key` means the start of the table."""
 
     table: int = 0
     key: bytes = b""

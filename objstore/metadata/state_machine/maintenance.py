@@ -39,7 +39,7 @@ def forget_garbage(state: CatalogState, command: ForgetGarbage) -> Done:
 
 
 def raise_fence(state: CatalogState, command: RaiseFence) -> Done:
-    """Reject writes of data created before the command's timestamp from now on, because the orphan sweep may delete it."""
+    """Prepare the orphan sweep: from now on, reject commits of data created before `command.stamp`, which it may delete."""
     if command.stamp > state.fence:
         state.raise_fence(command.stamp)
     return DONE
@@ -61,9 +61,10 @@ def move_shards(state: CatalogState, bucket: BucketPartition, command: MoveShard
 
 
 def replace_extent(state: CatalogState, bucket: BucketPartition, command: ReplaceExtent) -> Done:
-    """Point a record to the new extent and queue the old one for GC. If the old one is unreferenced, queue the new one.
+    """Replace an extent of a version or a part, and queue the old extent for GC.
 
-    A replay finds the new extent in the record, and queues nothing.
+    If nothing refers to the old extent any more, the new one is queued for GC instead. A repeated command finds the new extent
+    already in place, and queues nothing.
     """
     check_fence(state, command.extent)
     if _refers_to_new_extent(state, bucket, command):
@@ -91,7 +92,6 @@ def _refers_to_new_extent(
 def _version_of_command(
     state: CatalogState, bucket: BucketPartition, command: MoveShards | ReplaceExtent
 ) -> tuple[VersionRow | None, bool]:
-    """Return the version that a command names, and whether it is the current one."""
     current = state.current(bucket, command.key)
     if command.version_id is None or (
         current is not None and current.version_id == command.version_id
@@ -112,7 +112,7 @@ def _change(
     command: MoveShards | ReplaceExtent,
     change: Callable[[Extent], Extent],
 ) -> Extent | None:
-    """Update a command's extent and its repair queue entry. Return the old extent, or None if it is no longer referenced."""
+    """Apply `change` to a command's target extent, and update the repair queue. Return the old extent, or None if gone."""
     found = (
         _change_in_version(state, bucket, command, change)
         if command.upload_id is None
@@ -182,7 +182,6 @@ def _change_in_part(
 
 
 def _named(body: Body, command: MoveShards | ReplaceExtent) -> Extent | None:
-    """Return the body's extent if it is the one that the command refers to, otherwise None."""
     if type(body) is not ExtentBody:
         return None
     extent = body.extent

@@ -1,4 +1,4 @@
-"""The merge of a version from another store into the history of its key. Import and bucket replication use it. Pure.
+"""Insertion of an imported or replicated object version into the version history of its key. Pure.
 
 A history is ordered by (last-modified time, version ID). Local writes fit that order, because each is dated after the newest
 version of its key. Rows are stored by sequence number, so a version that belongs in the middle needs a free number there.
@@ -55,7 +55,10 @@ _NO_LOCK: Final = ObjectLock()
 
 
 def merge_version(state: CatalogState, bucket: BucketPartition, command: MergeVersion) -> Written:
-    """Insert a version or delete marker. If its ID is known, merge only its tags and lock, and release the command's data."""
+    """Insert an imported or replicated version or delete marker into the version history of its key.
+
+    If the version already exists, only its tags and object lock settings are merged, and the duplicate data is freed.
+    """
     version = command.version
     is_null = version.version_id == NULL_VERSION
     if bucket.versioning is Versioning.UNSET and (version.is_delete_marker or not is_null):
@@ -159,7 +162,7 @@ def _record(
     *,
     is_current: bool,
 ) -> None:
-    """Append a merged version to the change log. One received by replication is marked, so that it is not sent back."""
+    """Append an imported or replicated version to the change log. A replicated one is marked, so that it is not sent back."""
     if bucket.log is None:
         return
     if (command.version.origin or NO_ORIGIN).is_replica:
@@ -216,7 +219,7 @@ def _insert(
 def _admitted(
     state: CatalogState, bucket: BucketPartition, command: MergeVersion, replaced: VersionRow | None
 ) -> ObjectVersion:
-    """Check a merged version as a new object (encryption, quota, data age), and give it the bucket's default retention."""
+    """Run the checks for new objects on an imported or replicated version, and return it with the default retention applied."""
     version = command.version
     if version.is_delete_marker:
         return version
@@ -283,7 +286,7 @@ def _sequence(state: CatalogState, newer: VersionRow | None, older: VersionRow |
 def _respaced(
     state: CatalogState, bucket: BucketPartition, key: ObjectKey
 ) -> list[tuple[VersionRow, VersionRow]]:
-    """Plan the renumbering that leaves a sequence gap below each version of a key. Return (old row, new row), oldest first."""
+    """Plan a renumbering of a key's versions that leaves gaps for insertions. Return (old row, new row) pairs, oldest first."""
     current = state.current(bucket, key)
     above = None if current is None else current.sequence
     moves = []
@@ -302,7 +305,7 @@ def _reschedule(
     moves: Sequence[tuple[VersionRow, VersionRow]],
     older: VersionRow | None,
 ) -> None:
-    """Reschedule the lifecycle checks that `update_due_index` misses in a merge: renumbered versions, and the next older one."""
+    """After a version was inserted, reschedule the lifecycle checks of its predecessor and of any renumbered versions."""
     schedule = KeySchedule(state, bucket, version.key)
     if schedule.rules is not None:
         for row in (*(after for _, after in moves), older):

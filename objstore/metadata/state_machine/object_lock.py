@@ -51,7 +51,7 @@ def check_removable(
 def with_default_retention(
     bucket: BucketPartition, version: ObjectVersion, start: Instant
 ) -> ObjectVersion:
-    """Give a new version the bucket's default retention unless it has its own. A legal hold does not replace the default."""
+    """Give a new version the bucket's default retention, unless it has its own retention. A legal hold makes no difference."""
     if version.lock is not None:
         check_lockable(bucket)
     configuration = None if bucket.settings is None else bucket.settings.lock
@@ -64,7 +64,7 @@ def with_default_retention(
 def changed_lock(
     bucket: BucketPartition, present: ObjectLock | None, command: SetRetention | SetLegalHold
 ) -> ObjectLock | None:
-    """Return the lock of a version after a command. Raises `ObjectLocked` if the command would weaken its retention."""
+    """Return a version's object lock settings after a command. Raises `ObjectLocked` if it may not weaken the retention."""
     check_lockable(bucket)
     lock = present or _NO_LOCK
     if isinstance(command, SetLegalHold):

@@ -110,9 +110,9 @@ def put_version(state: CatalogState, bucket: BucketPartition, command: PutVersio
 
 
 def is_same_write(record: bytes, body: Body) -> bool:
-    """Return whether a stored record already refers to this body's extent, which means that the command is a replay.
+    """Return whether a stored record already refers to the extent in `body`, which means that the write is a replay.
 
-    It searches the raw record for the 16 random bytes of the data ID, so that a damaged record cannot fail the write.
+    The undecoded record is searched for the extent's random 16-byte data ID, so that a damaged record cannot fail the write.
     """
     return type(body) is ExtentBody and bytes(body.extent.data_id) in record
 
@@ -152,7 +152,7 @@ def check_upload_quota(
     command: CompleteUpload,
     current: VersionRow | None,
 ) -> None:
-    """Check the quota for a completed upload. Only the object count matters, because the parts are already counted."""
+    """Check the quota when a multipart upload completes. Only the object count can grow: the parts' bytes are already counted."""
     if command.quota is not None:
         replaced = _replaced_null(state, bucket, command.key, current)
         check_quota(command.quota, bucket, 0, replaced)
@@ -360,7 +360,7 @@ def _cause_of(command: SetTags | UpdateAttributes | SetRetention | SetLegalHold)
 
 
 def check_fence(state: CatalogState, extent: Extent) -> None:
-    """Reject an extent that was created before the partition's write fence, because the orphan sweep may have deleted it."""
+    """Reject an extent that is older than the cutoff time of the orphan sweep, because the sweep may have deleted its data."""
     if stamp_of(extent.data_id) < state.fence:
         raise OperationAborted("the data is older than the garbage collection fence")
 
@@ -392,7 +392,6 @@ def _find(
 def _current_marker(
     state: CatalogState, bucket: BucketPartition, key: ObjectKey
 ) -> VersionRow | None:
-    """Return the current delete marker of a key that has no current object, if any."""
     if not bucket.usage.delete_markers:
         return None
     return state.newest_noncurrent(bucket, key)
@@ -423,9 +422,9 @@ def _release_version(
     version: ObjectVersion | None,
     at: Instant,
 ) -> None:
-    """Subtract a version from the usage and free its data, unless the restore window keeps it.
+    """Subtract a removed version from the bucket's usage, and free its data unless it is kept for point-in-time restore.
 
-    `version` comes from `removable_version`. It takes precedence over the columns, which have no checksum.
+    `version` is the decoded record, or None if that is damaged. It is preferred to the columns of `row`, which have no checksum.
     """
     usage = bucket.usage
     is_retired = bucket.settings is not None and retire(state, bucket, row, at)

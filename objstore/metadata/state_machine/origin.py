@@ -16,7 +16,7 @@ __all__ = ["with_destinations", "with_stamps"]
 def with_stamps(
     bucket: BucketPartition, old: ObjectVersion, new: ObjectVersion, at: Instant
 ) -> ObjectVersion:
-    """Timestamp changed tags and lock settings. The new timestamps exceed the previous ones, even if the clock is behind."""
+    """Record when a version's tags or lock settings changed, for replication. The times increase even if the clock goes back."""
     # Either one proves that every node of the cluster supports the `origin` field.
     if old.origin is None and bucket.settings is None:
         return new
@@ -37,7 +37,10 @@ def with_stamps(
 
 
 def with_destinations(bucket: BucketPartition, version: ObjectVersion) -> ObjectVersion:
-    """Mark a version as pending for the replication destinations that cover it. Its change must be the next one logged."""
+    """Mark a version as pending for each replication destination whose rules match it.
+
+    The mark holds the number of the next change log entry, so the caller must log this version's change next.
+    """
     settings, log = bucket.settings, bucket.log
     if settings is None or settings.replication is None or log is None:
         return version

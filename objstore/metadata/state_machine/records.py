@@ -62,7 +62,7 @@ Outcome: TypeAlias = CommandResult | Refused
 
 
 class Finished(msgspec.Struct, frozen=True, array_like=True):
-    """The record of a completed upload, which is used to recognize a retry and repeat its result (s3 rule 4.11.8)."""
+    """The record of a completed multipart upload. A retried CompleteMultipartUpload gets the result that is stored here."""
 
     key: ObjectKey
     parts_digest: bytes
@@ -88,7 +88,7 @@ class VersionRow(NamedTuple):
 
 
 class UploadRow(NamedTuple):
-    """An open upload. `is_touched` means that its key was written or deleted after it began (s3 rule 4.5.6)."""
+    """An open multipart upload. `is_touched` is True if its key was written or deleted since the upload began (s3 rule 4.5.6)."""
 
     upload: Upload
     is_touched: bool
@@ -122,14 +122,14 @@ class ChangeRow(NamedTuple):
     number: int
     at: int
     total_bytes: int
-    """Cumulative size of all records ever appended to the log, up to and including this one."""
+    """The total size of all entries ever appended to the change log, up to and including this entry."""
     record: bytes
 
 
 class DueEntry(NamedTuple):
     """An entry of the lifecycle schedule: when to next evaluate a version or an upload, or continue rebuilding the schedule.
 
-    An entry is only a hint: the resulting command evaluates the real rows again.
+    An entry is only a hint. When its time comes, the lifecycle command evaluates the rules against the current rows.
     """
 
     key: ObjectKey
@@ -140,7 +140,7 @@ class DueEntry(NamedTuple):
     at: Instant
     sequence: int = 0
     position: bytes = b""
-    """For the entry that tracks a rebuild of the lifecycle schedule: the last row visited. Otherwise empty."""
+    """The progress of a rebuild of the lifecycle schedule: the last row visited. Empty in entries for versions and uploads."""
 
 
 class RepairItem(NamedTuple):
@@ -159,7 +159,7 @@ class RepairItem(NamedTuple):
 
 
 RepairPosition: TypeAlias = tuple[Instant, DataId, int]
-"""Sort key of the repair queue: time of queueing, data ID and part number."""
+"""The sort key of the repair queue: (time at which the entry was queued, data ID, part number)."""
 
 
 VERSION_CODEC: Final = RecordCodec(ObjectVersion, version=FORMAT)
@@ -177,7 +177,7 @@ RESULTS_CODEC: Final[RecordCodec[tuple[tuple[bytes, Outcome], ...]]] = RecordCod
 
 
 def version_row(version: ObjectVersion, inline_id: int | None) -> VersionRow:
-    """Build the row for a version. Inline data must already have been removed from its body."""
+    """Build the table row for an object version. The caller must first remove any inline data from `version.body`."""
     checksum = version.checksum
     return VersionRow(
         version.key,
@@ -205,7 +205,7 @@ def version_of(row: VersionRow) -> ObjectVersion:
 
 
 def part_row(part: Part, inline_id: int | None) -> PartRow:
-    """Build the row for a part. Inline data is not included in its record."""
+    """Build the table row for a part of a multipart upload. Inline data is omitted, because it has its own table."""
     body = part.body
     stored = (
         msgspec.structs.replace(part, body=EMPTY_INLINE)

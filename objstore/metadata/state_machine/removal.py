@@ -31,7 +31,7 @@ _UNKNOWN_LOCK: Final = (
 
 
 def version_unless_lost(bucket: BucketPartition, row: VersionRow) -> ObjectVersion | None:
-    """Decode a row's version; None if its record is damaged beyond repair. Raises `CorruptRecord` if it is repairable."""
+    """Decode the object version in a row. If it is damaged, raise `CorruptRecord`, or return None if no intact copy exists."""
     try:
         return version_of(row)
     except CorruptRecord:
@@ -47,7 +47,7 @@ def removable_version(
     *,
     bypass_governance: bool = False,
 ) -> ObjectVersion | None:
-    """Check that a row may be removed, and return its version, or None if its record is damaged. Raises `ObjectLocked`."""
+    """Raise `ObjectLocked` if the version in a row may not be deleted. Otherwise return it, or None if its record is damaged."""
     try:
         version = version_of(row)
     except CorruptRecord:
@@ -70,7 +70,7 @@ def release_data(
     version: ObjectVersion | None,
     at: Instant,
 ) -> None:
-    """Free the data of a row that is being removed. `version` is None if its record is damaged."""
+    """Free the data of an object version that is being deleted. `version` is `row` decoded, or None if its record is damaged."""
     body = None if version is None else version.body
     if row.inline_id is not None and (body is None or type(body) is InlineBody):
         state.remove_inline(row.inline_id)
@@ -85,9 +85,10 @@ def release_data(
 def _release_unowned_parts(
     state: CatalogState, bucket: BucketPartition, row: VersionRow, at: Instant
 ) -> None:
-    """Free the parts of a damaged version, by finding the completed uploads of its size that no other version refers to.
+    """Free the parts of a multipart object version whose record is damaged, so that its upload ID is unknown.
 
-    If another record of that size is damaged too, the parts could be its own. They are then freed with the last such record.
+    The parts are found by size: they belong to a completed upload of the same size to which no other version refers. If a second
+    damaged version has that size too, the parts could belong to it, so they are freed only with the last such version.
     """
     unowned = set(state.completed_uploads(bucket, row.size))
     is_ambiguous = False

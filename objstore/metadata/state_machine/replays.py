@@ -66,9 +66,10 @@ def _version(
     version_id: VersionId,
     not_before: Instant,
 ) -> VersionRow | None:
-    """Find a version by ID whose last-modified time is at least `not_before`.
+    """Find an object version by ID, given that its last-modified time cannot be earlier than `not_before`.
 
-    An ordinary write needs no lookup of noncurrent versions: they are all older than the current one, or the counters show none.
+    This usually avoids reading noncurrent versions. They cannot match if even the current version is older than `not_before`, or
+    if the usage counters show that none exist.
     """
     current = state.current(bucket, key)
     if current is not None and current.version_id == version_id:

@@ -48,7 +48,6 @@ __all__ = [
 _KIND: Final = 3
 """The `DueEntry.kind` that schedules the release of a version kept for point-in-time restore."""
 _LANE: Final = 0
-"""The lifecycle work queue for actions that change only metadata. It equals `METADATA_LANE`."""
 _SCAN_ROWS: Final = 200
 _RELEASED_MAX: Final = 1000
 _BEFORE_ALL: Final = -(2**62)
@@ -61,7 +60,7 @@ class _Totals(NamedTuple):
 
 
 def arrival_after(latest: VersionRow | None, at: Instant) -> Instant | None:
-    """Return the arrival time to record for a write over a future-dated imported or replicated version; otherwise None."""
+    """Return the arrival time for a write that replaces an imported or replicated version dated in the future; otherwise None."""
     if latest is None or latest.last_modified < at:
         return None
     try:
@@ -135,7 +134,10 @@ def expire_retired(
 
 
 def release_all(state: CatalogState, bucket: BucketPartition, at: Instant) -> None:
-    """Release all versions kept for point-in-time restore, to delete a bucket. Raises `BucketNotEmpty` before any write."""
+    """Before a bucket is deleted, free all versions that are kept for point-in-time restore.
+
+    Raises `BucketNotEmpty`, and frees nothing, if there are too many or if the bucket still has a restore window.
+    """
     count = 0 if bucket.settings is None else _totals(state, bucket).versions
     if not count:
         return
@@ -155,9 +157,10 @@ def retired_owner(
     data_ids: Sequence[DataId],
     named: VersionRow | None,
 ) -> VersionRow | None:
-    """Return the version kept for point-in-time restore that owns one of the data IDs, unless the row `named` does.
+    """Return the version kept for point-in-time restore that owns one of `data_ids`, if any.
 
-    A repair or migration refers to the version that it read, which may have been deleted or overwritten since.
+    A repair or migration targets the version that it read, which may have been deleted or overwritten since. `named` is the live
+    row that the command targets. If that row still owns the data, the result is None.
     """
 
     def is_owner(row: VersionRow) -> bool:
@@ -213,7 +216,7 @@ def _totals(state: CatalogState, bucket: BucketPartition) -> _Totals:
 
 
 def _save_totals(state: CatalogState, bucket: BucketPartition, totals: _Totals) -> None:
-    """Store the count and size of the versions kept for restore. The row is a delete marker, so version listings return it."""
+    """Store the count and size of the versions kept for restore. They are encoded as a delete marker, which listings return."""
     count, size, since = totals
     etag = totals_text(count, size)
     marker = ObjectVersion(

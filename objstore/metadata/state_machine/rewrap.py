@@ -54,9 +54,10 @@ def _rewrap_upload(
 
 
 def _is_pending(stored: Encryption | None, command: RewrapKey) -> bool:
-    """Return whether the rewrap is still to be done, or False for a replay. Raises if the stored wrapped key is unexpected.
+    """Return whether `RewrapKey` still has to be applied, or False if the new encryption record is already stored.
 
-    A record with another wrapped key may have another data key, so it must not change.
+    Raises `OperationAborted` if the stored wrapped key is not the expected one. It may wrap a different data key, and replacing
+    it would make the object unreadable.
     """
     if stored == command.encryption:
         return False

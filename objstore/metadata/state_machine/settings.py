@@ -18,7 +18,7 @@ __all__ = ["apply_settings"]
 
 
 def apply_settings(state: CatalogState, bucket: BucketPartition, command: ApplySettings) -> Done:
-    """Store a newer revision of the bucket settings. Repeating the stored one is a no-op; an older one is rejected."""
+    """Store a newer revision of the bucket settings. Repeating the stored revision is a no-op; an older revision is rejected."""
     old, new = bucket.settings, command.settings
     if old is not None and new.lock is None:
         # Object lock is never disabled, not even by a control store that was restored from an older state.

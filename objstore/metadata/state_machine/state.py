@@ -58,7 +58,10 @@ class UsageCounters(Struct):
 
 
 class ChangeLog(Struct):
-    """The state of a bucket partition's change log. Its newest row has `end` and `total_bytes`, so an append is one write."""
+    """The state of a bucket partition's change log.
+
+    `end` and `total_bytes` are stored in the newest log entry instead of with `state`, so that an append writes only one row.
+    """
 
     state: LogState
     end: int = 0
@@ -66,7 +69,7 @@ class ChangeLog(Struct):
 
 
 class BucketPartition(Struct):
-    """The part of a bucket that one partition holds. `number` is its short ID within one catalog store."""
+    """The state of one bucket within one metadata partition. `number` is a short ID for it, valid only in one catalog file."""
 
     number: int
     bucket_id: BucketId
@@ -80,9 +83,9 @@ class BucketPartition(Struct):
     settings: BucketSettings | None = None
     """The partition's copy of the bucket settings. None until the first `ApplySettings` command."""
     log: ChangeLog | None = None
-    """None until the change log is first enabled."""
+    """The state of the bucket partition's change log; None if the log has never been enabled."""
     is_replicated: bool = False
-    """Whether other replicas apply the same commands. Not persisted."""
+    """Whether the partition has other replicas, from which a damaged record could be repaired. This field is not persisted."""
 
 
 class CatalogState(Protocol):
@@ -98,7 +101,7 @@ class CatalogState(Protocol):
 
     @property
     def fence(self) -> Instant:
-        """The write fence: writes of data created before this time are rejected, because the orphan sweep may delete it."""
+        """The cutoff time of the orphan sweep. Commits of data created earlier are rejected, as the sweep may delete it."""
         ...
 
     def raise_fence(self, stamp: Instant) -> None: ...
@@ -110,7 +113,7 @@ class CatalogState(Protocol):
     # --- bucket partitions
 
     def bucket(self, bucket_id: BucketId) -> BucketPartition | None:
-        """Return this partition's record of a bucket, if it has one."""
+        """Return the state of a bucket in this partition, or None if the bucket does not exist here."""
         ...
 
     def add_bucket(self, bucket_id: BucketId) -> None: ...
@@ -138,11 +141,14 @@ class CatalogState(Protocol):
     def first_change(
         self, bucket: BucketPartition, *, since: Instant, above_bytes: int, last: int
     ) -> int | None:
-        """Return the number of the first change, up to `last`, with a time from `since` on and `total_bytes` > `above_bytes`."""
+        """Return the number of the oldest change log entry that is within the age and size limits, if any.
+
+        The entry must be no older than `since`, have `total_bytes` above `above_bytes`, and have a number of at most `last`.
+        """
         ...
 
     def remove_changes(self, bucket: BucketPartition, through: int) -> ChangeRow:
-        """Remove the changes up to and including a number, and return the last of them."""
+        """Delete the change log entries up to and including the number `through`, and return the last one deleted."""
         ...
 
     # --- lifecycle due index
@@ -160,11 +166,11 @@ class CatalogState(Protocol):
     # --- versions
 
     def current(self, bucket: BucketPartition, key: ObjectKey) -> VersionRow | None:
-        """Return a key's current version, or None if it has none or that is a delete marker."""
+        """Return a key's current version, or None if the key has no versions or its latest version is a delete marker."""
         ...
 
     def newest_noncurrent(self, bucket: BucketPartition, key: ObjectKey) -> VersionRow | None:
-        """Return a key's newest noncurrent row. If `current` is None, this is the key's current delete marker."""
+        """Return a key's newest row in the `versions` table. If the key has no current object, that row is a delete marker."""
         ...
 
     def noncurrent(
@@ -180,19 +186,19 @@ class CatalogState(Protocol):
     def newer_times(
         self, bucket: BucketPartition, key: ObjectKey, sequence: int, limit: int
     ) -> Sequence[int]:
-        """Return `last_modified` of a key's noncurrent rows above a sequence number, oldest first."""
+        """Return the last-modified times of a key's noncurrent versions that are newer than `sequence`, oldest first."""
         ...
 
     def scan_current(
         self, bucket: BucketPartition, after: bytes, limit: int
     ) -> Sequence[VersionRow]:
-        """Return the current objects after a key, in key order."""
+        """Return up to `limit` current objects whose keys sort after the key `after`, in key order."""
         ...
 
     def scan_noncurrent(
         self, bucket: BucketPartition, after: tuple[bytes, int] | None, limit: int
     ) -> Sequence[VersionRow]:
-        """Return the rows of `versions` after an (object key, sequence number) pair. Keys descend, and sequences ascend."""
+        """Scan the `versions` table by descending key, oldest version first. `after` is the last (key, sequence) read."""
         ...
 
     def versions_of_size(self, bucket: BucketPartition, size: int) -> Iterable[VersionRow]:
@@ -224,13 +230,13 @@ class CatalogState(Protocol):
         ...
 
     def completed_uploads(self, bucket: BucketPartition, size: int) -> Sequence[UploadId]:
-        """Return the completed uploads whose parts add up to a given size."""
+        """Return the IDs of the completed multipart uploads whose parts add up to `size` bytes."""
         ...
 
     def scan_uploads(
         self, bucket: BucketPartition, after: tuple[bytes, str], limit: int
     ) -> Sequence[tuple[ObjectKey, UploadId]]:
-        """Return the open uploads after a (key, upload ID), in that order."""
+        """List open multipart uploads as sorted (key, upload ID) pairs, starting after the pair `after`."""
         ...
 
     def part_rows(self, bucket: BucketPartition, upload_id: UploadId) -> Sequence[PartRow]:
@@ -242,11 +248,11 @@ class CatalogState(Protocol):
     def save_upload(self, bucket: BucketPartition, upload: Upload) -> None: ...
 
     def touch_uploads(self, bucket: BucketPartition, key: ObjectKey) -> None:
-        """Flag the open uploads of a key to record that the key was written or deleted."""
+        """Flag the open multipart uploads of a key that was just written or deleted, so that a conditional completion fails."""
         ...
 
     def remove_upload(self, bucket: BucketPartition, key: ObjectKey, upload_id: UploadId) -> None:
-        """Remove an upload's record. Its parts stay."""
+        """Delete the record of an open multipart upload, but not its parts."""
         ...
 
     def remove_uploads(self, bucket: BucketPartition, since: Instant) -> None:
@@ -260,7 +266,7 @@ class CatalogState(Protocol):
     def put_part(self, bucket: BucketPartition, upload_id: UploadId, row: PartRow) -> None: ...
 
     def part_heads(self, bucket: BucketPartition, upload_id: UploadId) -> Sequence[PartHead]:
-        """Return the columns that CompleteMultipartUpload validates, for all parts in order."""
+        """Return the columns that CompleteMultipartUpload validates, for each part of an upload in order of part number."""
         ...
 
     def remove_parts(
@@ -271,7 +277,7 @@ class CatalogState(Protocol):
         numbers: Sequence[int] | None,
         since: Instant,
     ) -> None:
-        """Remove the given parts, or all for None. Inline data is deleted, and extents enter the GC queue in part order."""
+        """Delete an upload's parts, or all of them if `numbers` is None. Their extents are queued for GC in part order."""
         ...
 
     def finished(self, bucket: BucketPartition, upload_id: UploadId) -> Finished | None:
@@ -283,7 +289,7 @@ class CatalogState(Protocol):
     ) -> None: ...
 
     def forget_finished(self, before: Instant) -> None:
-        """Delete the records of uploads that were completed before a time, up to a limit per call."""
+        """Delete a limited batch of the records that detect retried completions, for uploads completed earlier than `before`."""
         ...
 
     # --- queues
@@ -301,7 +307,7 @@ class CatalogState(Protocol):
     def remove_repairs_of(
         self, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
     ) -> None:
-        """Remove a version's entries from the repair queue, when its extent is unknown because its record is damaged."""
+        """Remove a version's repair queue entries by key and version ID. Used when a damaged record hides the extent's ID."""
         ...
 
     def remove_repair(self, data_id: DataId, part: int) -> None: ...

@@ -55,7 +55,7 @@ DONE = Done()
 
 
 def create_upload(state: CatalogState, bucket: BucketPartition, command: CreateUpload) -> Done:
-    """Create a multipart upload. Upload IDs are unique, so an existing one means that the command is a replay."""
+    """Create a multipart upload. If its ID already exists, the command is a replay and does nothing."""
     upload = command.upload
     if upload.lock is not None:
         check_lockable(bucket)
@@ -105,7 +105,7 @@ def _check_part_quota(command: PutPart, bucket: BucketPartition, growth: int) ->
 
 
 def abort_upload(state: CatalogState, bucket: BucketPartition, command: AbortUpload) -> Done:
-    """Abort an open upload. A completed one raises `NoSuchUpload`."""
+    """Abort an open multipart upload. Raises `NoSuchUpload` if the upload is unknown or already completed."""
     if not state.has_upload(bucket, command.key, command.upload_id):
         raise NoSuchUpload(upload_id=command.upload_id)
     heads = state.part_heads(bucket, command.upload_id)
@@ -178,7 +178,7 @@ def complete_upload(
 
 
 def _check_concurrent_write(command: CompleteUpload, *, is_touched: bool) -> None:
-    """Reject a conditional completion if the key has changed since the upload began (s3 rule 4.5.6)."""
+    """Reject a conditional CompleteMultipartUpload if the key was written or deleted after the upload began (s3 rule 4.5.6)."""
     if not is_touched or command.conditions == Conditions():
         return
     condition = "If-None-Match" if command.conditions.if_none_match else "If-Match"

@@ -25,11 +25,11 @@ from objstore.sqlite.file import FullErrorTranslator, descriptors_of
 __all__ = ["Checkpointer"]
 
 REMAINDER_PAGES: Final = 256
-"""Background checkpoints stop when at most this many WAL pages (1 MiB) remain for the writer's blocking checkpoint."""
+"""Background checkpoints stop once at most this many WAL pages (1 MiB) are left. The writer checkpoints those itself."""
 
 
 class Checkpointer:
-    """Checkpoints one file on its own connection and thread. Use it from one event loop, except for `wait` and `close`."""
+    """Runs WAL checkpoints of a catalog file on a background thread. Only `wait` and `close` may be called off the event loop."""
 
     def __init__(
         self,
@@ -53,7 +53,7 @@ class Checkpointer:
         """Whether background checkpoints can do no more. The writer then checkpoints the remainder and calls `reset`."""
 
     def advance(self) -> bool:
-        """Start a background checkpoint if one is due, and return whether the writer must finish one. Call it between batches."""
+        """Between commits, start a background checkpoint if one is due. Return whether the writer must run a blocking one."""
         if not self._wal.is_due:
             if self.is_finished:
                 self.reset()
@@ -74,7 +74,7 @@ class Checkpointer:
         self._pages_done = 0
 
     def wait(self) -> None:
-        """Block until a running checkpoint ends, and start no other before `start`. Do not call it on the event loop."""
+        """Wait for a running checkpoint to end, and pause checkpoints until `start`. This call blocks its thread."""
         self._is_paused = True
         self._thread.submit(int).result()
 

@@ -27,7 +27,7 @@ __all__ = ["Answer", "SplitBatchError", "Transactor"]
 
 
 class _PoisonError(Exception):
-    """A command failed in a way that requires repeating its batch without it."""
+    """A command failed unexpectedly, so its transaction must be rolled back and the batch retried without that command."""
 
     def __init__(self, position: int, error: ObjstoreError) -> None:
         super().__init__(str(error))
@@ -36,12 +36,12 @@ class _PoisonError(Exception):
 
 
 class SplitBatchError(Exception):
-    """The batch was rolled back, and each of its commands needs its own transaction."""
+    """A batch's rows could not be written. It was rolled back, and each command must be retried in its own transaction."""
 
     def __init__(self, results: Sequence[Answer | None]) -> None:
         super().__init__("the commands of a batch need transactions of their own")
         self.results = results
-        """The error of each command that was already removed from the batch, and None for the others."""
+        """One entry per command of the batch: its error if it has already failed, or None if it must be retried."""
 
 
 class Transactor:
@@ -67,7 +67,7 @@ class Transactor:
         return results
 
     def apply(self, batch: Sequence[tuple[PartitionId, Command]]) -> list[Answer]:
-        """Apply commands in a transaction that stays open. Their results are valid only after `commit`.
+        """Apply commands without committing them. The results must not be sent to clients until `commit` has succeeded.
 
         Raises `apsw.Error` if the file or its drive fails.
         """
@@ -90,7 +90,7 @@ class Transactor:
     def write_rows(self) -> None:
         """Write the pending results, buffered rows, counters and cursors into the open transaction.
 
-        Raises `SplitBatchError` if the batch needs several transactions, and `apsw.Error` if the file or its drive fails.
+        Raises `SplitBatchError` if a row is invalid, and `apsw.Error` if the file or its drive fails.
         """
         started = perf_counter()
         unwritten, self._unwritten = self._unwritten, []
@@ -111,7 +111,10 @@ class Transactor:
         self._apply_s += perf_counter() - started
 
     def commit(self) -> None:
-        """Commit the open transaction, from any thread. Raises like `write_rows`. After `apsw.Error` the outcome is unknown."""
+        """Commit the open transaction. Any thread may call this.
+
+        Raises the same errors as `write_rows`. After an `apsw.Error`, it is unknown whether the commit is durable.
+        """
         if self._unwritten:
             self.write_rows()
         started = perf_counter()
@@ -139,7 +142,7 @@ class Transactor:
         ]
 
     def _run_alone(self, item: tuple[PartitionId, Command]) -> Answer:
-        """Run one command. A full drive fails only this command, because the earlier ones of its batch are already durable."""
+        """Run one command in its own transaction. On a full drive only this command fails; earlier ones are already durable."""
         try:
             return self.run([item])[0]
         except apsw.FullError:
@@ -163,7 +166,6 @@ class Transactor:
     def _apply(
         self, partition: PartitionId, entry: dict[int, Command], results: list[Answer | None]
     ) -> None:
-        """Apply the commands of one partition, given by their positions in the batch."""
         commands = list(entry.values())
         applier = self._appliers.get(partition) or self._open(partition, next(iter(entry)))
         if len(commands) > 1:
@@ -180,7 +182,7 @@ class Transactor:
         self._unwritten.append((applier, commands))
 
     def _open(self, partition: PartitionId, position: int) -> Applier:
-        """Load a partition and begin a new epoch in it. That uses one log index, like the empty entry of a new leader."""
+        """Load a partition and increment its epoch. This consumes one log index, as a leader election does with replication."""
         try:
             applier = Applier(self._connection, partition, self._inline_ids)
         except ObjstoreError as error:
@@ -205,7 +207,7 @@ def _bug(error: Exception) -> InvariantError:
 
 
 def _without_results(results: Sequence[Answer | None]) -> list[Answer | None]:
-    """Keep the errors of commands that were removed from the batch, and clear the results of all others for the retry."""
+    """Prepare a batch's results for a retry: keep the errors of commands that failed unexpectedly, and reset the rest to None."""
     return [
         result if isinstance(result, ObjstoreError) and not isinstance(result, REJECTIONS) else None
         for result in results

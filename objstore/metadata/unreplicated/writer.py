@@ -58,12 +58,12 @@ from objstore.sqlite.free_pages import FreePages
 __all__ = ["CatalogWriter"]
 
 BATCH_COMMANDS_MAX: Final = 128
-"""The largest batch. Applying it blocks the event loop for a few milliseconds."""
+"""Maximum number of commands in one transaction. Applying this many blocks the event loop for a few milliseconds."""
 BATCH_BYTES_MAX: Final = 8 * MIB
 QUEUE_COMMANDS_MAX: Final = 8_192
 QUEUE_BYTES_MAX: Final = 64 * MIB
 LOOP_PARTS_MAX: Final = 500
-"""The event loop applies CompleteUpload for at most this many parts, which takes a few milliseconds."""
+"""A `CompleteUpload` with more parts than this is applied on the writer thread, so that it does not block the event loop."""
 IDLE_S: Final = 0.5
 
 
@@ -94,7 +94,7 @@ class CatalogWriter:
         kept_bytes: int = 0,
         reserve_bytes: int | None = 0,
     ) -> None:
-        """Open the file.
+        """Open the catalog file.
 
         `kept_bytes` is the size of the ballast file, which is released if another program fills the drive. `reserve_bytes` is the
         free space below which commands that add data are rejected, so that deletes still work.
@@ -116,7 +116,7 @@ class CatalogWriter:
         self._is_closing = False
         self._is_dedicated = False
         self._is_idle = True
-        """Whether the connection is unused, and no work on it is scheduled for the event loop or the thread."""
+        """Whether no transaction or checkpoint is running or scheduled on the write connection."""
         self._idle_since_s = 0.0
         self._is_maintenance_scheduled = False
         free_pages = FreePages(self._connection, path)
@@ -131,7 +131,8 @@ class CatalogWriter:
     def start(self, *, is_dedicated: bool = False) -> None:
         """Start the writer thread. Results are delivered to the running event loop.
 
-        `is_dedicated` means that the loop serves no S3 requests and rarely holds the GIL. The thread then also writes the rows.
+        Pass `is_dedicated=True` if the event loop serves no S3 requests and thus rarely holds the GIL. The writer thread then
+        also runs the SQL statements that write the rows, and not only COMMIT.
         """
         self._is_dedicated = is_dedicated
         self._loop = asyncio.get_running_loop()
@@ -148,7 +149,7 @@ class CatalogWriter:
         await asyncio.to_thread(self._thread.join)
 
     def submit(self, partition: PartitionId, command: Command) -> asyncio.Future[CommandResult]:
-        """Queue a command. The future receives its result or rejection once that is durable."""
+        """Queue a catalog command. The returned future gets the command's result or error after its batch is committed."""
         if self._failure is not None or self._is_closing or self._loop is None:
             raise DriveUnavailable("the catalog is out of service", drive=str(self._path.parent))
         weight = weight_of(command)
@@ -167,7 +168,10 @@ class CatalogWriter:
         return future
 
     async def between_batches(self, change: Callable[[apsw.Connection], None]) -> None:
-        """Call `change` with the connection, on the writer's thread and outside any transaction. The caller sets a timeout."""
+        """Call the function `change` with the write connection, on the writer thread and outside any transaction.
+
+        The wait is unbounded, so the caller must apply a timeout.
+        """
         done = asyncio.Event()
 
         def work() -> None:
@@ -277,7 +281,7 @@ class CatalogWriter:
             self._batching.schedule(queued)
 
     def _resume(self) -> None:
-        """Resume commits after a blocking checkpoint, even an incomplete one: a reader can block checkpoints for a long time."""
+        """Resume commits after a blocking checkpoint, even if it was incomplete: a reader can prevent completion for long."""
         self._checkpointer.reset()
         self._start_next()
 
@@ -317,7 +321,7 @@ class CatalogWriter:
         self._call_loop(self._finish_batch, batch, results)
 
     def _apply_and_commit(self, batch: Sequence[_Queued]) -> None:
-        """Apply and commit a slow batch, which would block the event loop."""
+        """Apply and commit a batch on the writer thread, because applying it would block the event loop for too long."""
         try:
             results: Sequence[Answer] = self._transactor.run(
                 [(item.partition, item.command) for item in batch]
@@ -330,7 +334,7 @@ class CatalogWriter:
         self._call_loop(self._finish_batch, batch, self._retry_or_fail(batch, error))
 
     def _retry_or_fail(self, batch: Sequence[_Queued], error: Exception) -> Sequence[Answer]:
-        """Retry a batch that failed as a whole, if the error allows it, and return the result of each command."""
+        """Handle a failed transaction: retry after a bad row or a full drive, or else fail. Return each command's result."""
         try:
             if isinstance(error, SplitBatchError):
                 return self._transactor.run([(item.partition, item.command) for item in batch])
@@ -341,14 +345,14 @@ class CatalogWriter:
         return self._fail(batch, error)
 
     def _retry_deletes(self, batch: Sequence[_Queued]) -> Sequence[Answer]:
-        """Roll back a batch that found the drive full. Retry its deletes, and fail the other commands with `StorageFull`."""
+        """Roll back a batch that failed on a full drive. Retry its deletes, and fail its other commands with `StorageFull`."""
         self._transactor.abandon()
         freed = self._commit_deletes([item for item in batch if isinstance(item.command, FREEING)])
         full = StorageFull("the catalog's drive is full")
         return [freed.get(item.command.op_id, full) for item in batch]
 
     def _commit_deletes(self, batch: Sequence[_Queued]) -> dict[bytes, Answer]:
-        """Commit deletes, reclaiming space as needed. Return the results by operation ID, or none if space is still short."""
+        """Commit deletes on a full drive, freeing space as needed. Return results by operation ID; empty if that fails."""
         if not batch:
             return {}
         self._checkpointer.wait()
@@ -382,7 +386,6 @@ class CatalogWriter:
         self._wal.maintain(self._has_work)
 
     def _has_work(self) -> bool:
-        """Return whether maintenance should stop, because commands are queued or the writer is closing."""
         return bool(self._queue) or self._is_closing
 
     def _call_loop(self, callback: Callable[..., None], *arguments: object) -> None:
@@ -398,4 +401,4 @@ class CatalogWriter:
 
 
 def _ignore(_failure: Exception) -> None:
-    """A no-op that replaces the `on_fatal` callback once that has been called."""
+    """A no-op that replaces the `on_fatal` callback after its first call."""

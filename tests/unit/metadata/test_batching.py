@@ -34,7 +34,7 @@ def test_batching_with_one_or_two_clients_never_waits(clock, clients):
     assert policy.is_due(1)
 
 
-def test_batch_waits_for_most_clients_of_the_previous_one(clock):
+def test_commit_waits_until_most_clients_of_the_previous_batch_have_submitted_again(clock):
     policy = after_commit(clock, 14, queued=2)
     assert not policy.is_due(12)
     assert policy.is_due(13)
@@ -58,7 +58,7 @@ def test_hung_commit_delays_the_next_one_for_a_bounded_time(clock):
     assert policy.is_due(1)
 
 
-def test_incomplete_batch_is_committed_after_the_batching_delay(clock):
+def test_batch_below_the_expected_size_is_committed_after_the_batching_delay(clock):
     async def scenario():
         committed = asyncio.Event()
         after_commit(clock, 16, commit=committed.set).schedule(1)
@@ -68,7 +68,7 @@ def test_incomplete_batch_is_committed_after_the_batching_delay(clock):
     asyncio.run(scenario())
 
 
-def test_complete_batch_is_committed_once_without_waiting(clock, monkeypatch):
+def test_batch_of_the_expected_size_is_committed_once_without_waiting(clock, monkeypatch):
     monkeypatch.setattr(batching, "WAIT_MAX_S", 3600.0)
 
     async def scenario():

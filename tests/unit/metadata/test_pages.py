@@ -125,7 +125,7 @@ def test_merged_listing_requests_few_more_rows_than_the_page_needs(path):
 
 @pytest.mark.parametrize("shards", [1, statements.MERGED_PARTITIONS_MAX])
 @pytest.mark.parametrize("name", [*LISTINGS, "list_versions_of_key"])
-def test_listing_statements_merge_without_sorting(path, name, shards):
+def test_multi_partition_listing_queries_need_no_sql_sort_step(path, name, shards):
     """A sort would read the whole bucket for every page."""
     connection = open_catalog_reader(path)
     query = "EXPLAIN QUERY PLAN " + getattr(statements, name)(shards)

@@ -11,19 +11,19 @@ BUCKET_ID = bucket_record().bucket_id
 KNOWN = [171, 171, 107]
 
 
-def test_partition_of_known_keys_is_unchanged():
+def test_key_to_partition_mapping_matches_recorded_values():
     """A change of the function would lose every stored key."""
     assert partitions_of(BUCKET_ID, 1) == (partition_of(BUCKET_ID, 1, b"any"),)
     assert [partition_of(BUCKET_ID, 16, key) for key in (b"a", b"b", b"c")] == KNOWN
 
 
-def test_bucket_slots_map_to_distinct_partitions():
+def test_partitions_of_a_bucket_contains_no_partition_twice():
     """A partition that held two slots of a bucket would list its keys twice."""
     for spread in (1, 2, 16, PARTITIONS_COUNT):
         assert len(set(partitions_of(BUCKET_ID, spread))) == spread
 
 
-def test_keys_spread_evenly_over_the_slots_of_their_bucket():
+def test_keys_spread_evenly_over_the_partitions_of_their_bucket():
     """One node must not limit a bucket's throughput."""
     count = Counter(partition_of(BUCKET_ID, 16, b"%d" % number) for number in range(16_000))
     assert set(count) == set(partitions_of(BUCKET_ID, 16))

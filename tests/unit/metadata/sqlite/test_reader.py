@@ -48,7 +48,7 @@ def test_reader_sees_only_committed_rows(files):
     assert find(reader) is None
 
 
-def test_lookup_without_data_does_not_read_inline_bytes(files):
+def test_metadata_only_lookup_does_not_read_inline_object_data(files):
     writer, reader = files
     whole = find(reader)
     writer.execute("DELETE FROM inline")
@@ -56,7 +56,7 @@ def test_lookup_without_data_does_not_read_inline_bytes(files):
     assert head == replace(whole, body=InlineBody())
 
 
-def test_corrupt_record_raises_instead_of_not_found(files):
+def test_lookup_of_a_corrupt_record_raises_instead_of_reporting_not_found(files):
     """A 404 for a damaged row could make a sync tool delete the other copy."""
     writer, reader = files
     writer.execute(
@@ -66,7 +66,7 @@ def test_corrupt_record_raises_instead_of_not_found(files):
         find(reader)
 
 
-def test_row_that_disagrees_with_its_record_is_corrupt(files):
+def test_row_whose_columns_differ_from_its_encoded_record_raises_corrupt_record(files):
     """An intact record of another version must not be served under this key."""
     writer, reader = files
     writer.execute("UPDATE objects SET sequence=sequence+1")

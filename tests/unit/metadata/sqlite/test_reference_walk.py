@@ -74,7 +74,7 @@ def put(kit, key):
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 1000])
-def test_walk_finds_every_kind_of_reference(file, limit):
+def test_reference_scan_finds_every_kind_of_extent_reference(file, limit):
     """Objects, old versions, parts of open and finished uploads, garbage, in several buckets; nothing of other partitions."""
     wanted = set()
     for number in (1, 2, 3):
@@ -99,7 +99,7 @@ def test_walk_finds_every_kind_of_reference(file, limit):
     assert set(found) == wanted
 
 
-def test_walk_includes_deleted_data_until_it_leaves_the_gc_queue(file):
+def test_reference_scan_includes_deleted_data_until_it_leaves_the_gc_queue(file):
     kit = file.kit(1)
     command, data_id = put(kit, b"k")
     created = kit.create_upload(b"u")
@@ -114,7 +114,9 @@ def test_walk_includes_deleted_data_until_it_leaves_the_gc_queue(file):
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_walk_finds_a_version_that_moves_between_tables(file, seed):
+def test_reference_scan_finds_a_version_that_moves_between_the_current_and_noncurrent_tables(
+    file, seed
+):
     """Between two slices, a delete can make an old version current, and a write can make the current one noncurrent."""
     chance = random.Random(seed)
     kit = file.kit(1, Versioning.ENABLED)
@@ -143,7 +145,7 @@ def test_walk_finds_a_version_that_moves_between_tables(file, seed):
     assert kept <= set(file.walk(1 + seed % 3, between))
 
 
-def test_walk_fails_at_a_corrupt_current_record(file):
+def test_reference_scan_raises_if_the_record_of_a_current_object_is_corrupt(file):
     """Its extent is unknown, and must not be treated as unreferenced."""
     kit = file.kit(1)
     command, _ = put(kit, b"k")
@@ -158,7 +160,7 @@ def test_walk_fails_at_a_corrupt_current_record(file):
         file.walk()
 
 
-def test_walk_continues_on_another_replica(file, tmp_path):
+def test_reference_scan_can_resume_from_its_position_on_another_replica(file, tmp_path):
     """Replicas number their bucket partitions differently, so a position holds bucket IDs and keys."""
     other = File(tmp_path / "other.sqlite")
     commands, wanted = [], set()
@@ -183,7 +185,7 @@ def test_walk_continues_on_another_replica(file, tmp_path):
     assert set(found) == wanted
 
 
-def test_walk_of_live_data_finds_versions_that_become_current(file):
+def test_scan_of_live_extents_finds_versions_that_become_current_during_the_scan(file):
     """A rebuild must not miss them."""
     kit = file.kit(1, Versioning.ENABLED)
     wanted, markers = set(), []

@@ -20,7 +20,7 @@ def looks(monkeypatch):
     return made
 
 
-def test_reserve_check_includes_wal_growth_and_reusable_pages(tmp_path):
+def test_free_space_check_accounts_for_pending_wal_pages_and_reusable_database_pages(tmp_path):
     """A checkpoint needs space, and deleted rows free some even if the filesystem cannot reclaim it."""
     free_bytes = usage_of(tmp_path, 0).free_bytes
     for growth_bytes, is_reached in ((0, False), (free_bytes, True), (-free_bytes, False)):
@@ -36,6 +36,6 @@ def test_free_space_is_measured_once_per_interval_of_written_bytes(tmp_path, loo
     assert 4 <= len(looks) <= 5
 
 
-def test_failed_measurement_does_not_count_as_full(tmp_path):
+def test_drive_is_not_treated_as_full_if_measuring_its_free_space_fails(tmp_path):
     """The write reports the error."""
     assert not Reserve(tmp_path / "gone", 0, SimpleNamespace(growth_bytes=0)).is_reached(0)

@@ -34,7 +34,7 @@ def write(table, index, numbers, at):
     table.write(index, Instant(at))
 
 
-def test_results_survive_a_restart(connection):
+def test_stored_command_results_survive_a_restart(connection):
     """A gateway may retry after the leader has restarted (trap T7). Rejections are results too."""
     table = OpResults(connection, PARTITION)
     table.stage(op(1), Done())
@@ -71,13 +71,13 @@ def test_result_of_a_slow_upload_does_not_expire_early(connection, monkeypatch):
     assert table.find(op(1)) is not None
 
 
-def test_retention_limits_cover_the_retry_timeout():
+def test_command_results_are_retained_for_longer_than_the_retry_timeout():
     """The highest measured rate is 11,000 writes per second."""
     assert results.RETENTION_MS >= 1_000 * (RETRY_TIMEOUT_S + 5)
     assert results.RETAINED_COUNT_MAX >= 30_000 * RETRY_TIMEOUT_S
 
 
-def test_result_count_is_bounded(connection, monkeypatch):
+def test_number_of_stored_command_results_is_bounded(connection, monkeypatch):
     """If the clock is set back, no result ever expires by age."""
     monkeypatch.setattr(results, "RECENT_COUNT", 2)
     monkeypatch.setattr(results, "RETAINED_COUNT_MAX", 10)

@@ -111,7 +111,9 @@ def other(tmp_path):
         yield connection
 
 
-def test_format_changes_only_with_a_committed_row_that_needs_it(connection, path, kit):
+def test_catalog_format_is_upgraded_only_when_a_row_that_needs_the_new_format_is_committed(
+    connection, path, kit
+):
     """The previous release opens the file until then. A reader that was opened before sees the new tables."""
     fill_format_1(connection, kit)
     settings = kit.make(ApplySettings, settings=BucketSettings(1))
@@ -132,7 +134,9 @@ def test_format_changes_only_with_a_committed_row_that_needs_it(connection, path
     assert not list(path.parent.glob("*.format-*"))
 
 
-def test_snapshot_carries_every_table_and_replaces_every_row(connection, other, tmp_path, kit):
+def test_snapshot_copies_every_table_and_replaces_all_rows_of_the_target_partition(
+    connection, other, tmp_path, kit
+):
     fill(connection, kit)
     copy_partition(connection, other)
     assert (format_of(other), filled_tables(other)) == (3, TABLES.keys())
@@ -151,7 +155,9 @@ def test_snapshot_with_only_format_1_rows_does_not_upgrade_the_target_file(conne
     assert format_of(other) == 1
 
 
-def test_dropped_bucket_leaves_no_row_for_the_next_bucket_with_its_number(connection, kit):
+def test_dropped_bucket_leaves_no_rows_that_a_new_bucket_with_the_same_row_number_would_inherit(
+    connection, kit
+):
     fill(connection, kit)
     versions = "SELECT key, version_id FROM objects UNION SELECT key, version_id FROM versions"
     deletes = [kit.delete_version(*row) for row in connection.execute(versions).fetchall()]
@@ -172,7 +178,7 @@ def test_row_scan_finds_a_damaged_record_in_every_table(connection, kit, name):
     assert damage()
 
 
-def test_tables_outside_the_reference_walk_hold_no_extents():
+def test_tables_that_the_orphan_sweep_does_not_scan_hold_no_extent_references():
     """The sweep deletes data that the walk does not find. Extend the walk before you add a table with extents."""
     without_extents = {
         "partitions",
@@ -218,7 +224,7 @@ def test_lifecycle_schedule_query_shares_its_limit_among_bucket_partitions(conne
         "SELECT_NEWER_ROWS",
     ],
 )
-def test_lifecycle_queries_seek_and_never_sort(connection, name):
+def test_lifecycle_queries_use_index_seeks_and_need_no_sql_sort_step(connection, name):
     """Their cost must follow what they return, not the size of the bucket."""
     schedule(connection, [entry(1)])
     query = getattr(statements, name)
@@ -232,7 +238,7 @@ def test_lifecycle_queries_seek_and_never_sort(connection, name):
     ] == []
 
 
-def test_scans_of_sqlite_and_memory_agree(connection, kit):
+def test_sqlite_and_in_memory_catalog_states_return_the_same_rows_from_scans(connection, kit):
     """The scans run within the transaction that wrote the rows, so they must see the write buffer."""
     commands = [kit.make(OpenShard), kit.make(SetVersioning, versioning=Versioning.ENABLED)]
     for key in (b"b", b"a", b"c", b"a", b"b", b"a"):

@@ -15,7 +15,7 @@ def size_of(path):
     return path.with_name(path.name + "-wal").stat().st_size
 
 
-def test_restart_keeps_and_reuses_the_wal_blocks(path, connection, wal):
+def test_wal_restart_keeps_and_reuses_the_disk_blocks_of_the_wal_file(path, connection, wal):
     """Small writes then need no new blocks, even if another program fills the drive."""
     write(connection, 1, 300_000)
     before = size_of(path)
@@ -29,14 +29,14 @@ def test_restart_keeps_and_reuses_the_wal_blocks(path, connection, wal):
     assert not wal.restart(), "nothing in it, so that nothing can be gained"
 
 
-def test_truncate_releases_the_wal_blocks(path, connection, wal):
+def test_wal_truncation_releases_the_disk_blocks_of_the_wal_file(path, connection, wal):
     write(connection, 1, 300_000)
     wal.truncate()
     assert size_of(path) == 0
     assert wal.is_empty
 
 
-def test_restart_with_a_blocking_reader_returns_false(path, connection, wal):
+def test_wal_restart_returns_false_while_a_read_transaction_blocks_it(path, connection, wal):
     """The next idle period tries again."""
     write(connection, 1, 1_000)
     with closing(open_catalog_reader(path)) as reader:

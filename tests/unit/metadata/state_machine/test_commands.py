@@ -39,7 +39,7 @@ def test_commands_that_need_no_feature_level_are_known_to_the_first_release() ->
     assert names - ONLY_AFTER_GROWTH == KNOWN_FROM_THE_START
 
 
-def test_first_release_decodes_set_tags_with_an_acl() -> None:
+def test_first_release_can_decode_a_set_tags_command_that_carries_an_acl() -> None:
     """It does not know ACLs, and leaves the object unchanged."""
     command = SetTags(
         op_id=OpId(b"o" * 16),
@@ -54,7 +54,9 @@ def test_first_release_decodes_set_tags_with_an_acl() -> None:
     assert (read.key, read.tags) == (b"k", (("team", "a"),))
 
 
-def test_move_shards_from_the_first_release_keeps_the_ring_version() -> None:
+def test_move_shards_command_encoded_by_the_first_release_does_not_change_the_ring_version() -> (
+    None
+):
     """Stored logs contain such commands. With another ring, the shards would not be found."""
     fields = [b"o" * 16, 1, b"b" * 16, b"k", None, None, b"d" * 16, 0, [[0, 1, None]]]
     old = msgspec.msgpack.encode(["MoveShards", *fields])

@@ -93,7 +93,7 @@ def test_invalid_part_list_is_rejected(parts, error):
         validate(parts)
 
 
-def test_small_part_before_the_last_is_rejected():
+def test_undersized_part_is_rejected_unless_it_is_the_last_part():
     """s3 rule 4.11.4, with the values that S3 names in the error."""
     DATA[5] = b"more"
     with pytest.raises(EntityTooSmall) as caught:
@@ -113,7 +113,7 @@ def test_full_object_crc_equals_the_crc_of_the_data():
     assert done.checksum == Checksum(CRC32, ChecksumType.FULL_OBJECT, whole)
 
 
-def test_upload_without_algorithm_gets_crc64nvme():
+def test_upload_without_a_checksum_algorithm_gets_a_crc64nvme_checksum():
     """s3 rule 3.5.9."""
     done = validate((listed(1), listed(4)))
     whole = digest_of(CRC64, DATA[1] + DATA[4])
@@ -138,7 +138,7 @@ def test_composite_checksum_requires_a_matching_checksum_for_every_part():
         )
 
 
-def test_unverifiable_part_checksum_is_rejected():
+def test_upload_without_a_checksum_algorithm_accepts_only_correct_crc64nvme_part_checksums():
     """An upload without an algorithm stores only CRC64NVME (s3 rule 3.5.5)."""
     right = digest_of(CRC64, DATA[1])
     assert validate((listed(1, crc64nvme=right),)).checksum.digest == right
@@ -147,7 +147,7 @@ def test_unverifiable_part_checksum_is_rejected():
             validate((listed(1, **checksums),))
 
 
-def test_object_checksum_type_value_and_size_are_verified():
+def test_completion_rejects_a_wrong_checksum_type_checksum_or_object_size():
     """s3 rules 3.5.6, 3.5.7 and 3.5.8."""
     parts = (listed(1),)
     full = {"algorithm": CRC32, "kind": ChecksumType.FULL_OBJECT}

@@ -90,7 +90,7 @@ def stored_samples():
 
 
 @pytest.mark.parametrize("name", sorted(EXAMPLES))
-def test_stored_record_sample_decodes(name):
+def test_saved_sample_of_each_record_type_still_decodes_to_the_same_value(name):
     """A field that was moved, retyped or inserted would silently change what old rows mean."""
     codec, record = EXAMPLES[name]
     assert codec.decode(bytes.fromhex(stored_samples()[name])) == record

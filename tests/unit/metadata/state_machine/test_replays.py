@@ -57,7 +57,7 @@ def test_replay_after_an_overwrite_is_recognized_despite_clock_skew(later_ms):
     assert apply(state, kit.put(b"next")).sequence == first.sequence + 3
 
 
-def test_cluster_recognizes_a_replay_whose_time_the_leader_lowered():
+def test_replayed_put_is_recognized_in_a_cluster_even_if_its_timestamp_is_later_than_the_original():
     kit, state = versioned()
     apply(state, kit.make(ApplySettings, settings=BucketSettings(1)))
     put = kit.put(b"key", b"x")
@@ -73,7 +73,7 @@ def test_ordinary_overwrite_reads_no_noncurrent_version(monkeypatch):
         apply(state, structs.replace(command, at=command.at + 10 * number))
 
 
-def test_replayed_replace_extent_keeps_its_data_and_numbers_writes_like_older_releases():
+def test_replayed_replace_extent_frees_no_live_data_and_consumes_a_sequence_number_like_older_releases():
     kit, state = versioned()
     put = kit.put_extent(b"key", 100)
     old = put.version.body.extent

@@ -55,7 +55,9 @@ def test_shard_repair_updates_a_version_kept_for_point_in_time_restore(state, ki
     assert len(state.repairs) == 5
 
 
-def test_replayed_replace_extent_keeps_the_new_extent(state, kit):
+def test_replayed_replace_extent_on_a_version_kept_for_restore_does_not_free_the_new_extent(
+    state, kit
+):
     named, extent = overwrite(state, kit), kit.extent(100)
     for _ in range(2):
         apply(state, kit.make(ReplaceExtent, **named, extent=extent))
@@ -63,13 +65,13 @@ def test_replayed_replace_extent_keeps_the_new_extent(state, kit):
     assert [garbage.data_id for _, garbage in state.garbage.values()] == [named["data_id"]]
 
 
-def test_writes_within_one_millisecond_leave_no_gap_in_the_history(state, kit):
+def test_overwrites_within_one_millisecond_leave_no_gap_in_the_point_in_time_history(state, kit):
     overwrite(state, kit)
     versions = retired_versions(state, kit)
     ends = [parse_retired_id(version.version_id)[0] for version in versions]
     assert ends[:-1] == [version.last_modified for version in versions[1:]]
 
 
-def test_write_with_if_sequence_requires_the_point_in_time_restore_feature(kit):
+def test_write_conditional_on_a_sequence_number_requires_the_point_in_time_restore_feature(kit):
     assert required_feature(kit.put(b"k", if_sequence=1)) == POINT_IN_TIME_RESTORE
     assert required_feature(kit.delete(b"k", if_sequence=1)) == POINT_IN_TIME_RESTORE

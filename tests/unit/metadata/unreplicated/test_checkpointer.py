@@ -57,7 +57,9 @@ def test_background_checkpoint_during_writes_leaves_few_wal_pages(path, connecti
     assert play(path, wal, scenario) == []
 
 
-def test_checkpoint_blocked_by_reader_stops(path, connection, wal):
+def test_background_checkpoint_stops_retrying_while_a_read_transaction_blocks_it(
+    path, connection, wal
+):
     """Retrying would keep the drive busy for as long as the reader is open."""
 
     async def scenario(checkpointer):
@@ -84,7 +86,7 @@ def test_checkpoint_is_left_to_the_writer_if_the_file_cannot_be_opened(path, wal
     assert play(path / "nowhere", wal, scenario) == []
 
 
-def test_checkpoint_drive_error_is_reported(path, wal):
+def test_drive_error_in_a_background_checkpoint_reaches_the_failure_callback(path, wal):
     """No caller awaits the checkpoint, so the error would otherwise be lost."""
 
     class Broken:

@@ -106,7 +106,7 @@ def test_invalid_command_does_not_fail_its_batch(tmp_path, is_dedicated):
 
 
 @pytest.mark.parametrize("is_dedicated", [False, True])
-def test_unwritable_row_does_not_fail_its_batch(tmp_path, is_dedicated):
+def test_row_that_sqlite_rejects_fails_only_its_own_command_in_a_batch(tmp_path, is_dedicated):
     """Rows share statements, so the writer must isolate the one that SQLite rejects."""
 
     async def scenario(writer, kit):
@@ -145,7 +145,7 @@ def test_damaged_row_fails_only_commands_that_read_it(tmp_path):
     assert run(tmp_path, scenario) == []
 
 
-def test_full_queue_raises_slow_down(tmp_path, monkeypatch):
+def test_submit_to_a_full_command_queue_raises_slow_down(tmp_path, monkeypatch):
     """Without a limit, a slow drive would exhaust the memory (trap T17)."""
     monkeypatch.setattr(log_driver, "QUEUE_COMMANDS_MAX", 3)
 
@@ -172,7 +172,7 @@ def test_close_commits_queued_commands_and_rejects_later_ones(tmp_path):
     assert run(tmp_path, scenario) == []
 
 
-def test_replay_in_the_same_batch_gets_the_original_result(tmp_path):
+def test_duplicate_command_in_the_same_batch_gets_the_original_result(tmp_path):
     """A retry may catch up with its original in the queue (trap T7)."""
 
     async def scenario(writer, kit):
@@ -331,7 +331,9 @@ def run_with_paused_syncs(tmp_path, monkeypatch, scenario):
     return asyncio.run(inside())
 
 
-def test_commit_before_its_sync_is_neither_visible_nor_acknowledged(tmp_path, monkeypatch):
+def test_commit_is_neither_visible_nor_acknowledged_until_its_fsync_completes(
+    tmp_path, monkeypatch
+):
     """A client must not read a value that a power failure could undo."""
 
     async def scenario(writer, kit, read, vfs):
@@ -348,7 +350,9 @@ def test_commit_before_its_sync_is_neither_visible_nor_acknowledged(tmp_path, mo
     assert run_with_paused_syncs(tmp_path, monkeypatch, scenario) == []
 
 
-def test_close_during_a_sync_commits_the_queued_commands(tmp_path, monkeypatch):
+def test_closing_the_writer_during_an_fsync_still_commits_the_queued_commands(
+    tmp_path, monkeypatch
+):
     async def scenario(writer, kit, _read, vfs):
         first = writer.submit(PARTITION, kit.put(b"k"))
         await until(lambda: vfs.is_syncing)
@@ -362,7 +366,9 @@ def test_close_during_a_sync_commits_the_queued_commands(tmp_path, monkeypatch):
     assert run_with_paused_syncs(tmp_path, monkeypatch, scenario) == []
 
 
-def test_failed_sync_fails_all_callers_and_stays_invisible(tmp_path, monkeypatch):
+def test_failed_fsync_fails_all_pending_commands_and_hides_their_writes_from_readers(
+    tmp_path, monkeypatch
+):
     """Only WAL recovery at the next start can decide whether the row is on the drive."""
 
     async def scenario(writer, kit, read, vfs):
@@ -378,7 +384,7 @@ def test_failed_sync_fails_all_callers_and_stays_invisible(tmp_path, monkeypatch
     assert isinstance(failure, apsw.IOError)
 
 
-def test_completion_of_large_upload_runs_on_the_thread(tmp_path, monkeypatch):
+def test_completion_of_a_large_multipart_upload_runs_on_the_writer_thread(tmp_path, monkeypatch):
     """With 10,000 parts it would block the event loop for 0.1 s."""
     monkeypatch.setattr(log_driver, "LOOP_PARTS_MAX", 1)
     threads = set()
