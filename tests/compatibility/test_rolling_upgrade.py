@@ -302,9 +302,7 @@ def check_release_refuses_to_start(cluster, release):
 
 
 @pytest.mark.system(long=True)
-@pytest.mark.parametrize(
-    "commit", [*(pytest.param(c, marks=pytest.mark.extended) for c in RELEASES[:-1]), RELEASES[-1]]
-)
+@pytest.mark.parametrize("commit", RELEASES)
 def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, tmp_path):
     """Every mix of versions serves S3, IAM, admin views and cluster commands, and no acknowledged write is lost.
 

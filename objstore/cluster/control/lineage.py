@@ -53,7 +53,7 @@ _PRUNED_PER_WRITE: Final = 4
 
 
 class Repair(msgspec.Struct, frozen=True, array_like=True):
-    """A record that changes lost in an etcd rollback were restored from a mirror. It uses that mirror's revision numbers."""
+    """The record of a repair, which restored from a mirror what an etcd rollback had lost. Its revisions are that mirror's."""
 
     revision: int
     sessions: dict[str, int]
