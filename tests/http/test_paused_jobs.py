@@ -67,10 +67,13 @@ def test_each_kind_waits_until_it_is_resumed(tmp_path, monkeypatch, count) -> No
                 "lifecycle, replication" in (await api(web, "GET", "cluster"))["problems"]["paused"]
             )
             await anyio.sleep(0.3)
-            assert receiver.records == []
-            activity = await api(web, "GET", "activity")
-            (job,) = (one for one in activity["other_jobs"] if one["name"] == "lifecycle")
-            assert (job["is_running"], job["left"] > 0) == (False, True)
+
+            async def lifecycle_job():
+                jobs = (await api(web, "GET", "activity"))["other_jobs"]
+                return next(one for one in jobs if one["name"] == "lifecycle")
+
+            job = await until(lifecycle_job, accept=lambda job: job["left"] > 0)
+            assert (job["is_running"], receiver.records) == (False, [])
             left = await api(web, "POST", "resume", {"kinds": ["notifications"]})
             assert left == {"paused": ["lifecycle", "replication"]}
             (record,) = await anyio.to_thread.run_sync(receiver.wait)
