@@ -171,6 +171,8 @@ class Rebuilder(Job):
             raise
         finally:
             self.partitions_left = 0
+        # Operators wait for `missed=0`, so partitions that failed before this call count too.
+        missed = max(missed, walk.partitions_left)
         _log.info("rebuild_ended", slot=slot, blocks=self.blocks_done, missed=missed)
         if walk.partitions_left:
             await self._save(slot, progress)

@@ -337,6 +337,14 @@ def test_rebuild_after_election_resumes_within_partition(world, story, monkeypat
     story(scenario)
 
 
+async def missed_in_pass(rebuilder):
+    """Run a pass, and return the number that tells an operator whether the rebuild is complete."""
+    with capture_logs() as logs:
+        await rebuilder.work()
+    (ended,) = (line for line in logs if line["event"] == "rebuild_ended")
+    return ended["missed"]
+
+
 def test_rebuild_with_unreadable_partition_continues_with_others(world, story):
     async def scenario(control, rebuilder):
         read = world.extents
@@ -349,11 +357,11 @@ def test_rebuild_with_unreadable_partition_continues_with_others(world, story):
         world.extents = extents
         with pytest.raises(DriveUnavailable):
             await rebuilder.work()
-        await rebuilder.work()
+        assert await missed_in_pass(rebuilder) == 1
         assert world.repaired == ALL[2:]
         assert await is_marked(control)
         world.extents = read
-        await rebuilder.work()
+        assert await missed_in_pass(rebuilder) == 0
         assert world.repaired == ALL[2:] + ALL[:2]
         assert not await is_marked(control)
 
