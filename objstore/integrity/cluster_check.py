@@ -40,7 +40,7 @@ __all__ = ["SLICE", "CheckRequest", "ClusterCheck", "SeenSlice"]
 
 _REFERENCES: Final = 8
 """Extents per slice. A small number keeps the progress display moving."""
-_DAMAGED_RECORD: Final = "an object with a damaged record in partition {}; the scrub names it, and verifies the shards after it"
+_DAMAGED_RECORD: Final = "an object with damaged metadata in catalog partition {} (the rest of that partition was not checked)"
 
 
 BucketNames = Callable[[], Awaitable[Mapping[BucketId, str]]]
@@ -83,7 +83,7 @@ class ClusterCheck:
 
     def __init__(  # noqa: PLR0913, PLR0917 - the components of a node
         self,
-        catalogue: CatalogNode,
+        node: CatalogNode,
         drives: ClusterDrives,
         rings: DataRings,
         sites: DataDirectories,
@@ -92,8 +92,8 @@ class ClusterCheck:
         control: ControlStore,
     ) -> None:
         self._superseded = Findings(control, SUPERSEDED)
-        self._catalog = catalogue.catalog
-        self._partitions = catalogue.map
+        self._catalog = node.catalog
+        self._partitions = node.map
         self._drives = drives
         self._rings = rings
         self._sites = sites

@@ -76,7 +76,7 @@ async def open_cluster_control(
 ) -> AsyncIterator[ClusterControl]:
     """Keep the control store of the cluster for the length of the block. Raises `StartupError` for one of another cluster.
 
-    A node that `had_part` of its catalogue knows that there is a cluster, whatever became of its control store.
+    `had_part` means that the node has held catalog replicas. It then knows that a cluster exists, even if etcd is empty.
     """
     folder = directory / FOLDER
     with suppress(FileExistsError):

@@ -26,7 +26,7 @@ from objstore.service.registry import BucketRegistry
 __all__ = ["FORCE", "OPEN_BUCKETS", "STORES", "LocalReplicas"]
 
 STORES: Final = "metadata/stores/"
-"""Prefix of an item for each drive whose catalogue has been begun."""
+"""The key prefix of the control store items that record which drives have had a catalog file."""
 
 FORCE: Final = Method[dict[ReplicaId, dict[PartitionId, Epoch]], None]("recovery.force", 30.0)
 """Makes each of these local replicas the only voter of its partitions."""
@@ -83,7 +83,7 @@ class LocalReplicas(ReplicaStores):
         return stores
 
     async def place(self, drives: Sequence[DriveId]) -> None:
-        """Note of each drive that its catalogue is begun: one that has none after that has lost it."""
+        """Record that each drive has a catalog file, so that a missing file is later recognized as a loss."""
         for drive in drives:
             if await self._control.get(STORES + drive) is None:
                 await self._control.put(STORES + drive, b"1")

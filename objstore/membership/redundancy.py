@@ -70,32 +70,32 @@ class RedundancyHandler:
     def __init__(
         self,
         control: ControlStore,
-        catalogue: ReplicationStatusBoard,
+        replication: ReplicationStatusBoard,
         drives: Mapping[DriveId, Drive],
         *,
         is_reduced: bool = False,
         etcd_missing: Callable[[], Awaitable[tuple[str, ...]]] | None = None,
     ) -> None:
-        """Make it; `is_reduced` says that new data survives one loss only, where nobody says otherwise.
+        """`is_reduced` means that the default storage class survives the loss of only one drive.
 
-        `etcd_missing` is None where machines have no etcd of their own.
+        `etcd_missing` is None if the nodes do not run their own etcd members.
         """
         self._control = control
-        self._catalogue = catalogue
+        self._replication = replication
         self._drives = drives
         self._is_reduced = is_reduced
         self._etcd_missing = etcd_missing
 
     def register(self, router: Router) -> None:
         router.register(SAFETY, lambda _: self.look())
-        router.register(_SURVIVING, lambda _: self._catalogue.surviving(is_local=True))
+        router.register(_SURVIVING, lambda _: self._replication.surviving(is_local=True))
 
     async def look(self) -> Redundancy:
         """Query all nodes. The replicas and drives of a node that does not respond count as lost."""
         surviving, control_error, etcd_missing = await asyncio.gather(
-            self._catalogue.surviving(), self._control_error(), self._missing_etcd_members()
+            self._replication.surviving(), self._control_error(), self._missing_etcd_members()
         )
-        catalogue = surviving / max(1, self._catalogue.partitions_count)
+        fraction = surviving / max(1, self._replication.partitions_count)
         rings = await read_rings(self._control, DATA_RINGS)
         ring = rings[max(rings)]
         nodes = await nodes_of(self._control, slot_of)
@@ -110,7 +110,7 @@ class RedundancyHandler:
         rebuilding = {holding.get(slot) for slot in marked}
         records = (await list_nodes(self._control)).values()
         return Redundancy(
-            catalogue=min(1.0, catalogue),
+            catalogue=min(1.0, fraction),
             data=await self._data(ring) if can_lose else 0.0,
             is_writable=len(serving) > _needed(ring),
             is_missing_some=bool(missing),

@@ -138,7 +138,7 @@ class Extent(msgspec.Struct, frozen=True, array_like=True):
 
 
 class InlineBody(msgspec.Struct, frozen=True, array_like=True, tag="i"):
-    """The bytes themselves, kept in the catalogue. In rows of the index `data` is empty and fetched by need."""
+    """Object data that is stored in the catalog. In index rows `data` is empty, and is read on demand."""
 
     data: bytes = b""
 
@@ -377,7 +377,7 @@ class Quota(msgspec.Struct, frozen=True, array_like=True):
 
 
 class BucketRecord(msgspec.Struct, frozen=True, array_like=True):
-    """A bucket as the control store keeps it. Versioning lives in the catalogue, where it orders writes."""
+    """A bucket as the control store keeps it. Versioning lives in the catalog, where it orders writes."""
 
     name: BucketName
     bucket_id: BucketId

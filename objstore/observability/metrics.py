@@ -155,7 +155,7 @@ class Metrics:
         )
 
     def _counted(self) -> list[HistogramCounts]:
-        """Return the histograms, with what all writers of the catalogue have counted, also those that were closed since."""
+        """Return the histograms, including the counts of all catalog writers, open or closed."""
         self._writers.update((id(stats), stats) for stats in self._stores())
         sums = [Histogram(own.bounds) for _, _, own in self._histograms()]
         for total, (_, _, own) in zip(sums, self._histograms(), strict=True):

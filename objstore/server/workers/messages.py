@@ -37,7 +37,7 @@ class Assignment:
     root_keys: RootKeys
     host_id: bytes
     is_replicated: bool = False
-    """The catalogue is."""
+    """Whether the catalog is replicated."""
     place: NodePlace | None = None
     """None where there are no other nodes."""
 
