@@ -36,6 +36,7 @@ _FLAGS: Final = {
     "--overwrite": "Replace or hide what others wrote at the destination, instead of reporting a conflict.",
     "--no-delete": "Keep imported versions that were deleted at the source.",
     "--no-configuration": "Copy no bucket configurations besides versioning and the object lock switch.",
+    "--force-configuration": "Also apply bucket configurations to a destination that holds other objects.",
     "--ignore-etags": "Do not treat the source's ETags as MD5 digests.",
 }
 
@@ -161,6 +162,8 @@ def _options(source: str, to: str, given: dict[str, Any]) -> ImportOptions:
         raise click.UsageError("--verify cannot be combined with --watch, --dry-run or --iam")
     if given["watch"] and given["dry_run"]:
         raise click.UsageError("--watch cannot be combined with --dry-run")
+    if given["force_configuration"] and given["no_configuration"]:
+        raise click.UsageError("--force-configuration cannot be combined with --no-configuration")
     try:
         given["bandwidth"] = parse_size(given["bandwidth"].removesuffix("/s"))
         given["interval"] = parse_duration(given["interval"])

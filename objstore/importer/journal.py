@@ -117,6 +117,16 @@ class Journal:
         self._run("INSERT OR REPLACE INTO notes VALUES (?, ?)", (name, value))
         self.commit()
 
+    def notes(self, prefix: str) -> dict[str, str]:
+        """Return the notes whose names start with a prefix, by the rest of their names."""
+        query = "SELECT name, value FROM notes WHERE substr(name, 1, ?) = ?"
+        rows: Iterable[Any] = self._run(query, (len(prefix), prefix))
+        return {name.removeprefix(prefix): value for name, value in rows}
+
+    def remove_note(self, name: str) -> None:
+        self._run("DELETE FROM notes WHERE name = ?", (name,))
+        self.commit()
+
     def forget_bucket(self, bucket: str) -> None:
         self._run("DELETE FROM claims WHERE bucket = ?", (bucket,))
         self._run("DELETE FROM notes WHERE name GLOB ?", (f"bucket/{bucket}/*",))

@@ -44,6 +44,7 @@ class ImportOptions:
     overwrite: bool = False
     no_delete: bool = False
     no_configuration: bool = False
+    force_configuration: bool = False
     ignore_etags: bool = False
 
     @property
