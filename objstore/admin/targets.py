@@ -215,6 +215,10 @@ class TargetsApi:
     async def _add(self, principal: AdminPrincipal, new: NewTarget) -> TargetStatus:
         options = {name: value for name, value in new.options.items() if value}
         target = Target(new.name, new.kind, new.url, options)
+        caller = principal.caller
+        if target.uses_server_credentials and (caller.has_limits or not caller.identity.is_root):
+            text = "Only root can give a target the server's AWS credentials."
+            raise ConsoleError(403, "AccessDenied", text)
         if not await self._targets.put(target, replace=new.replace):
             text = f"A target named {new.name} exists. Choose another name, or replace it."
             raise ConsoleError(409, "TargetExists", text)

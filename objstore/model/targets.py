@@ -144,8 +144,16 @@ KINDS: Final = {
         "https://s3.example.com",
         ("http", "https"),
         (
-            Option("access_key", "Access key.", is_required=True),
-            Option("secret_key", "Secret key.", is_secret=True, is_required=True),
+            Option("access_key", "Access key. Required if `credentials` is `keys`."),
+            Option("secret_key", "Secret key.", is_secret=True),
+            Option("session_token", "Session token of temporary keys.", is_secret=True),
+            Option(
+                "credentials",
+                "The keys above, or the server's AWS credentials, without or with the instance metadata service.",
+                "keys",
+                choices=("keys", "aws", "aws-instance"),
+            ),
+            Option("profile", "The server's AWS profile to use instead of the default one."),
             Option("region", "Region to sign requests for.", "us-east-1"),
             *_COMMON,
         ),
@@ -177,6 +185,10 @@ class Target(msgspec.Struct, frozen=True):
     @property
     def takes_events(self) -> bool:
         return self.kind != "s3"
+
+    @property
+    def uses_server_credentials(self) -> bool:
+        return self.kind == "s3" and self.option("credentials") != "keys"
 
     @property
     def hosts(self) -> str:
@@ -229,6 +241,21 @@ def check_target(target: Target) -> None:
     for option in kind.options:
         if problem := _problem(option, target.options.get(option.name, "")):
             raise InvalidArgument(f"The option {option.name} of a {target.kind} target {problem}.")
+    if target.kind == "s3":
+        _check_credentials(target)
+
+
+def _check_credentials(target: Target) -> None:
+    keys = ("access_key", "secret_key")
+    uses_keys = not target.uses_server_credentials
+    for name in ("profile",) if uses_keys else (*keys, "session_token"):
+        if target.option(name):
+            raise InvalidArgument(
+                f"The option {name} has no effect with credentials={target.option('credentials')}. Change one of the two."
+            )
+    for name in keys if uses_keys else ():
+        if not target.option(name):
+            raise InvalidArgument(f"The option {name} of a s3 target is required.")
 
 
 def _is_url(target: Target, kind: TargetKind) -> bool:
