@@ -13,14 +13,25 @@ class OutboundError(Exception):
     """A request to another server failed. `str(error)` is the cause, readable by an operator and free of secrets.
 
     `retryable` says that the same request may succeed later without a change of configuration. `status` is the HTTP status, or 0
-    if there was no complete response. `code` is the S3 error code, if any.
+    if there was no complete response. `code`, `region` and `host_id` come from an S3 error, if it has them.
     """
 
-    def __init__(self, cause: str, *, retryable: bool, status: int = 0, code: str = "") -> None:
+    def __init__(
+        self,
+        cause: str,
+        *,
+        retryable: bool,
+        status: int = 0,
+        code: str = "",
+        region: str = "",
+        host_id: str = "",
+    ) -> None:
         super().__init__(cause)
         self.retryable = retryable
         self.status = status
         self.code = code
+        self.region = region
+        self.host_id = host_id
 
 
 def transport_error(error: Exception, host: str) -> OutboundError:

@@ -1,7 +1,8 @@
 """The streaming S3 client that import and bucket replication share.
 
-Keys are bytes and are never normalized. Bodies are never decompressed, and redirects are never followed. Each method makes one
-attempt and raises only `OutboundError`, or the exception of the caller's body iterator. Retrying is up to the caller.
+Keys are bytes and are never normalized. Bodies are never decompressed, and redirects are never followed. Each method raises only
+`OutboundError`, or the exception of the caller's body iterator. The client repeats a request that was rejected for its region
+or for credentials that it could renew. All other retrying is up to the caller.
 """
 
 from __future__ import annotations
@@ -20,7 +21,10 @@ import msgspec
 from objstore.lazy_imports import aiohttp, yarl
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock, Instant
+from objstore.model.targets import Target
+from objstore.outbound.credentials import CredentialCache, Credentials, ProviderChain
 from objstore.outbound.errors import OutboundError, transport_error
+from objstore.outbound.regions import Route
 from objstore.s3 import xml
 from objstore.s3.merge_batch import BATCH_BYTES_MAX, SUBRESOURCE, MergeEntry, MergeOutcome
 from objstore.s3.signature.canonical import canonical_query, encode_component
@@ -46,7 +50,13 @@ _UNSIGNED: Final = "UNSIGNED-PAYLOAD"
 _RETRYABLE_CODES: Final = frozenset(
     {"BadDigest", "IncompleteBody", "InternalError", "OperationAborted", "RequestTimeout", "SlowDown"}
 )  # fmt: skip
+_CREDENTIAL_CODES: Final = frozenset(
+    {"ExpiredToken", "InvalidAccessKeyId", "InvalidToken", "InvalidTokenId", "SignatureDoesNotMatch", "TokenRefreshRequired"}
+)  # fmt: skip
+_CORRECTIONS_MAX: Final = 3
+"""One request can need new credentials, the endpoint's region, and then the bucket's region."""
 _HINTS: Final = {
+    "ExpiredToken": "renew the session, or use an AWS profile that renews it",
     "InvalidAccessKeyId": "check the access key",
     "SignatureDoesNotMatch": "check the secret key",
     "RequestTimeTooSkewed": "check the clocks of both machines",
@@ -62,6 +72,25 @@ class S3Endpoint(msgspec.Struct, frozen=True):
     region: str = "us-east-1"
     session_token: str = ""
     ca_pem: str = ""
+    chain: ProviderChain | None = None
+    """If set, it supplies the credentials instead of the fields above."""
+
+    @classmethod
+    def of_target(cls, target: Target) -> S3Endpoint:
+        given = target.options
+        source = given.get("credentials") or "keys"
+        chain = ProviderChain(
+            profile=given.get("profile", ""), instance_metadata=source == "aws-instance"
+        )
+        return cls(
+            target.url,
+            target.option("access_key"),
+            target.option("secret_key"),
+            target.option("region"),
+            given.get("session_token", ""),
+            target.option("ca"),
+            None if source == "keys" else chain,
+        )
 
     def __repr__(self) -> str:
         return f"S3Endpoint({self.url!r})"
@@ -80,6 +109,21 @@ Body: TypeAlias = bytes | Stream
 def content_md5(body: bytes) -> dict[str, str]:
     digest = hashlib.md5(body, usedforsecurity=False).digest()
     return {"content-md5": base64.b64encode(digest).decode()}
+
+
+class _Request(msgspec.Struct, frozen=True):
+    method: str
+    bucket: str
+    key: bytes = b""
+    query: Query | None = None
+    headers: Mapping[str, str] | None = None
+    body: Body = b""
+    encodings: str = "identity"
+
+    @property
+    def reads_object(self) -> bool:
+        is_read = self.method in ("GET", "HEAD") and bool(self.key)
+        return is_read and set(self.query or ()) <= {"versionId", "partNumber"}
 
 
 class Response(msgspec.Struct, frozen=True):
@@ -108,6 +152,18 @@ class Download:
         self.headers = {name.lower(): value for name, value in response.headers.items()}
         self._content = response.content
         self._host = host
+        self.release = response.release
+
+    def is_transcoded(self, size: int | None) -> bool:
+        """Whether the body seems to be compressed or decompressed in transit. `size` is its expected length, if known."""
+        encoding = self.headers.get("content-encoding", "identity")
+        length = self.headers.get("content-length")
+        return (
+            length is None
+            or (size is not None and length != str(size))
+            or self.headers.get("etag", "").startswith("W/")
+            or self.headers.get("x-goog-stored-content-encoding", encoding) != encoding
+        )
 
     async def chunks(self) -> AsyncIterator[bytes]:
         """Yield the body. Raises `OutboundError` if it ends before its Content-Length."""
@@ -143,7 +199,11 @@ class S3Client:
         self._connections = connections
         self._timeout_s = timeout_s
         self._session: aiohttp.ClientSession | None = None
-        self._signer: tuple[int, ClientSigner] | None = None
+        self._signer: tuple[object, ClientSigner] | None = None
+        self._keys = Credentials(endpoint.access_key, endpoint.secret_key, endpoint.session_token)
+        self._chain = CredentialCache(endpoint.chain, clock, timeout_s) if endpoint.chain else None
+        self._first_route = Route(self.host, endpoint.region)
+        self._routes: dict[str, Route] = {}
 
     async def __aenter__(self) -> Self:
         return self
@@ -156,6 +216,9 @@ class S3Client:
         if session is not None:
             await session.close()
 
+    async def credentials(self) -> Credentials:
+        return await self._chain.get() if self._chain else self._keys
+
     async def request(
         self,
         method: str,
@@ -167,12 +230,11 @@ class S3Client:
         body: Body = b"",
     ) -> Response:
         """Send a request and read its whole response. Any status other than 2xx raises `OutboundError`."""
-        response = await self._send(method, _target(bucket, key, query), headers or {}, body)
+        download = await self._open(_Request(method, bucket, key, query, headers, body))
         try:
-            download = await self._checked(response)
             return Response(download.status, download.headers, await download.read())
         finally:
-            response.release()
+            download.release()
 
     @asynccontextmanager
     async def download(
@@ -182,13 +244,14 @@ class S3Client:
         *,
         query: Query | None = None,
         headers: Mapping[str, str] | None = None,
+        size: int | None = None,
     ) -> AsyncIterator[Download]:
-        """Send a GET request and stream its response."""
-        response = await self._send("GET", _target(bucket, key, query), headers or {}, b"")
+        """Send a GET request and stream its response. `size`, the expected length, helps to detect a decompressed body."""
+        download = await self._open(_Request("GET", bucket, key, query, headers), size)
         try:
-            yield await self._checked(response)
+            yield download
         finally:
-            response.release()
+            download.release()
 
     async def create_upload(
         self, bucket: str, key: bytes, headers: Mapping[str, str], query: Query | None = None
@@ -253,74 +316,140 @@ class S3Client:
         cause = f"{self.host} sent an invalid response to a batch"
         raise OutboundError(cause, retryable=True, status=response.status)
 
-    async def _checked(self, response: aiohttp.ClientResponse) -> Download:
-        download = Download(response, self.host)
+    async def _open(self, request: _Request, size: int | None = None) -> Download:
+        """Return a successful response, which for an object has the bytes as stored.
+
+        Google Cloud Storage and Cloudflare R2 decompress an object unless the client accepts its encoding. A reverse proxy may
+        compress one if the client does. So the client accepts compression only after a response that seems transcoded.
+        """
+        download = await self._exchange(request)
+        if not (request.reads_object and download.is_transcoded(size)):
+            return download
+        download.release()
+        download = await self._exchange(msgspec.structs.replace(request, encodings="gzip, br"))
+        if not ("content-encoding" in download.headers and download.is_transcoded(size)):
+            return download
+        download.release()
+        return await self._exchange(request)
+
+    async def _exchange(self, request: _Request) -> Download:
+        corrections = 0
+        while True:
+            route = self._routes.get(request.bucket, self._first_route)
+            keys = await self.credentials()
+            try:
+                return await self._attempt(request, route, keys)
+            except OutboundError as error:
+                if corrections == _CORRECTIONS_MAX or not (
+                    await self._follow_region(request, route, error)
+                    or await self._renew(keys, error)
+                ):
+                    raise
+                if isinstance(request.body, Stream):  # Only the caller can produce the body again.
+                    error.retryable = True
+                    raise
+            corrections += 1
+
+    async def _follow_region(self, request: _Request, used: Route, error: OutboundError) -> bool:
+        """Learn the bucket's region from an error. Return whether its route has changed."""
+        if error.status not in (301, 307, 400):
+            return False
+        is_unexplained = error.code in (
+            "",
+            "IllegalLocationConstraintException",
+            "PermanentRedirect",
+        )
+        if error.region:
+            self._routes[request.bucket] = used.in_region(error.region)
+        elif is_unexplained and request != (head_bucket := _Request("HEAD", request.bucket)):
+            with suppress(OutboundError):  # On AWS, HeadBucket always names the region.
+                (await self._exchange(head_bucket)).release()
+        return self._routes.get(request.bucket, used) != used
+
+    async def _renew(self, used: Credentials, error: OutboundError) -> bool:
+        """Return whether the error may be due to credentials that have been replaced."""
+        is_bare = error.status in (400, 403) and not error.code  # A response to HEAD has no code.
+        if self._chain is None or not (is_bare or error.code in _CREDENTIAL_CODES):
+            return False
+        error.retryable |= error.code == "ExpiredToken"
+        return await self._chain.replace(used)
+
+    async def _attempt(self, request: _Request, route: Route, keys: Credentials) -> Download:
+        download = Download(await self._send(request, route, keys), route.host)
         if 200 <= download.status < 300:
             return download
-        body = b""
-        with suppress(OutboundError):
+        try:
             body = await download.read(1024 * 1024)
-        raise _s3_error(Response(download.status, download.headers, body), self.host)
+        except OutboundError:
+            body = b""
+        finally:
+            download.release()
+        raise _s3_error(Response(download.status, download.headers, body), route.host)
 
     async def _send(
-        self, method: str, target: tuple[str, str], headers: Mapping[str, str], body: Body
+        self, request: _Request, route: Route, keys: Credentials
     ) -> aiohttp.ClientResponse:
         if self._session is None:
             self._session = _new_session(self.endpoint.ca_pem, self._connections, self._timeout_s)
-        path, query = target
+        body = request.body
+        path, query = _target(request.bucket, request.key, request.query)
         url = yarl.URL.build(
-            scheme=self._scheme, authority=self.host, path=path, query_string=query, encoded=True
+            scheme=self._scheme, authority=route.host, path=path, query_string=query, encoded=True
         )
         in_memory = len(body) if isinstance(body, bytes) else 0
         deadline = asyncio.timeout(self._timeout_s + in_memory / _SLOWEST_BYTES_PER_S)
         upload = _Upload(body, deadline, self._timeout_s) if isinstance(body, Stream) else None
         data: Any = upload.chunks() if upload else body or None
         try:
-            signed = self._signed(method, target, headers, body)
+            signed = self._signed(request, (path, query), route, keys)
             async with deadline:
                 return await self._session.request(
-                    method, url, headers=signed, data=data, allow_redirects=False
+                    request.method, url, headers=signed, data=data, allow_redirects=False
                 )
         except (aiohttp.ClientError, OSError) as error:
             if upload and upload.failure:
                 raise upload.failure from None
-            raise transport_error(error, self.host) from error
+            raise transport_error(error, route.host) from error
         except ValueError as error:
-            cause = "a header value contains a control character or is not valid UTF-8"
+            names = (
+                name for name, value in (request.headers or {}).items() if not value.isprintable()
+            )
+            cause = f"the value of {next(names, 'a header')} contains a control character or is not valid UTF-8"
             raise OutboundError(cause, retryable=False) from error
         finally:
             if upload:
                 upload.deadline = None
 
     def _signed(
-        self, method: str, target: tuple[str, str], given: Mapping[str, str], body: Body
+        self, request: _Request, target: tuple[str, str], route: Route, keys: Credentials
     ) -> dict[str, str]:
-        headers = {name.lower(): value for name, value in given.items()}
-        headers["host"] = self.host
-        if self.endpoint.access_key:
-            signer = self._current_signer()
+        body = request.body
+        headers = {name.lower(): value for name, value in (request.headers or {}).items()}
+        headers["host"] = route.host
+        if keys.access_key:
+            signer = self._current_signer(route.region, keys)
             is_hashed = isinstance(body, bytes) and "content-md5" not in headers
             payload = hashlib.sha256(body).hexdigest() if is_hashed else _UNSIGNED  # type: ignore[arg-type] # is_hashed implies bytes
             headers["x-amz-content-sha256"] = payload
             headers["x-amz-date"] = signer.timestamp
-            if self.endpoint.session_token:
-                headers["x-amz-security-token"] = self.endpoint.session_token
-            headers["authorization"] = signer.authorization(method, *target, headers, payload)
-        # Without this header, some servers decompress objects that are stored with Content-Encoding: gzip.
-        headers.setdefault("accept-encoding", "identity")
+            if keys.session_token:
+                headers["x-amz-security-token"] = keys.session_token
+            headers["authorization"] = signer.authorization(
+                request.method, *target, headers, payload
+            )
+        headers.setdefault("accept-encoding", request.encodings)
         if isinstance(body, Stream):
             headers["content-length"] = str(body.size)
         return headers
 
-    def _current_signer(self) -> ClientSigner:
+    def _current_signer(self, region: str, keys: Credentials) -> ClientSigner:
         second = self._clock.now() // 1000
-        if self._signer is None or self._signer[0] != second:
-            keys = self.endpoint
+        if self._signer is None or self._signer[0] != (second, region, keys):
             now = Instant(second * 1000)
             signer = ClientSigner(
-                keys.access_key, keys.secret_key, region=keys.region, service="s3", now=now
+                keys.access_key, keys.secret_key, region=region, service="s3", now=now
             )
-            self._signer = (second, signer)
+            self._signer = ((second, region, keys), signer)
         return self._signer[1]
 
 
@@ -439,7 +568,7 @@ def _s3_error(response: Response, host: str) -> OutboundError:
     cause = f"{host} responded with {status} {code}".rstrip()
     if message := " ".join(fields.get("Message", "").split())[:300].rstrip("."):
         cause += f": {message}"
-    region = fields.get("Region") or response.headers.get("x-amz-bucket-region")
+    region = response.headers.get("x-amz-bucket-region") or fields.get("Region", "")
     if region and (status == 301 or code == "AuthorizationHeaderMalformed"):
         cause += f"; use the region {region[:50]} and its endpoint"
     elif 300 <= status < 400:
@@ -449,4 +578,11 @@ def _s3_error(response: Response, host: str) -> OutboundError:
     retryable = (
         (status >= 500 and status != 501) or status in (408, 429) or code in _RETRYABLE_CODES
     )
-    return OutboundError(cause, retryable=retryable, status=status, code=code)
+    return OutboundError(
+        cause,
+        retryable=retryable,
+        status=status,
+        code=code,
+        region=region,
+        host_id=fields.get("HostId", ""),
+    )
