@@ -41,6 +41,7 @@ class ReplicationParts(NamedTuple):
     targets: TargetRegistry
     ids: Ids
     clock: Clock
+    host_id: bytes
 
 
 class BucketReplicationConsumer(ChangeConsumer):
@@ -105,6 +106,6 @@ class BucketReplicationConsumer(ChangeConsumer):
 
         parts = self._parts
         source = transfer.Source(parts.catalog, ObjectReader(parts.catalog, parts.data), parts.keys)
-        opened = destinations.Destinations(parts.targets, source, parts.clock)
+        opened = destinations.Destinations(parts.targets, source, parts.clock, parts.host_id)
         self._opened = delivery.DeliveryParts(parts.catalog, opened, parts.ids, parts.clock)
         return self._opened

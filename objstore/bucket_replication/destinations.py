@@ -9,12 +9,13 @@ from objstore.bucket_replication.s3_writer import MinioWriter, S3Writer
 from objstore.bucket_replication.site_writer import SiteWriter
 from objstore.bucket_replication.transfer import Source, Uploader
 from objstore.bucket_replication.writer import Writer, is_outage
+from objstore.model.host_id import is_same_store
 from objstore.model.instant import Clock
 from objstore.model.names import BucketId
 from objstore.model.objects import BucketRecord
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
-from objstore.outbound.s3 import S3Client, S3Endpoint
+from objstore.outbound.s3 import Response, S3Client, S3Endpoint
 from objstore.service.targets import TargetRegistry
 
 __all__ = ["Destinations"]
@@ -36,7 +37,10 @@ class _Connection(NamedTuple):
 class Destinations:
     """Opens writers. A changed target gets a new connection pool."""
 
-    def __init__(self, targets: TargetRegistry, source: Source, clock: Clock) -> None:
+    def __init__(
+        self, targets: TargetRegistry, source: Source, clock: Clock, host_id: bytes
+    ) -> None:
+        self._host_id = host_id
         self._targets = targets
         self._source = source
         self._clock = clock
@@ -67,20 +71,34 @@ class Destinations:
         old = self._connections.get(name)
         if old is not None and old.target == target:
             return old
-        keys = target.option("access_key"), target.option("secret_key")
-        endpoint = S3Endpoint(
-            target.url, *keys, target.option("region"), ca_pem=target.option("ca")
-        )
-        client = S3Client(endpoint, self._clock, timeout_s=_TIMEOUT_S)
+        client = S3Client(S3Endpoint.of_target(target), self._clock, timeout_s=_TIMEOUT_S)
         new = _Connection(target, client, asyncio.Semaphore(_TRANSFERS_MAX), {})
         self._connections[name] = new
         if old is not None:
             await old.client.close()
         return new
 
+    async def _is_this_store(self, client: S3Client, remote: str, response: Response) -> bool:
+        """A proxy may hide the header with the host ID. The body of an error has it too."""
+        host_id = response.headers.get("x-amz-id-2", "")
+        if not host_id:
+            try:
+                await client.request("GET", remote, query={"max-keys": "invalid"})
+            except OutboundError as error:
+                if error.retryable:
+                    raise
+                host_id = error.host_id
+        return is_same_store(self._host_id, host_id)
+
     async def _detect(self, connection: _Connection, bucket: BucketRecord, remote: str) -> Writer:
         client, slots = connection.client, connection.slots
         response = await client.request("GET", remote, query={"versioning": ""})
+        if remote == bucket.name and await self._is_this_store(client, remote, response):
+            cause = (
+                f"the destination is the source bucket itself, because the target {connection.target.name} "
+                "leads to this store; correct its URL, or name another bucket"
+            )
+            raise OutboundError(cause, retryable=False)
         is_versioned = response.document("VersioningConfiguration").text_of("Status") == "Enabled"
         server = response.headers.get("server", "").lower()
         uploader = Uploader(self._source, bucket, client, remote, takes_checksums=False)

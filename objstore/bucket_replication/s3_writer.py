@@ -2,37 +2,53 @@
 
 Plain S3 cannot name the ID or date of a new version, so the order of arrival decides which version is current. Its writer
 therefore sends an earlier version only in log order, never in a scan or a retry. MinIO accepts both, and gets whole histories.
+
+An object that is already there counts as the replica only if its content and metadata match. Otherwise the version is sent again.
 """
 
 from __future__ import annotations
 
 import asyncio
-import hashlib
-import re
-import uuid
 from collections.abc import Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
+from objstore.bucket_replication.keys import keeps_key
+from objstore.bucket_replication.replicas import (
+    Headers,
+    Replicas,
+    has_tags,
+    metadata_differences,
+    minio_version_id,
+)
 from objstore.bucket_replication.transfer import Item, Uploader, object_headers
-from objstore.bucket_replication.writer import Writer
+from objstore.bucket_replication.writer import Writer, is_outage
 from objstore.model.instant import MS_PER_SECOND, Clock
 from objstore.model.merge import NO_ORIGIN
-from objstore.model.names import NULL_VERSION
-from objstore.model.object_lock import ObjectLock
+from objstore.model.object_lock import ObjectLock, Retention
 from objstore.model.objects import ObjectVersion
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import Query, content_md5
 from objstore.s3 import xml
-from objstore.s3.dates import parse_http_date
 from objstore.s3.encryption import ALGORITHMS, SSE_HEADER
 from objstore.s3.merge import STATUS_HEADER
-from objstore.s3.object_lock import BYPASS_HEADER, date_text, status_text
+from objstore.s3.object_lock import (
+    BYPASS_HEADER,
+    LEGAL_HOLD_HEADER,
+    MODE_HEADER,
+    UNTIL_HEADER,
+    date_text,
+    parse_date,
+    status_text,
+)
 
 __all__ = ["MinioWriter", "S3Writer"]
 
-_UUID: Final = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", re.ASCII)
+_OTHER_KEY: Final = (
+    "the destination does not confirm that it keeps this key as sent, and could replace another object; "
+    "copy the object to a key without a leading slash, `//` or dot segments"
+)
 
 
 class S3Writer(Writer):
@@ -44,6 +60,8 @@ class S3Writer(Writer):
         """MinIO rejects an encryption that it cannot provide, but does not confirm it when an upload opens."""
         super().__init__(uploader, slots)
         self._clock = clock
+        self._is_minio = is_minio
+        self._replicas = Replicas(uploader)
         self._encrypts = set(ALGORITHMS.values() if is_minio else ())
 
     async def probe(self) -> None:
@@ -58,32 +76,48 @@ class S3Writer(Writer):
             item.is_unsupported = True
             cause = "the destination has its own version IDs; disable DeleteReplication for it"
             raise OutboundError(cause, retryable=False)
-        found = None
         if not item.is_new:
             catalog = uploader.source.catalog
             latest = (await catalog.find(uploader.bucket, version.key, with_data=False)).version
             if latest is None or latest.version_id != version.version_id:
                 item.is_skipped = True
                 return
-            found = await self._head(version, {})
-        if version.is_delete_marker:
-            if item.is_new or found is not None:
-                await self._client.request("DELETE", self._remote, version.key)
-        elif found is not None and _is_copy(found, version):
-            await self._update(item, {})
-        else:
-            await self._upload(item, {}, {})
+        await self._require_key(item)
+        if not version.is_delete_marker:
+            await self._copy(item, {}, {})
+        elif item.is_new or await self._replicas.head(version.key, {}) is not None:
+            await self._client.request("DELETE", self._remote, version.key)
 
-    async def _head(self, version: ObjectVersion, query: Query) -> Mapping[str, str] | None:
-        """Return the headers of an object, no headers for a delete marker that `query` names, or None."""
+    async def _keeps_key(self, item: Item) -> bool:
+        headers = object_headers(item, None)
+        return await keeps_key(self._uploader, item.version.key, headers, is_minio=self._is_minio)
+
+    async def _require_key(self, item: Item) -> None:
+        if not await self._keeps_key(item):
+            raise OutboundError(_OTHER_KEY, retryable=False)
+
+    async def _copy(self, item: Item, identity: Mapping[str, str], query: Query) -> None:
+        found = None if item.is_new else await self._replicas.head(item.version.key, query)
+        if found and await self._is_copy(item.version, found, query):
+            await self._update(item, found, query)
+        else:
+            await self._upload(item, identity, query)
+
+    async def _is_copy(self, version: ObjectVersion, found: Headers, query: Query) -> bool:
+        if found.get("content-length") != str(version.size) or metadata_differences(version, found):
+            return False
+        if await self._replicas.has_same_digest(version, found):
+            return True
+        return bool(await self._read_back(version, query))
+
+    async def _read_back(self, version: ObjectVersion, query: Query) -> bool | None:
+        """Return whether the destination has the content, or None if it is archived or may not be read."""
         try:
-            return (
-                await self._client.request("HEAD", self._remote, version.key, query=query)
-            ).headers
+            return await self._replicas.has_same_bytes(version, query)
         except OutboundError as error:
-            if error.status not in {404, 405}:
+            if error.status != 403:
                 raise
-            return None if error.status == 404 else {}
+            return None
 
     def _lock(self, version: ObjectVersion) -> ObjectLock:
         """Return the lock without a retention that has ended, which S3 would reject."""
@@ -95,7 +129,19 @@ class S3Writer(Writer):
         headers = object_headers(item, self._lock(item.version))
         if SSE_HEADER in headers and headers[SSE_HEADER] not in self._encrypts:
             await self._check_encryption(item.version.key, headers)
-        await self._uploader.upload(item.version, headers, identity, query)
+        receipt = await self._uploader.upload(item.version, headers, identity, query)
+        if query and receipt.version_id != query["versionId"]:
+            await self._require_version(item.version.key, query)
+        if not receipt.has_expected_etags and await self._read_back(item.version, query) is False:
+            cause = "the destination acknowledged the object, but returns other content"
+            raise OutboundError(cause, retryable=True)
+
+    async def _require_version(self, key: bytes, query: Query) -> None:
+        if await self._replicas.head(key, query) is None:
+            cause = (
+                "the destination did not keep the version ID; enable its versioning for this key"
+            )
+            raise OutboundError(cause, retryable=False)
 
     async def _check_encryption(self, key: bytes, headers: Mapping[str, str]) -> None:
         """Open and abort an upload, because some stores ignore the encryption header and would store plaintext."""
@@ -106,18 +152,18 @@ class S3Writer(Writer):
             raise OutboundError(cause, retryable=False)
         self._encrypts.add(headers[SSE_HEADER])
 
-    async def _update(self, item: Item, query: Query) -> None:
-        """Send each attribute that has changed since the version was written."""
+    async def _update(self, item: Item, found: Headers, query: Query) -> None:
+        """Send the tags and the lock. A lock that only the destination has set stays."""
         version = item.version
         stamps, lock = (version.origin or NO_ORIGIN).stamps, self._lock(version)
         documents = {}
-        if stamps.tags:
+        if stamps.tags or version.tags or has_tags(found):
             tags = (f"<Tag>{xml.tag('Key', k)}{xml.tag('Value', v)}</Tag>" for k, v in version.tags)
             documents["tagging"] = xml.document("Tagging", f"<TagSet>{''.join(tags)}</TagSet>")
-        if stamps.legal_hold:
+        if stamps.legal_hold or (lock.legal_hold and found.get(LEGAL_HOLD_HEADER) != "ON"):
             status = xml.tag("Status", status_text(bool(lock.legal_hold)))
             documents["legal-hold"] = xml.document("LegalHold", status)
-        if stamps.retention:
+        if stamps.retention or (lock.retention and _is_weaker(found, lock.retention)):
             inner = ""
             if lock.retention is not None:
                 inner = xml.tag("Mode", lock.retention.mode.value)
@@ -143,43 +189,43 @@ class MinioWriter(S3Writer):
 
     async def _send(self, item: Item) -> None:
         version = item.version
-        query = {"versionId": _as_uuid(version)}
+        query = {"versionId": minio_version_id(version.key, version.version_id)}
         if item.is_delete:
-            await self._client.request("DELETE", self._remote, version.key, query=query)
+            if await self._keeps_key(item):  # Otherwise the version was never sent.
+                await self._delete(item, query)
             return
+        await self._require_key(item)
         identity = {
             STATUS_HEADER: "REPLICA",
             "x-minio-source-replication-request": "true",
             "x-minio-source-mtime": date_text(version.last_modified),
         }
-        if version.is_delete_marker:
-            # The same request would remove a marker that is already there.
-            if await self._head(version, query) is None:
-                headers = identity | {"x-minio-source-deletemarker": "true"}
-                await self._client.request(
-                    "DELETE", self._remote, version.key, query=query, headers=headers
-                )
-        elif item.is_new or await self._head(version, query) is None:
-            await self._upload(item, identity, query)
-        else:
-            await self._update(item, query)
+        if not version.is_delete_marker:
+            await self._copy(item, identity, query)
+        # The same request would remove a marker that is already there.
+        elif (found := await self._replicas.head(version.key, query)) is None:
+            headers = identity | {"x-minio-source-deletemarker": "true"}
+            await self._client.request(
+                "DELETE", self._remote, version.key, query=query, headers=headers
+            )
+        elif found:
+            cause = "the destination has an object with the ID of this delete marker; delete that version there"
+            raise OutboundError(cause, retryable=False)
+
+    async def _delete(self, item: Item, query: Query) -> None:
+        """First send the last state of the lock, which may have been released just before the deletion."""
+        stamps = (item.version.origin or NO_ORIGIN).stamps
+        try:
+            if stamps.legal_hold or stamps.retention:
+                await self._update(item, {}, query)
+        except OutboundError as error:
+            if is_outage(error):
+                raise
+        await self._client.request("DELETE", self._remote, item.version.key, query=query)
 
 
-def _as_uuid(version: ObjectVersion) -> str:
-    text: str = version.version_id
-    if text == NULL_VERSION:
-        text += version.key.hex()
-    if _UUID.fullmatch(text) is None:
-        text = hashlib.sha256(text.encode()).hexdigest()[:32]
-    return str(uuid.UUID(text))
-
-
-def _is_copy(headers: Mapping[str, str], version: ObjectVersion) -> bool:
-    """Return whether the destination's current object is a copy of a version. Encryption makes ETags differ."""
-    if headers.get("content-length") != str(version.size):
-        return False
-    if headers.get("etag", "").strip('"') == version.etag:
-        return True
-    written = parse_http_date(headers.get("last-modified", "")) or 0
-    is_encrypted = version.encryption is not None or SSE_HEADER in headers
-    return is_encrypted and (written + 1) * MS_PER_SECOND > version.last_modified
+def _is_weaker(found: Headers, retention: Retention) -> bool:
+    """Return whether a replica is protected less than its source. Some stores drop the milliseconds."""
+    until = parse_date(found.get(UNTIL_HEADER, "")) or 0
+    is_shorter = until // MS_PER_SECOND < retention.until // MS_PER_SECOND
+    return is_shorter or found.get(MODE_HEADER) not in {retention.mode.value, "COMPLIANCE"}

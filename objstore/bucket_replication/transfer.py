@@ -31,12 +31,21 @@ from objstore.s3.storage_class import STANDARD
 from objstore.service.encryption import DataKeys, shown_checksum, shown_part
 from objstore.service.reading import ObjectReader
 
-__all__ = ["SMALL_BYTES_MAX", "Item", "Source", "Uploader", "object_headers"]
+__all__ = [
+    "SMALL_BYTES_MAX",
+    "SYSTEM_HEADERS",
+    "Item",
+    "Receipt",
+    "Source",
+    "Uploader",
+    "metadata_headers",
+    "object_headers",
+]
 
 SMALL_BYTES_MAX: Final = 256 * 1024
 """Larger bodies are streamed."""
 _ABORT_S: Final = 3.0
-_SYSTEM_HEADERS: Final = (
+SYSTEM_HEADERS: Final = (
     "cache-control",
     "content-disposition",
     "content-encoding",
@@ -108,9 +117,16 @@ class Source(NamedTuple):
                 yield cast("bytes", piece)
 
 
-def object_headers(item: Item, lock: ObjectLock | None) -> dict[str, str]:
-    """Return the headers that give a new object the metadata, tags, class and encryption of a version, and a lock."""
-    version, system = item.version, item.version.system
+class Receipt(NamedTuple):
+    """A destination's acknowledgement of an upload."""
+
+    version_id: str
+    has_expected_etags: bool
+    """False if an ETag is missing or is not the MD5 digest that was sent. Some stores do not verify Content-MD5."""
+
+
+def metadata_headers(version: ObjectVersion) -> dict[str, str]:
+    system = version.system
     headers = {"content-type": system.content_type or DEFAULT_CONTENT_TYPE}
     values = (
         system.cache_control,
@@ -121,9 +137,16 @@ def object_headers(item: Item, lock: ObjectLock | None) -> dict[str, str]:
         system.website_redirect_location,
     )
     if any(values):
-        headers |= {n: value for n, value in zip(_SYSTEM_HEADERS, values, strict=True) if value}
+        headers |= {n: value for n, value in zip(SYSTEM_HEADERS, values, strict=True) if value}
     for name, value in version.user:
         headers[f"x-amz-meta-{name}"] = encode_words(value)
+    return headers
+
+
+def object_headers(item: Item, lock: ObjectLock | None) -> dict[str, str]:
+    """Return the headers that give a new object the metadata, tags, class and encryption of a version, and a lock."""
+    version = item.version
+    headers = metadata_headers(version)
     if version.tags:
         headers["x-amz-tagging"] = urlencode(version.tags, quote_via=quote)
     if (storage_class := item.rule.storage_class or version.storage_class) != STANDARD:
@@ -157,18 +180,18 @@ class Uploader:
         headers: Mapping[str, str],
         identity: Mapping[str, str],
         query: Query,
-    ) -> None:
+    ) -> Receipt:
         """`identity` and `query` name the version that the upload creates."""
         key = await self.source.key_of(version)
         headers = {**headers, **identity}
         if isinstance(version.body, PartsBody):
-            await self._upload_parts(version, version.body, key, headers, identity, query)
-            return
+            return await self._upload_parts(version, version.body, key, headers, identity, query)
         checksum = shown_checksum(version.checksum, key)
         body, digest = await self._body(version, 0, version.size, key, checksum)
-        await self.client.request(
+        done = await self.client.request(
             "PUT", self.remote, version.key, query=query, headers=headers | digest, body=body
         )
+        return _receipt(done.headers, is_md5=_is_md5(done.headers.get("etag", ""), digest))
 
     async def abort(self, key: bytes, upload_id: str) -> None:
         with suppress(OutboundError, TimeoutError):
@@ -183,7 +206,7 @@ class Uploader:
         headers: dict[str, str],
         identity: Mapping[str, str],
         query: Query,
-    ) -> None:
+    ) -> Receipt:
         stored = await self.source.catalog.list_parts(
             self.bucket, version.key, body.upload_id, after=0, limit=PARTS_MAX
         )
@@ -193,13 +216,15 @@ class Uploader:
         if self.takes_checksums and version.checksum and parts[0].checksum:
             headers["x-amz-checksum-algorithm"] = version.checksum.algorithm.name
             headers["x-amz-checksum-type"] = version.checksum.type.name
-        upload_id, _ = await self.client.create_upload(self.remote, version.key, headers, query)
+        upload_id, opened = await self.client.create_upload(
+            self.remote, version.key, headers, query
+        )
         try:
             listed, start = [], 0
             for part in parts:
                 listed.append(await self._upload_part(version, upload_id, part, start, key))
                 start += part.size
-            document = xml.document("CompleteMultipartUpload", "".join(listed))
+            document = xml.document("CompleteMultipartUpload", "".join(part for part, _ in listed))
             named = {"uploadId": upload_id, **query}
             done = await self.client.request(
                 "POST", self.remote, version.key, query=named, headers=identity, body=document
@@ -208,11 +233,12 @@ class Uploader:
         except BaseException:
             await self.abort(version.key, upload_id)
             raise
+        return _receipt({**opened, **done.headers}, is_md5=all(is_md5 for _, is_md5 in listed))
 
     async def _upload_part(
         self, version: ObjectVersion, upload_id: str, part: Part, start: int, key: DataKey | None
-    ) -> str:
-        """Return the part's element for the completion."""
+    ) -> tuple[str, bool]:
+        """Return the part's element for the completion, and whether its ETag is the digest that was sent."""
         checksum = part.checksum
         if checksum is None and part.crc64nvme:
             checksum = Checksum(
@@ -226,7 +252,7 @@ class Uploader:
         if self.takes_checksums and part.checksum:
             name = f"Checksum{part.checksum.algorithm.name}"
             inner += xml.tag(name, encode_digest(part.checksum.digest))
-        return f"<Part>{inner}</Part>"
+        return f"<Part>{inner}</Part>", _is_md5(etag, digest)
 
     async def _body(
         self,
@@ -248,3 +274,14 @@ class Uploader:
         async for piece in self.source.chunks(*span):
             await asyncio.to_thread(md5.update, piece)
         return Stream(self.source.chunks(*span), size), {"content-md5": encode_digest(md5.digest())}
+
+
+def _is_md5(etag: str, digest: Mapping[str, str]) -> bool:
+    sent = digest.get("content-md5")
+    return sent is not None and etag.strip('"').lower() == base64.b64decode(sent).hex()
+
+
+def _receipt(headers: Mapping[str, str], *, is_md5: bool) -> Receipt:
+    """The ETag of an SSE-KMS object is never a digest of its content."""
+    is_kms = headers.get(SSE_HEADER, "").startswith("aws:kms")
+    return Receipt(headers.get("x-amz-version-id", ""), is_md5 or is_kms)

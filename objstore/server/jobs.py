@@ -153,6 +153,7 @@ def _change_log_job(
         services.targets,
         parts.ids,
         parts.clock,
+        path.parts.host_id,
     )
     notifications = NotificationConsumer(services.configurations, path.gateway.targets)
     return ChangeLogJob(parts, [notifications, BucketReplicationConsumer(sending)])

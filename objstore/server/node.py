@@ -32,6 +32,7 @@ from objstore.jobs.runner import JobRunner
 from objstore.metadata.metrics import register_catalog_metrics
 from objstore.metadata.replicas.statistics import ReplicaStatistics
 from objstore.model.errors import ObjstoreError
+from objstore.model.host_id import HOST_ID_BYTES, new_host_id
 from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness, health_app
@@ -104,12 +105,13 @@ async def open_node(
         ids = await new_ids(in_service(backend.directories), clock)
         repairer = Repairer(backend.job_catalog, ids, clock)
         guard = await _open_clock_guard(process, backend)
+        cluster_id = "" if backend.peers is None else backend.directories.cluster_id
         path = await open_request_path(
             process,
             backend,
             ids=ids,
             on_damage=repairer.report_damage,
-            host_id=os.urandom(24),
+            host_id=new_host_id(os.urandom(HOST_ID_BYTES), cluster_id),
             trusted_time=guard.read,
         )
         repairer.serve(path.data)
