@@ -44,7 +44,10 @@ class DriveRecord(msgspec.Struct, frozen=True):
 
 
 class Runs(msgspec.Struct, frozen=True):
-    """Counters of server starts. A drive that shows a lower count than the one recorded for it here is an outdated copy."""
+    """The sequence number of the latest server start, and for each drive that of the last start that used it.
+
+    Each drive also stores its own number. If that is lower than the one recorded here, the drive is an outdated copy.
+    """
 
     last: int = 0
     of_drives: dict[DriveId, int] = {}

@@ -203,7 +203,10 @@ class FailureDetector:
         known.last_refused_at = self._now
 
     def loop_lag(self, now: Instant, lag_ms: float) -> None:
-        """Record how late the local event loop is running. After a long lag, no peer's health worsens for `grace_ms`."""
+        """Record how late the local event loop is running.
+
+        A long lag makes heartbeats look late, so failure detection is then suspended for `grace_ms`.
+        """
         self._advance(now)
         if lag_ms > self._settings.lag_max_ms:
             self._grace_until = Instant(self._now + self._settings.grace_ms)
@@ -285,7 +288,10 @@ class FailureDetector:
         return Transition(name, before, peer.health, reason, silence_ms)
 
     def _gone_at(self, peer: _Peer) -> Instant | None:
-        """Return when the peer last refused a connection, or None if its refusals are still short enough to be a restart."""
+        """Return the time of the peer's last refused connection, if it has been refusing connections for `refused_down_ms`.
+
+        Otherwise return None, because the peer may only be restarting.
+        """
         if peer.first_refused_at is None or peer.last_refused_at is None:
             return None
         lasted_ms = peer.last_refused_at - peer.first_refused_at

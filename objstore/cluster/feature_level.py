@@ -148,7 +148,11 @@ class FeatureGate:
         self.known_level = max(self.known_level, feature.level)
 
     async def is_available(self, feature: Feature) -> bool:
-        """Return whether an optional feature can be used. Enable it first if no older release has ever run this cluster."""
+        """Return whether the cluster's feature level allows an optional feature.
+
+        If no older release has ever run this cluster, the level is first raised as needed, since there is no downgrade to
+        protect.
+        """
         if await self.level() < feature.level and await self._is_new_cluster(feature.level):
             await self._raise_to(feature.level, feature.name, only_if_new=True)
         return await self.level() >= feature.level

@@ -56,10 +56,10 @@ def next_ring(
     keeps_slots: bool = True,
     is_striped: bool = False,
 ) -> Ring | None:
-    """Return the next ring version, or None if `newest` already has these members and `width` slots per partition.
+    """Compute the next version of a placement ring, which assigns `width` drives to each partition.
 
-    Without `keeps_slots`, partitions are assigned from scratch. `is_striped` also balances the partitions of each bucket that
-    spans several.
+    Return None if the current ring, `newest`, already has these members and this width. With `keeps_slots`, existing
+    assignments are kept where possible. With `is_striped`, the partitions of each bucket are also spread evenly over the nodes.
     """
     if newest is not None and (newest.members, newest.width) == (members, width):
         return None
@@ -89,10 +89,11 @@ async def data_members(
     slots: Collection[DriveId],
     change: Callable[[NodeRecord], NodeRecord],
 ) -> DataMembers:
-    """Select the members of the next data ring: the current ring's drives, those in `slots`, and those of all non-removed nodes.
+    """Select the drives for the next version of the data placement ring.
 
-    The drives of nodes that receive no data are marked as draining. `change` is applied to each node record first, which allows a
-    dry run.
+    These are the drives of the current ring, those named in `slots`, and those of all registered nodes that were not removed.
+    The drives of nodes that receive no data are marked as draining. `change` is applied to each node record first, so that a
+    dry run can preview a change.
     """
     records = [change(record) for record in (await list_nodes(control)).values()]
     nodes = await nodes_of(control, slot_of)
@@ -133,7 +134,10 @@ async def local_metadata_ring(
 async def cluster_metadata_ring(
     control: ControlStore, newest: Ring | None, listed_count: int
 ) -> Ring | None:
-    """Return a cluster's next metadata ring, or None to keep the current one. `listed_count` counts its non-removed nodes."""
+    """Compute the next version of the ring that places a cluster's catalog replicas, or return None to keep the current one.
+
+    `listed_count` is the number of cluster nodes, not counting removed ones.
+    """
     nodes = await list_nodes(control)
     # A node that has not registered yet may have drives, so the first ring waits for it.
     gateways = sum(not record.has_drives and record.out != REMOVED for record in nodes.values())
@@ -161,8 +165,9 @@ def ring_of_nodes(
 ) -> Ring | None:
     """Return the next metadata ring, or None if nothing changes or fewer than `nodes_min` nodes are available.
 
-    The nodes in `out` leave the ring, except for as many as `nodes_min` requires. Those in `drained` are kept first, because they
-    are still running. A node that has left does not return while it is marked out, because it may be permanently lost.
+    The nodes in `out` are removed from the ring. If that would leave fewer than `nodes_min`, some of them stay, preferably
+    those in `drained`, which are still running. A node in `out` that has already left is never added back, because it may be
+    permanently lost.
     """
     nodes = {member.node for member in members}
     placed = nodes if newest is None else nodes & {member.node for member in newest.members}

@@ -33,9 +33,10 @@ def assign_striped(
     width: int,
     version: int,
 ) -> Ring:
-    """Like `assign`, but also balance each stripe (every eighth partition) over the nodes, by trying several partition orders.
+    """Assign partitions to drives so that the partitions of each bucket are also spread evenly over the nodes.
 
-    Return the first ring within `TOLERANCE`, or else the most balanced one.
+    A bucket uses every eighth partition, which is called a stripe. This runs `assign` with several partition orders, and
+    returns the first ring whose stripes are balanced within `TOLERANCE`, or else the most balanced one.
     """
     rings = []
     for salt in range(ORDERS_MAX):
@@ -58,7 +59,11 @@ def _reordered(ring: Ring, order: Sequence[int]) -> Ring:
 
 
 def _imbalance(ring: Ring) -> float:
-    """Return the largest ratio of a node's replica count in one stripe (every eighth partition) to its average per stripe."""
+    """Measure how unevenly a ring spreads the partitions of a bucket over the nodes; 1.0 is perfectly even.
+
+    A bucket uses every eighth partition, which is called a stripe. The result is the largest ratio of a node's replica count in
+    one stripe to that node's average per stripe.
+    """
     slots = [
         (ring.members[member].node, partition % STRIPES)
         for partition, row in enumerate(ring.rows())

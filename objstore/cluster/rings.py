@@ -86,7 +86,8 @@ async def is_balanced(control: ControlStore, ring_version: int) -> bool:
 def require_valid(prefix: str, newest: Ring | None, ring: Ring) -> None:
     """Raise `InvalidRing` unless `ring` obeys every placement rule and is a valid successor of the current ring, `newest`.
 
-    Only the metadata ring may have several slots of a partition on one node. A migrated standalone store starts that way.
+    Unlike the data ring, the metadata ring may put several replicas of a partition on one node. A standalone server that
+    becomes a cluster starts that way.
     """
     violations = validate(ring, distinct_nodes=prefix == DATA_RINGS)
     if newest is not None:

@@ -101,7 +101,10 @@ class PartitionLog(Candidate):
             getattr(self, _HANDLERS[kind])(message, now)
 
     def observe_leader(self, epoch: Epoch, leader: ReplicaId) -> None:
-        """Learn from the control store that another replica leads a higher epoch, and become a follower. This casts no vote."""
+        """Become a follower because the control store has assigned another replica as the leader of a higher epoch.
+
+        This only updates the leader hint. It does not count as a vote for that replica.
+        """
         if epoch > self._epoch and leader != self.replica:
             self._hint = (epoch, leader)
             self._become_follower("another leader was assigned")
@@ -146,7 +149,7 @@ class PartitionLog(Candidate):
         return self._may_have_rare_output and self._has_rare_output()
 
     def _has_rare_output(self) -> bool:
-        """Return whether the next `Ready` has any infrequent output, such as a role change, a snapshot or a trace event."""
+        """Return whether any infrequent kind of output is waiting for the caller, such as a role change or a snapshot."""
         if (
             self._hard_state_changed
             or self._traces
@@ -280,7 +283,11 @@ class PartitionLog(Candidate):
         return self._soft_state
 
     def _take_committed(self, entries: Sequence[Entry]) -> Sequence[Entry]:
-        """Return the next batch of committed entries to apply, each once and in order. Reuses `entries` if it is that batch."""
+        """Return the next batch of committed log entries to apply. Each entry is returned once, in log order.
+
+        `entries` are the entries that are about to be persisted. If they are exactly that batch, they are returned without a
+        copy.
+        """
         after, upto = self._applying, self._commit
         if self._is_replicated:
             bound = after + self.config.apply_entries_max

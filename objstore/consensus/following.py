@@ -63,10 +63,10 @@ class Follower(ReplicaState):
         self._send(PromiseReply(*head, granted, *end))
 
     def _accept_leader(self, message: Addressed) -> bool:
-        """Accept the sender as leader of the message's epoch, promising that epoch if it is new.
+        """Accept the sender as the leader of the message's epoch. If the epoch is new, record a vote for the sender.
 
-        Returns False if the epoch is already promised to another replica. That happens only if the control store assigns an
-        epoch twice, and the majority's promise keeps even that case safe.
+        Return False if this replica has already voted for another one in that epoch. That happens only if the control store
+        assigns an epoch twice. Even then, only one of the two can get a majority.
         """
         if message.epoch == self._epoch:
             if self._leader == message.source:
@@ -164,7 +164,10 @@ class Follower(ReplicaState):
         )
 
     def _conflict_hint(self, index: int, epoch: int) -> tuple[int, int]:
-        """After a log mismatch, return the last (index, epoch) where both logs may agree; never below the commit index."""
+        """After a log mismatch, return the (index, epoch) from which the peer should retry.
+
+        This is the last entry at which both logs may agree. It is never below the commit index.
+        """
         found = self._log.find_conflict(index=index, epoch=epoch)
         if found is None or found[0] < self._commit:
             return self._commit, self._log.epoch_at(self._commit) or 0

@@ -128,7 +128,10 @@ class Leader(Follower):
         return NotLeader(leader=self.leader)
 
     def _is_overloaded(self, entries: int, size_bytes: int) -> bool:
-        """Return whether a proposal would exceed the limits on unapplied entries. With none pending, any size is allowed."""
+        """Return whether a proposal would exceed the limits on the number and total size of unapplied log entries.
+
+        The size limit is ignored while no payload is pending, so that one oversized proposal can still be accepted.
+        """
         waiting = self._log.last_index - self._applied
         return waiting + entries > self.config.inflight_entries_max or (
             self._inflight_bytes > 0
@@ -161,7 +164,10 @@ class Leader(Follower):
     # --- replication
 
     def _reset_progress(self, *, probe_next: int) -> None:
-        """Update the per-follower replication state to the current membership. A new peer starts at log index `probe_next`."""
+        """Start tracking the replication progress of replicas that joined the partition, and stop for those that left.
+
+        `probe_next` is the log index of the first entry to send to a new replica.
+        """
         peers = self.membership.peers_of(self.replica)
         self._progress = {
             peer: self._progress.get(peer) or Progress(next_index=probe_next) for peer in peers
@@ -184,7 +190,10 @@ class Leader(Follower):
                 self._fill_append(peer, progress)
 
     def _needed_after(self) -> int:
-        """Return the index up to which entries may be dropped from memory without removing any that an in-sync follower needs."""
+        """Return the highest log index that the leader has applied and that every in-sync follower has stored.
+
+        The entries up to that index can be dropped from memory.
+        """
         needed, held = self._applied, self._log.compacted_index
         for progress in self._progress.values():
             if progress.state is REPLICATE and held <= progress.match < needed:
@@ -289,7 +298,7 @@ class Leader(Follower):
             self._wake(now)
 
     def _on_epoch_refused(self, message: EpochRefused, now: Instant) -> None:  # noqa: ARG002 common handler signature
-        """Step down because a peer has promised a higher epoch (`DESIGN.md` rule 1)."""
+        """Step down because a peer has voted for a leader in a higher epoch (`DESIGN.md` rule 1)."""
         if message.epoch > self._epoch and self._role is not FOLLOWER:
             self._hint = (message.epoch, message.leader)
             self._become_follower("a replica has promised a higher epoch")
@@ -346,7 +355,11 @@ class Leader(Follower):
     # --- rule 6: reads
 
     def request_read(self, context: object, now: Instant) -> NotLeader | SlowDown | None:
-        """Start confirming leadership for a linearizable read. `context` comes back in `Ready.reads` or `.reads_dropped`."""
+        """Ask a majority to confirm that this replica is still the leader, so that it can serve a linearizable read.
+
+        `context` identifies the read. A later `Ready` lists it in `reads` on success, or in `reads_dropped` if leadership was
+        lost.
+        """
         if self._role is not LEADER:
             return self._not_leader()
         if self._is_only_voter:
@@ -359,7 +372,10 @@ class Leader(Follower):
         return None
 
     def _read_index(self) -> int:
-        """Return the log index to apply before serving a read: the commit index, or this leader's first entry if later."""
+        """Return the log index that must be applied before a read is served, like ReadIndex in Raft.
+
+        This is the commit index, or the index of this leader's first entry if that is higher.
+        """
         return max(self._commit, self._no_op_index)
 
     def _open_round(self) -> None:
@@ -429,9 +445,10 @@ class Leader(Follower):
         return ""
 
     def _request_older(self, peer: ReplicaId, progress: Progress) -> None:
-        """Ask the caller for entries that a follower needs but that are no longer in memory.
+        """Arrange for a follower to catch up when the log entries that it needs are no longer in memory.
 
-        They are read from disk if it keeps them, unless the follower is unresponsive. Otherwise a snapshot is requested.
+        If old entries are kept on disk, ask the caller to read them, but not while the follower is unresponsive. If they are
+        not kept, ask the caller for a snapshot.
         """
         if not self.config.has_history:
             self._request_snapshot(peer, progress)
@@ -478,9 +495,10 @@ class Leader(Follower):
         self._trace("snapshot_wanted", peer=peer, first_held=self._log.compacted_index + 1)
 
     def send_snapshot(self, target: ReplicaId, snapshot: Snapshot, now: Instant) -> None:
-        """Send a snapshot from `snapshot_point` to a replica listed in `Ready.snapshots_wanted`.
+        """Send a snapshot that the caller has created for a lagging replica, as requested in `Ready.snapshots_wanted`.
 
-        The snapshot is dropped if roles have changed while it was made: a follower may send one only to its promised leader.
+        `snapshot` must come from `snapshot_point`. It is dropped if this replica has lost leadership meanwhile, because a
+        follower may send a snapshot only to the candidate that it voted for.
         """
         progress = self._progress.get(target)
         if progress is not None:

@@ -119,7 +119,7 @@ class ReplicaLog:
         self._compacted_epoch = snapshot.epoch
 
     def compact_to(self, index: int) -> None:
-        """Drop the entries up to an index from memory. `emit` must already have returned them for writing to disk."""
+        """Drop the log entries up to `index` from memory. They must already have been handed to the caller for persisting."""
         count = index - self.compacted_index
         if count == 0:
             return
@@ -135,7 +135,10 @@ class ReplicaLog:
         self.compacted_index, self._compacted_epoch = index, epoch
 
     def emit(self) -> tuple[int, list[Entry]]:
-        """Return the log changes not yet given out for writing to disk: the index to truncate from (or 0) and new entries."""
+        """Return the log changes since the previous call, which the caller must write to disk.
+
+        The result is the index from which to delete stored entries (0 for none), and the entries to append.
+        """
         truncated, self._truncated = self._truncated, 0
         self.has_unemitted = False
         entries = self._entries[self._emitted - self.compacted_index :]
@@ -143,7 +146,10 @@ class ReplicaLog:
         return truncated, entries
 
     def retention_point(self, *, upto: int, entries_max: int, bytes_max: int) -> int:
-        """Return up to which index (at most `upto`) to drop entries from memory so that the rest fit the given limits."""
+        """Return the index of the last log entry to drop from memory in order to meet the count and size limits.
+
+        The result is never above `upto`.
+        """
         point = upto - entries_max
         if point < self.compacted_index:  # noqa: PLR1730 the hot path
             point = self.compacted_index
@@ -159,9 +165,10 @@ class ReplicaLog:
         return point
 
     def find_conflict(self, *, index: int, epoch: int) -> tuple[int, int] | None:
-        """Return the last (index, epoch) at or before `index` whose epoch is at most `epoch`; None if it is compacted.
+        """Find the last entry at which this log may match a peer's log, whose entry at `index` has the given epoch.
 
-        Leader and follower both use it to skip a whole epoch of conflicting entries in one round trip.
+        Return the (index, epoch) of the last local entry that exceeds neither value, or None if that entry is compacted. Leader
+        and follower both use this to skip a whole epoch of conflicting entries in one round trip.
         """
         index = min(index, self.last_index)
         while index >= self.compacted_index:

@@ -117,9 +117,10 @@ class FetchReply(Addressed, frozen=True):
 
 
 class AppendRequest(Addressed, frozen=True):
-    """Replicates entries from the leader, like AppendEntries in Raft. It also carries the commit index and the read round.
+    """A leader's request to append log entries, like AppendEntries in Raft. It also carries the leader's commit index.
 
-    Without entries, it serves as a probe, a commit notice or a quorum read check.
+    Without entries, it probes the follower's log position, announces a commit, or confirms leadership for reads. `round`
+    numbers those leadership checks.
     """
 
     previous_index: int

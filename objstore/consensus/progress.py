@@ -98,7 +98,10 @@ class Progress:
         return has_advanced
 
     def rejected(self, *, probe_next: int) -> None:
-        """Record that the follower rejected an append. Sending restarts at `probe_next`, but after all acknowledged entries."""
+        """Record that the follower rejected an append, and move the next index to send back to `probe_next`.
+
+        The index never moves back to an entry that the follower has already acknowledged.
+        """
         self.is_unresponsive = False
         if self.state is SNAPSHOT:
             return

@@ -74,7 +74,7 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class HardState(msgspec.Struct, frozen=True, array_like=True):
-    """State that must be durable before any message is sent: the promised epoch, its leader and the commit index.
+    """The state that must be durable before a message is sent, as in Raft: the epoch, the vote in it, and the commit index.
 
     It is written only when the epoch or leader has changed. A new commit index alone needs no write, because a restart can
     begin from the applied index, which is stored with the state.
@@ -103,8 +103,8 @@ class LogState(msgspec.Struct, frozen=True, kw_only=True):
     def initial(cls, *voters: ReplicaId) -> LogState:
         """Return the state with which each initial voter of a new partition starts.
 
-        A store that joins later, or returns empty, starts as `LogState()` under a new ID, because it may have forgotten its
-        votes.
+        A replica that joins later must start from an empty `LogState()` instead. So must one that has lost its data, and it
+        also needs a new ID, because it may have forgotten its votes.
         """
         return cls(membership=Membership(tuple(sorted(voters))))
 
@@ -148,7 +148,7 @@ class Trace(msgspec.Struct, frozen=True):
 
 
 class EntriesWanted(msgspec.Struct, frozen=True):
-    """A request that the caller read old log entries from disk, because a lagging follower needs them and they left memory."""
+    """A request to read log entries from disk, because a lagging follower needs them and they are no longer in memory."""
 
     target: ReplicaId
     after: int

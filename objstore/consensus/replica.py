@@ -161,7 +161,10 @@ class ReplicaState:
     # --- rule 1: epochs
 
     def _is_stale_epoch(self, epoch: int) -> bool:
-        """Return whether an epoch is below the promised one, so that its messages must be rejected (`DESIGN.md` rule 1)."""
+        """Return whether this replica has already voted in a higher epoch than the given one.
+
+        Messages from such an outdated epoch must be rejected (`DESIGN.md` rule 1).
+        """
         return epoch < self._epoch
 
     def _promise(self, epoch: Epoch, leader: ReplicaId) -> None:

@@ -48,12 +48,12 @@ class Candidate(Leader):
         self._source = NO_REPLICA
         self._retry_at: Instant | None = None
         self._awaits_all = False
-        """Whether the candidate waits (for one timeout) for all voters, not just a majority, as one may have lost entries."""
+        """Whether the candidate waits up to one timeout for all votes, because a voter may have lost log entries."""
 
     def become_leader(self, epoch: Epoch, now: Instant) -> NotLeader | None:
         """Start the election for an epoch that the control store has assigned to this replica. Idempotent.
 
-        Returns `NotLeader` if this replica is not a voter, or has already promised this epoch or a higher one. A leader that
+        Returns `NotLeader` if this replica is not a voter, or has already voted in this epoch or a higher one. A leader that
         restarts therefore needs a new epoch.
         """
         if epoch == self._epoch and self._leader == self.replica and self._role is not FOLLOWER:
@@ -74,11 +74,11 @@ class Candidate(Leader):
         return None
 
     def force_membership(self, epoch: Epoch) -> None:
-        """Make this replica the only voter, without any majority. Does nothing unless the epoch is above the promised one.
+        """For disaster recovery, make this replica the only voter, without the consent of a majority.
 
-        This is disaster recovery, and breaks the guarantee of the log: committed entries that this replica lacks are lost.
-        The caller ensures that the former majority never takes part again, and assigns a higher epoch to this replica
-        afterwards.
+        This breaks the guarantee of the log: committed entries that this replica lacks are lost. Nothing happens unless `epoch`
+        is above the replica's current epoch. The caller ensures that the former majority never takes part again, and assigns a
+        higher epoch to this replica afterwards.
         """
         if epoch <= self._epoch:
             return
@@ -130,7 +130,8 @@ class Candidate(Leader):
     def _try_open(self, now: Instant) -> None:
         """Once the candidate has enough votes, become leader, or first fetch entries from a voter whose log is ahead.
 
-        A majority is enough, except while `_awaits_all` is set.
+        A majority is normally enough. If a voter's disk may have been rolled back, the candidate waits up to one timeout for
+        all voters.
         """
         if self._source or not self._has_promises():
             return

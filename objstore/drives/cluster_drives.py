@@ -54,7 +54,10 @@ class _FailureDetector(Protocol):
 
 
 class ClusterDrives(Mapping[DriveId, Drive]):
-    """The local and remote drives of a cluster, by their names in the placement ring. The `follow` method keeps it current."""
+    """A mapping of all local and remote drives of a cluster, keyed by each drive's name in the placement ring.
+
+    Run `follow` as a task to keep the remote drives up to date.
+    """
 
     def __init__(
         self,
@@ -167,7 +170,7 @@ class _Node:
 
     @property
     def has_changed(self) -> bool:
-        """Whether the node's reachability has changed since `drives()` was last called."""
+        """Whether the remote node has become reachable or unreachable since its `drives` method was last called."""
         return self.is_reachable != self._was_reachable
 
     @property

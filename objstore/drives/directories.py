@@ -257,10 +257,11 @@ class DataDirectories:
             ) from error
 
     async def record_run(self, control: ControlStore, data_dirs: Iterable[DataDirectory]) -> None:
-        """Write the run number (a counter of server starts) to the given drives, then record it for them in the control store.
+        """Record which drives are online at this server start, so that a later start can recognize an outdated copy of a drive.
 
-        The drives come first, in order, so a drive has a lower number than the control store only if it is a stale copy. If a
-        drive cannot be written, the control store is not updated.
+        Each start has a higher *run number* than the one before. The number is written to the drives first, in order, and then
+        to the control store. So only an outdated copy has a lower number than the control store. If a drive cannot be written,
+        the control store is not updated.
         """
         runs = await _runs(control)
         if not self._has_run:
@@ -311,7 +312,10 @@ class DataDirectories:
         return records_in(await control.list(DRIVES))
 
     async def _claim_records(self, control: ControlStore) -> dict[DriveId, DriveRecord]:
-        """Return the control store's drive records. Those from before cluster support lack a node ID and get this node's."""
+        """Return the drive records from the control store, after writing this node's ID into each record that has no node ID.
+
+        Releases without cluster support wrote such records.
+        """
         records = await self.records(control)
         for drive, record in records.items():
             if not record.node:

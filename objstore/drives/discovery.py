@@ -102,7 +102,10 @@ def discover_directories(
 
 
 def _local_node(drives: Mapping[Path, _Drive], newest: ControlCopy | None) -> NodeId:
-    """Return the node ID stored in the data directories. A restored backup has none, so fall back to the control store."""
+    """Return this node's ID, as stored in its data directories.
+
+    Directories that were restored from a backup store no node ID. It is then taken from the drive records in the control store.
+    """
     named = most_common_node(_node_in(directory, drive) for directory, drive in drives.items())
     if named or newest is None:
         return named
@@ -119,7 +122,10 @@ def _node_in(directory: Path, drive: _Drive) -> NodeId:
 def _served_by(
     node: NodeId, records: Mapping[DriveId, DriveRecord]
 ) -> Mapping[DriveId, DriveRecord]:
-    """Return the drive records that have this node's ID or none. Paths are not compared, as two nodes may use the same path."""
+    """Return the drive records that belong to `node`, including old records that name no node.
+
+    Ownership is decided by node ID and not by path, because two nodes may use the same path.
+    """
     return {drive: record for drive, record in records.items() if record.node in (NO_NODE, node)}
 
 
@@ -201,7 +207,10 @@ def _read_copy(reader: ControlReader) -> ControlCopy:
 
 
 def _voter_sets(directories: Iterable[Path]) -> frozenset[frozenset[DriveId]]:
-    """Return the sets of drives that vote for the catalog partitions, according to each partition's most up-to-date log."""
+    """Return the distinct replica sets of the catalog partitions, each as the set of drives that hold a voting replica.
+
+    If the directories disagree about a partition, its most up-to-date log decides.
+    """
     members = PartitionMembers({})
     for directory in directories:
         path = directory / CATALOG_FILE_NAME
@@ -289,7 +298,10 @@ def _has_content(path: Path) -> bool:
 
 
 def _neighbours(directories: Iterable[Path]) -> dict[Path, tuple[str, frozenset[str]]]:
-    """Find other data directories next to the configured ones. Map each to its store ID and that store's directory paths."""
+    """Find data directories that are not configured, but have the same parent directory as a configured one.
+
+    For each, return the ID of the object store that it belongs to, and the paths of that object store's data directories.
+    """
     named = {directory.absolute() for directory in directories}
     found = {}
     for parent in {directory.parent for directory in named}:
@@ -358,7 +370,10 @@ def _is_empty(path: Path) -> bool:
 
 
 def _is_filesystem(path: str) -> bool:
-    """Return whether the root of a filesystem is mounted at this path. If so, an empty directory is not a missing mount."""
+    """Return whether the root of a filesystem is mounted at this path.
+
+    Startup uses this to tell a new, empty drive from a mount point whose drive is not mounted.
+    """
     try:
         lines = _MOUNTS.read_text(errors="surrogateescape").splitlines()
     except OSError:

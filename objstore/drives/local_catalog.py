@@ -77,9 +77,10 @@ class NodeReplicas(ReplicaStores):
         await self.coordinator.open()
 
     async def place(self, drives: Sequence[DriveId]) -> None:
-        """Place the catalog replicas on these drives and those of other nodes. Publishes a new metadata ring if needed.
+        """Distribute the catalog replicas over this node's `drives` and the drives of any other nodes.
 
-        If there are fewer drives than replicas, this node's drives that are no longer configured stay in the ring.
+        A new version of the metadata ring is published if the set of drives has changed. If `drives` are too few to hold all
+        replicas of a partition, this node's drives that are no longer configured stay in the ring.
         """
         if len(drives) < METADATA_WIDTH:
             drives = [*drives, *self._unlisted]

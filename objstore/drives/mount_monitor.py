@@ -60,7 +60,10 @@ class MountMonitor:
 
 
 def _device_of(directory: Path) -> int | None:
-    """Return a directory's device number, or None if `stat` fails. A later success then looks like a remount, as intended."""
+    """Return a directory's device number, or None if `stat` fails.
+
+    None differs from every device number, so a directory that becomes accessible again counts as remounted.
+    """
     try:
         return directory.stat().st_dev
     except OSError:

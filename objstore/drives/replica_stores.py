@@ -56,7 +56,10 @@ class ReplicaStores:
         return False
 
     def growth_bytes(self, drive: DriveId) -> int:
-        """Return by how many bytes a drive's catalog file will grow without further writes; negative if it has spare space."""
+        """Return the most space that checkpointing the current WAL would add to a drive's catalog file, in bytes.
+
+        The result is negative if the file has more reusable space in free pages than the WAL needs.
+        """
         stores = (store for store in self._host.stores if store.replica == ReplicaId(drive))
         return sum(store.growth_bytes for store in stores)
 

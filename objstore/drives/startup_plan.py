@@ -137,7 +137,10 @@ class DirectoryPlan(Struct, frozen=True, kw_only=True):
     drive: DriveId = NO_DRIVE
     """ID of the drive that is in the directory or, if the directory is offline, is expected there."""
     replaces: DriveId = NO_DRIVE
-    """ID of the recorded drive whose place in the placement ring this directory gets: its own, a lost one's, or none if added."""
+    """ID of the drive whose position in the placement ring this directory takes.
+
+    That is its own drive's ID, or the ID of a lost drive that it replaces. It is empty for an additional drive.
+    """
     cause: str = ""
 
 
@@ -234,7 +237,10 @@ def _reject_newer(probes: Iterable[DirectoryProbe]) -> None:
 
 
 def _reject_overlaps(probes: Sequence[DirectoryProbe]) -> None:
-    """Raise `StartupError` if a directory is listed twice, or is inside another one (allowed only if both are already drives)."""
+    """Raise `StartupError` if a data directory is listed twice, or if one is inside another.
+
+    Nested directories are accepted if both are already formatted as drives.
+    """
     for one, other in combinations(probes, 2):
         if one.real == other.real:
             raise StartupError(
@@ -293,7 +299,10 @@ def _bootstrap(
 
 
 def _reject_partial_store(probes: Sequence[DirectoryProbe]) -> None:
-    """Raise `StartupError` if some directories hold drives that were in use, although none holds the control store."""
+    """Raise `StartupError` if a directory belongs to an existing object store, so that no new one is created on top of it.
+
+    This check runs when none of the configured directories holds a control store.
+    """
     lost = [s for s in probes if s.drive and not s.is_bootstrap]
     if not lost:
         return
@@ -391,9 +400,10 @@ def _missing_at(
     known: RecordedLayout,
     missing: Mapping[DriveId, str],
 ) -> DriveId | None:
-    """Return the ID of the recorded drive that was expected at a path but was not found anywhere, or None.
+    """Return the ID of the missing drive that the control store expects at `path`, or None.
 
-    If the drive last seen at the path is now elsewhere, drives may have swapped paths, so another missing drive is returned.
+    If the drive that was last seen at `path` has turned up in another directory, mount points may have been swapped. Another
+    missing drive is then assumed to belong at `path`.
     """
     for drive, was_at in missing.items():
         if was_at == path:
@@ -418,10 +428,10 @@ def _plan_member(
 def _freshness(
     s: DirectoryProbe, probes: Sequence[DirectoryProbe], known: RecordedLayout
 ) -> Freshness:
-    """Determine whether a drive has all writes that it acknowledged.
+    """Classify a data directory as current, as an outdated copy, or as a copy that was made while the server was running.
 
-    A copy of a running drive may lack the last writes of that run. If all drives are such copies, they are accepted, and the
-    store is treated as if it had crashed.
+    A copy of the last kind may lack the latest writes. If all drives are such copies, they count as current, and startup
+    proceeds as after a crash.
     """
     if s.run < known.runs.get(s.drive, 0):
         return Freshness.STALE
@@ -436,7 +446,10 @@ def _is_live_copy(s: DirectoryProbe) -> bool:
 
 
 def _plan_missing(s: DirectoryProbe, was_here: DriveId) -> DirectoryPlan:
-    """Plan a directory whose expected drive is absent: use it as a replacement if that is safe, or else leave it offline."""
+    """Decide what startup does with a directory that no longer holds the drive that was recorded at its path.
+
+    The directory replaces that drive if it is already formatted or is safe to format. Otherwise it stays offline.
+    """
     if s.drive or s.is_prepared:
         return _plan_new(s, was_here)
     cause = s.cause or _MISSING

@@ -135,10 +135,11 @@ async def find_store_key(control: ControlStore, directories: Sequence[Path]) -> 
 
 
 async def adopt_store_key(control: ControlStore, directories: Sequence[Path], key: Secret) -> bool:
-    """Write the store key to each directory that lacks it; return whether any directory has it now.
+    """Write the store key, which encrypts access key secrets, to each directory that lacks a correct copy.
 
-    Earlier versions encrypted secrets with the first key file that they found. Secrets that only a differing copy decrypts are
-    re-encrypted with the store key before that copy is replaced. Raises `StartupError`.
+    Return whether any directory has the key afterwards. Earlier releases encrypted secrets with the first key file that they
+    found. So before a differing key file is replaced, the secrets that it decrypts are re-encrypted with `key`. Raises
+    `StartupError`.
     """
     correct = bytes.fromhex(key.reveal())
     copies = await asyncio.to_thread(_read_copies, directories)
@@ -213,10 +214,11 @@ def _by_fingerprint(copies: Iterable[_Copy], recorded: Item | None) -> bytes | N
 
 
 def _by_secrets(copies: Sequence[_Copy], sealed: Sequence[AccessKey]) -> bytes | None:
-    """Choose the store key among differing copies. Return None if there are encrypted secrets and no copy decrypts any.
+    """Choose the key that encrypts access key secrets, when the data directories hold different key files.
 
-    Prefer a copy of full length, then the one that decrypts most secrets, then the most frequent, then the first. A shorter key
-    is chosen only if secrets depend on it: earlier versions accepted a truncated file.
+    Prefer a key of full length, then the one that decrypts most secrets, then the most frequent, then the first. A shorter key
+    is chosen only if secrets depend on it: earlier releases accepted a truncated file. Return None if no key qualifies, or if
+    there are encrypted secrets and no key decrypts any.
     """
     counts = Counter(copy.key for copy in copies if copy.key is not None)
     opened = {key: sum(_open_with(key, one) is not None for one in sealed) for key in counts}

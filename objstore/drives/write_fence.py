@@ -23,7 +23,10 @@ _CACHE_KIB: Final = 64
 
 
 def write_fence(directories: Iterable[Path], now: Instant) -> Instant:
-    """Return the earliest timestamp that the catalog accepts in new data IDs, or `now` if that is later. This call blocks."""
+    """Return the earliest creation time that newly written object data may have, or `now` if that is later.
+
+    The catalog rejects data that was created before the cutoff time of garbage collection. This call blocks.
+    """
     found = [now]
     for directory in directories:
         path = directory / CATALOG_FILE_NAME

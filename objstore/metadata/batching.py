@@ -40,7 +40,11 @@ class CommitBatching:
         return queued >= self._expected or monotonic() >= self._until_s
 
     def schedule(self, queued: int) -> None:
-        """Commit at the end of this event loop iteration if the batch is due, or else when the wait for more commands ends."""
+        """Schedule a commit of the queued commands.
+
+        If the batch need not wait for more commands, the commit runs right after this event loop iteration. Otherwise it runs
+        when the batching delay ends.
+        """
         if self._is_scheduled:
             return
         if self.is_due(queued):
@@ -57,7 +61,10 @@ class CommitBatching:
         self._until_s = self._started_s + IN_FLIGHT_MAX_S
 
     def note_committed(self, committed: int, queued: int) -> None:
-        """Record the end of a commit, and start a short wait for more commands. Then call `schedule` if any are queued."""
+        """Record the end of a commit, and set how long and for how many commands the next commit waits.
+
+        The caller must then call `schedule` if any commands are queued.
+        """
         self._cancel_timer()
         now = monotonic()
         # Expect only 5/6 of the clients: the slowest would delay the rest, and the server would idle during the commit.

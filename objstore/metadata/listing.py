@@ -44,7 +44,10 @@ Row: TypeAlias = tuple[Any, ...]
 
 
 class Position(NamedTuple):
-    """The start of a listing scan. If `sub` is set, the scan resumes after that version or upload of the object `key`."""
+    """The position at which a listing scan starts: an object key, and optionally a position within that key's rows.
+
+    If `sub` is set, it identifies a version or an upload of the key, and the scan starts after that one.
+    """
 
     key: bytes
     sub: Any = None
@@ -118,7 +121,11 @@ class _Grouping(Struct):
     limit: int
 
     def take(self, rows: Sequence[Row]) -> bytes | None:
-        """Add rows to the listing page until it is full. If they end inside a common prefix, return the key that follows it."""
+        """Add rows to the listing page until it is full, grouping keys into common prefixes.
+
+        If the last row belongs to a common prefix, return the first possible key after that prefix, so that the next scan can
+        skip to it. Otherwise return None.
+        """
         page = self.page
         index = 0
         while index < len(rows):

@@ -217,7 +217,10 @@ class FullErrorTranslator:
 
 
 def _has_space(path: Path) -> bool:
-    """Return whether the drive has space for the database's WAL index. The blocks of an existing index count as free."""
+    """Return whether the drive has space for SQLite's WAL index (`-shm` file).
+
+    Space that an existing index already occupies counts as available, because SQLite reuses it.
+    """
     try:
         status = os.statvfs(path.parent)
         free_bytes = status.f_bavail * status.f_frsize

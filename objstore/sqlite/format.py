@@ -81,7 +81,10 @@ def format_of(connection: apsw.Connection) -> int:
 
 
 def extend(connection: apsw.Connection, target: FileFormat, version: int) -> None:
-    """Upgrade a database to an optional format that only adds tables, within the caller's open transaction."""
+    """Add the tables of each optional format version up to `version`, and store that version number in the database.
+
+    The caller must have a transaction open.
+    """
     check(connection.in_transaction, "a format is extended outside a transaction")
     for missing in range(format_of(connection) + 1, version + 1):
         _run(connection, target.extensions[missing]())

@@ -130,7 +130,10 @@ class OpenShard:
         return _verified(prefix, _pread(self._fd, end - begin, begin, flags), start, stop)
 
     def read_cached(self, shard_id: ShardId, start: int, stop: int) -> memoryview:
-        """Read a range of the shard from the page cache only. A partly cached range raises as if the file were truncated."""
+        """Read a range of the shard from the page cache, without waiting for the drive.
+
+        If only part of the range is cached, this raises the same error as for a truncated file.
+        """
         if machine.READ_AT_ONCE is None:
             raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
         return self.read(shard_id, start, stop, machine.READ_AT_ONCE)
@@ -145,7 +148,10 @@ class OpenShard:
 
 
 def _file_range(start: int, stop: int) -> tuple[int, int]:
-    """Return the file offsets of the whole checksummed chunks, at least one, that cover a range of a shard's payload."""
+    """Convert a range of a shard's payload to start and end offsets in the shard file.
+
+    The range is widened to whole chunks, and to at least one, because each checksum covers one chunk.
+    """
     begin = PREFIX_BYTES + start - start % CHUNK_BYTES
     return begin, max(PREFIX_BYTES + stop + -stop % CHUNK_BYTES, begin + CHUNK_BYTES)
 

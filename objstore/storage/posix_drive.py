@@ -178,7 +178,10 @@ class PosixDrive:
                 call.future.set_exception(DriveUnavailable(cause, drive=self.drive_id))
 
     def resume(self, *, waits: bool = False) -> bool:
-        """End the drive's suspension if no call is still hung, or unconditionally if `waits` is true. Return whether it ended."""
+        """Let a drive that was suspended as hung accept calls again, once its pending reads and writes have finished.
+
+        With `waits`, resume even if some are still pending. Return whether the drive now accepts calls.
+        """
         if waits or (not self._reads.pending and not self._writes.pending):
             self._suspension = ""
         return not self._suspension

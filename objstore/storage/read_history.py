@@ -27,7 +27,10 @@ class ReadHistory:
         self._counts = bytearray(_SLOTS_COUNT)
 
     def admits(self, shard_id: ShardId, start: int) -> bool:
-        """Count a shard read. Return whether to use the page cache, which is from the third read of the same 1 MiB region."""
+        """Record a read of a shard, and return whether it should use the page cache instead of direct I/O.
+
+        A 1 MiB region of a shard uses the page cache from its third read on.
+        """
         rest, slot = divmod(hash((shard_id, start // MIB)), _SLOTS_COUNT)
         fingerprint = rest & 0xFFFF
         count = self._counts[slot] if self._fingerprints[slot] == fingerprint else 0

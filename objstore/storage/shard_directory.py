@@ -177,8 +177,8 @@ class ShardDirectory:
     def _restore_folders(self) -> None:
         """Re-create subdirectories that were removed from a drive whose identity file is intact.
 
-        Does nothing within a second of the last removal: if the whole drive is being wiped, new files would prevent its
-        reformat.
+        Does nothing if the directory changed within the last second. An operator may be wiping the drive, and it can be
+        formatted again only if it ends up empty.
         """
         with self._completing:
             self.check_in_service()
@@ -189,7 +189,10 @@ class ShardDirectory:
             complete_drive(self._root, self._system)
 
     def _write(self, shards: Sequence[NewShard]) -> None:
-        """Write the shard files, link them into place and sync their directories. Raises `FileNotFoundError` if one is gone."""
+        """Write the shard files, link them under their final names, and sync their directories.
+
+        Raises `FileNotFoundError` if one of the drive's subdirectories has been removed.
+        """
         linked: list[Path] = []
         changed: dict[Path, None] = {}
         try:
@@ -250,9 +253,10 @@ class ShardDirectory:
             return None
 
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:
-        """Return a verified range from the page cache without blocking, or None if the caller must use `read`.
+        """Return a verified range of a shard from the page cache without blocking, or None if the caller must use `read`.
 
-        Also returns None when the identity check is due, because open files keep working after their directory is removed.
+        It also returns None when it is time to check the drive's identity file again, which `read` does. Without that check, a
+        removed data directory would go unnoticed, because its open files stay readable.
         """
         if not self._has_nowait_reads or self._failure or length > _CACHED_READ_BYTES_MAX:
             return None
@@ -474,7 +478,10 @@ class ShardDirectory:
         return temporary, self._system.open_named(temporary)
 
     def _name(self, fd: int, temporary: Path | None, shard: NewShard, path: Path) -> bool:
-        """Link a new shard file under its final name. Return False if an identical one exists; quarantine a corrupt one."""
+        """Link a new shard file under its final name. Return False if an identical shard already has that name.
+
+        If a corrupt file has that name, it is moved to the quarantine directory and replaced.
+        """
         try:
             self._link(fd, temporary, path)
         except FileExistsError:
@@ -492,7 +499,10 @@ class ShardDirectory:
             self._system.link(temporary, path)
 
     def _has_identical(self, shard: NewShard) -> bool:
-        """Compare a new shard with the stored one of that name: True if equal, False if the stored one is corrupt, else raise."""
+        """Return True if the stored shard with the same ID has the same payload, and False if the stored shard is corrupt.
+
+        Raises `CorruptShard` if the stored shard is intact but has a different payload.
+        """
         shard_id = shard.header.shard_id
         try:
             self.verify(shard_id)

@@ -47,7 +47,11 @@ class _MarkFile(msgspec.Struct, frozen=True):
 
 
 def read_mark(directory: Path, drive: DriveId) -> tuple[StoreMark, bool] | None:
-    """Return a drive's record of its last server run, and whether the directory has been copied since. None if it is invalid."""
+    """Read the file in which a data directory records the last server start that used it.
+
+    Return the record, and whether the directory is a copy of the one in which the record was written. Return None if the file
+    is missing, damaged or from another drive.
+    """
     try:
         record = msgspec.json.decode((directory / MARK_NAME).read_bytes(), type=_MarkFile)
         inode = (directory / IDENTITY_NAME).stat().st_ino

@@ -94,7 +94,7 @@ class ControlSource(Protocol):
         while_held: Precondition | None = None,
         stamp: Stamp | None = None,
     ) -> int | None:
-        """Write an item if all conditions hold, and return the new revision. Otherwise return None."""
+        """Write an item to etcd and return the new revision, or None if `expected_revision` or `while_held` does not match."""
         ...
 
     async def remove(
@@ -202,7 +202,10 @@ class EtcdMirror:
             raise public_error(BEHIND)
 
     def publish_to(self, publish: Callable[[int], None]) -> None:
-        """Call `publish` with the number that validates caches (`generation`), now and whenever that number changes."""
+        """Register a callback that tells caches when the mirror has changed.
+
+        `publish` is called with the cache invalidation number (`generation`), immediately and whenever that number changes.
+        """
         self._publish = publish
         self._set_state(self._state)
 
@@ -277,7 +280,10 @@ class EtcdMirror:
         return await self._call(call) is not None
 
     async def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]:
-        """Yield the mirror's changes. Raises `HistoryForgotten` if its history no longer continues from `after_revision`."""
+        """Yield the changes under a key prefix that follow `after_revision`, as they reach the local mirror of etcd.
+
+        Raises `HistoryForgotten` if the mirror cannot supply them without a gap, for example after it was reloaded.
+        """
         revision, reloads = after_revision, self._reloads
         while True:
             changed = self._changed  # Taken first, so that a change during the read sets it.
@@ -405,7 +411,11 @@ class EtcdMirror:
         return Cursor(tuple(self.position), newest_write(self._sessions()))
 
     def shares_history(self, cursor: Cursor) -> bool:
-        """Return whether the mirror that sent `cursor` numbers its revisions like this one and has no write that this lacks."""
+        """Return whether a peer's etcd mirror holds the same state as this one, or an earlier state of the same history.
+
+        `cursor` is the peer's position. Both mirrors must have seen the same number of etcd recoveries and repairs, which
+        renumber revisions, and this mirror must have the peer's newest write.
+        """
         own, other = self.position, Position.of(cursor.position)
         return (
             Link.DIVERGED not in {own.link, other.link}
@@ -432,7 +442,10 @@ class EtcdMirror:
             return Update(known.revision, items=[*known.items.values()])
 
     async def apply(self, cursor: Cursor, update: Update) -> Snapshot | None:
-        """Apply a peer's update. If the two mirrors have diverged, apply nothing and return the peer's snapshot."""
+        """Update this node's etcd mirror with the changes or the snapshot that a peer sent.
+
+        If each mirror has changes that the other lacks, apply nothing and return the peer's snapshot. Otherwise return None.
+        """
         async with self._writing:
             if self._replica.failure is not None and not self._replica.is_full:
                 raise Unavailable("the mirror's drive has failed")
@@ -459,7 +472,7 @@ class EtcdMirror:
             return None
 
     def _readable_snapshot(self) -> Snapshot:
-        """Return a snapshot of the mirror. If its items fail their checksums, return one with only the cluster's identity."""
+        """Return a snapshot of the etcd mirror. If the mirror is corrupt, return a placeholder that only names the cluster."""
         try:
             return self.snapshot()
         except CorruptRecord:
@@ -567,7 +580,10 @@ class EtcdMirror:
                 self._watching.reschedule(0)
 
     def _is_fatal(self, error: Unavailable) -> bool:
-        """Return whether an error must stop the node. A full drive does not: the next connection rewrites the whole mirror."""
+        """Return whether the node must stop, because the mirror's drive has failed or etcd belongs to another cluster.
+
+        A full drive is not fatal: the next connection to etcd rewrites the whole mirror.
+        """
         has_failed = self._replica.failure is not None and not self._replica.is_full
         return has_failed or isinstance(error, OtherCluster)
 

@@ -53,7 +53,10 @@ _PRUNED_PER_WRITE: Final = 4
 
 
 class Repair(msgspec.Struct, frozen=True, array_like=True):
-    """The record of a repair, which restored from a mirror what an etcd rollback had lost. Its revisions are that mirror's."""
+    """A record that writes lost in an etcd rollback were restored from a node's local mirror of etcd.
+
+    The revisions in the record are numbered as they were in that mirror.
+    """
 
     revision: int
     sessions: dict[str, int]
@@ -91,7 +94,10 @@ class Snapshot:
 
     @cached_property
     def sessions(self) -> Mapping[str, int]:
-        """The revision of the last write of each session (one connection of a node to etcd), by the session's marker key."""
+        """The revision of the last write of each session. A session is one connection of a node to etcd.
+
+        Each session is identified by its marker: an etcd key that the session rewrites with every write.
+        """
         return {key: item.revision for key, item in self.items.items() if key.startswith(SESSIONS)}
 
     def deleted_at(self, key: str) -> int:
@@ -108,7 +114,10 @@ class Fork(NamedTuple):
 
 
 def newest_write(sessions: Mapping[str, int]) -> Precondition | None:
-    """Return the marker key and revision of the session (one connection of a node to etcd) that wrote last, or None."""
+    """Return the key and revision of the most recent write in `sessions`, or None if there is none.
+
+    `sessions` has one key for each connection of a node to etcd, mapped to the revision of that connection's last write.
+    """
     if not sessions:
         return None
     key = max(sessions, key=sessions.__getitem__)
@@ -116,9 +125,10 @@ def newest_write(sessions: Mapping[str, int]) -> Precondition | None:
 
 
 def has_write(sessions: Mapping[str, int], write: Precondition | None) -> bool:
-    """Return whether a copy of the control store includes `write`.
+    """Return whether a copy of the control store (etcd or a mirror of it) includes a given write.
 
-    `sessions` has that copy's last write revision for each writer. A write whose marker was pruned counts as included.
+    `sessions` describes the copy: for each connection of a node to etcd, it has the revision of the last write. Only recent
+    connections are kept there, so a write that is old enough to have been pruned counts as included.
     """
     if write is None:
         return True
@@ -128,7 +138,11 @@ def has_write(sessions: Mapping[str, int], write: Precondition | None) -> bool:
 
 
 def make_stamp(session: str, sessions: Mapping[str, int], deleted: str = "") -> Stamp:
-    """Return the condition and marker writes that let an etcd transaction detect a rollback. `deleted` is a delete's key."""
+    """Build the extra condition and writes with which an etcd transaction detects that etcd was rolled back.
+
+    The condition requires etcd to have the newest write that this node knows. The writes update the marker key of this
+    connection (`session`) and prune old markers. If the transaction deletes a key, pass that key as `deleted`.
+    """
     own = SESSIONS + session
     writes: dict[str, bytes | None] = {own: b""}
     if deleted.startswith(_TOMBSTONE_PREFIXES):
@@ -164,7 +178,10 @@ def find_fork(mirror: Snapshot, etcd: Snapshot) -> Fork:
 
 
 def repair_item(mirror: Snapshot, fork: Fork) -> tuple[str, bytes]:
-    """Return the key and value that record that a mirror's lost changes were restored to etcd. Identical mirrors get one key."""
+    """Return the etcd key and value that record a repair, in which writes lost in a rollback are restored from a mirror.
+
+    The key is derived from the mirror's contents, so nodes with identical mirrors produce the same record.
+    """
     lost = {key: at for key, at in sorted(mirror.sessions.items()) if at > fork.etcd}
     value = _CODEC.encode(Repair(mirror.revision, lost))
     known = "".join(sorted(key for key in mirror.items if key.startswith(REPAIRS)))
@@ -180,7 +197,11 @@ def _last_shared_revision(mirror: Snapshot, etcd: Snapshot) -> int:
 
 
 def _items_follow(state: Snapshot, other: Snapshot) -> bool:
-    """Return whether snapshot `state` is at least as new as snapshot `other`, and its items from before then match `other`'s."""
+    """Return whether the etcd snapshot `state` can be a later state of the snapshot `other`, judging by their items.
+
+    Its revision must be at least that of `other`. Each of its items that was last written at or before `other`'s revision must
+    be identical in both.
+    """
     return (
         state.revision >= other.revision
         and state.items.get(CLUSTER_KEY) == other.items[CLUSTER_KEY]

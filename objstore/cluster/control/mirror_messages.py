@@ -38,7 +38,10 @@ class Position(NamedTuple):
 
     @property
     def generation(self) -> tuple[int, int]:
-        """How often etcd was recovered and repaired. Both renumber revisions, so compare revisions only if these counts match."""
+        """The number of etcd disaster recoveries and the number of rollback repairs that this mirror has seen.
+
+        Both events renumber revisions, so the revisions of two mirrors are comparable only if these counts are equal.
+        """
         return self.recoveries, self.repairs
 
     @property

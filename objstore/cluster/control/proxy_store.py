@@ -34,7 +34,7 @@ SLICE_BYTES: Final = 4 * 1024 * 1024
 
 
 class PublishingStore(ControlStore, Protocol):
-    """A control store that calls back whenever its `generation`, the number that invalidates caches, changes."""
+    """A control store that reports each of its changes to a callback, so that caches of its items can be invalidated."""
 
     def publish_to(self, publish: Callable[[int], None]) -> None: ...
 
@@ -89,7 +89,10 @@ class ControlStoreProxy:
 
     @property
     def generation(self) -> int:
-        """The cache validation number that the main process has published. Raises `Unavailable` if that process has exited."""
+        """A number that changes whenever the control store does, so that caches can be invalidated; 0 disables caching.
+
+        The main process publishes it in shared memory. Raises `Unavailable` if that process has exited.
+        """
         state = self._page[STATE_WORD]
         return 0 if state == STATE_BEHIND else state
 
@@ -140,7 +143,10 @@ class ControlStoreProxy:
 
 
 def register_control_store(router: Router, page: SharedPage, store: PublishingStore) -> None:
-    """Register the RPC handlers that serve the control store to workers, and publish its `generation` in shared memory."""
+    """Register the RPC handlers through which worker processes use the main process's control store.
+
+    Each change of the store is also signaled in the shared memory `page`, so that workers can invalidate their caches.
+    """
 
     async def list_slice(request: _After) -> list[Item]:
         found: list[Item] = []

@@ -147,7 +147,7 @@ class ReplicatedControlStore:
     # --- replica membership
 
     def was_full(self, name: str) -> bool:
-        """Return whether a replica's drive was full or its file is not open. In both cases `adopt` must rewrite the replica."""
+        """Return whether a replica needs a full resync, because its drive was full or its file is not open."""
         replica = self._replicas.get(name)
         return replica is None or replica.is_full
 

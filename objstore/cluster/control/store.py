@@ -30,7 +30,7 @@ __all__ = [
 CLUSTER_KEY: Final = "cluster/id"
 """Key of the cluster ID, written once at bootstrap. A standalone server has this key only after migrating to a cluster."""
 VALUE_BYTES_MAX: Final = 1024 * 1024
-"""A larger value is a bug in the caller. etcd limits requests to 1.5 MiB."""
+"""The maximum size of a control store value. Exceeding it is a bug in the caller; etcd limits requests to 1.5 MiB."""
 STATE_BEHIND: Final = 2**63
 """A special `generation` value that tells worker processes to reject requests, because the node's etcd mirror is stale."""
 
@@ -59,7 +59,10 @@ class Precondition(Struct, frozen=True):
 
 
 class Stamp(Struct, frozen=True):
-    """A condition and extra writes added to an etcd transaction to detect a rollback (`objstore.cluster.control.lineage`)."""
+    """An extra condition and extra writes for an etcd transaction, which detect that etcd was restored to an older state.
+
+    `objstore.cluster.control.lineage` explains the mechanism.
+    """
 
     after: Precondition | None
     """A key and the minimum revision that it must have in etcd. A lower revision reveals a rollback, and the write fails."""

@@ -124,7 +124,10 @@ def target_size_for(
 def missing_members(
     nodes: Sequence[NodeAddress], members: Sequence[NodeAddress], serving: Collection[NodeAddress]
 ) -> tuple[NodeAddress, ...]:
-    """Return the nodes that must start or join etcd before it can survive the loss of a member. Empty if it already can."""
+    """Return the nodes that must start or join etcd so that etcd can survive the loss of one member.
+
+    The result is empty if etcd can already survive that.
+    """
     absent = [member for member in members if member not in serving]
     if len(members) - len(absent) - 1 > len(members) // 2:
         return ()
@@ -140,9 +143,10 @@ def initial_cluster_option(nodes: Sequence[NodeAddress]) -> str:
 def next_step(
     nodes: Sequence[NodeAddress], reports: Mapping[NodeAddress, MemberReport]
 ) -> StartAction:
-    """Decide the next step of a node without etcd data, from the reports of all reachable nodes, including itself.
+    """Decide whether a node without etcd data joins an existing etcd cluster, bootstraps a new one, or waits.
 
-    If etcd has only one member, no other member can reveal that it existed before, so all listed nodes must respond.
+    `reports` has the status of every reachable node, including this one. A bootstrap needs a report from each initial member.
+    If there is only one such member, all listed nodes must report, because no second member could reveal an earlier cluster.
     """
     if any(part.standing is MemberState.MEMBER for part in reports.values()):
         return StartAction.JOIN

@@ -105,7 +105,10 @@ class LocalMember:
         proof: MemberCredentials,
         knowledge: KnownCluster,
     ) -> None:
-        """`nodes` is a live list: the initial nodes during bootstrap, and later all nodes that have data directories."""
+        """`nodes` lists the initial nodes during bootstrap, and later all nodes with data directories.
+
+        The sequence is not copied, so later changes to it take effect.
+        """
         self._files = MemberFiles(directory, own)
         self._nodes = nodes
         self._own = own

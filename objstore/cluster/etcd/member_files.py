@@ -47,7 +47,10 @@ class MemberFiles:
         return not (self._bootstrap.exists() or self._joining.exists())
 
     def recoveries(self) -> int:
-        """Return the number of `cluster recover` runs recorded in this directory. It can be ahead of the etcd mirror's count."""
+        """Return how many times `cluster recover` has replaced etcd, according to a file in this member's directory.
+
+        The node's local mirror of etcd has the same count, but can lag behind this one.
+        """
         with suppress(FileNotFoundError, ValueError):
             return int(self._recoveries.read_text(encoding="ascii"))
         return 0

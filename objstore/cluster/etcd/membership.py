@@ -61,7 +61,10 @@ async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
 async def _transfer_leadership(
     client: EtcdClient, own: MemberInfo, members: Sequence[MemberInfo]
 ) -> None:
-    """Transfer etcd leadership away from a member whose address changed, as members that know only the old one ignore it."""
+    """If the member `own`, whose address has changed, is the etcd leader, transfer leadership to another member.
+
+    Members that know only its old address would ignore it as their leader.
+    """
     for other in members:
         with suppress(Unavailable):  # The other member may be unreachable.
             if other is not own and (await client.read(_STATUS, {}, StatusReply)).leader == own.id:
@@ -80,9 +83,10 @@ async def remove_member(client: EtcdClient, member: MemberInfo) -> None:
 async def add_member(
     client: EtcdClient, node: NodeAddress, *, members_max: int, is_replacement: bool = False
 ) -> str:
-    """Add a node without data as a member. Return its `--initial-cluster`, or an empty string if etcd has its target size.
+    """Add a node that has no etcd data to the etcd cluster, and return the `--initial-cluster` value to start it with.
 
-    `is_replacement` replaces the node's current member even if it never served. Raises `Unavailable`; the next call resumes.
+    Return an empty string if etcd already has `members_max` members. An earlier member of the same node is removed first if it
+    has ever started, or if `is_replacement` is set. Raises `Unavailable`; the next call resumes.
     """
     members = await list_members(client)
     own = next((each for each in members if node.member_url in each.urls), None)

@@ -189,9 +189,9 @@ class EtcdControlStore:
     async def _transact(
         self, conditions: Sequence[dict[str, Any]], change: dict[str, Any], stamp: Stamp | None
     ) -> TxnReply:
-        """Run a change and its rollback detection writes (`stamp`) in one etcd transaction.
+        """Run a put or delete in one etcd transaction, together with the marker writes in `stamp` that detect etcd rollbacks.
 
-        The change comes first, because older releases see only the first event of a revision.
+        The put or delete comes first, because older releases see only the first watch event of a revision.
         """
         after, writes = (None, {}) if stamp is None else (stamp.after, stamp.writes)
         operations = [change, *(self._operation(key, value) for key, value in writes.items())]

@@ -102,7 +102,10 @@ class BulkStream:
 
     @property
     def is_closed_by_peer(self) -> bool:
-        """Whether the peer has closed this idle connection. A readable socket means that, as no data arrives between requests."""
+        """Whether the peer has closed this idle connection.
+
+        A peer sends no data between requests, so a readable socket means that the connection has ended.
+        """
         return self._socket.pending() > 0 or bool(select.select([self._socket], (), (), 0)[0])
 
     def send_handshake(self, handshake: Handshake) -> None:

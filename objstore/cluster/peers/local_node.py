@@ -33,7 +33,10 @@ class HandshakeRejected(Exception):
 
 @dataclass(slots=True)
 class LocalNode:
-    """This node's identity in peer handshakes. `about` is the handshake template; it is replaced once the cluster ID is known."""
+    """This node's TLS credentials and identity, with which it builds its handshakes and validates those of its peers.
+
+    `about` has the fields that all its handshakes share. It is replaced once the cluster ID is known.
+    """
 
     credentials: Sequence[Credentials]
     about: Handshake

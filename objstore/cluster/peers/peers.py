@@ -141,10 +141,11 @@ class Peers:
         return [views[address] for address in self.addresses]
 
     async def first_contact(self, retry_timeout_s: float) -> tuple[str, ...]:
-        """Wait until every peer was dialed once, or until the timeout. Return the reasons why this node must not start.
+        """At startup, wait for the first connection attempt to each peer, and return any errors that must stop this node.
 
-        One peer that accepts this node is enough, and an offline peer does not object. A clone of a running node is always
-        rejected, because both would vote under one ID.
+        The wait ends after `retry_timeout_s`. Offline peers cause no error, and rejections are ignored if any peer accepts this
+        node. The exception is a node whose drives are a clone of a running node's: it never starts, because both would vote
+        under one ID.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(retry_timeout_s):

@@ -90,9 +90,10 @@ class Roster:
         return listed + _ordered(found.difference(listed))
 
     def drop_absent(self, connected: Mapping[str, str]) -> None:
-        """Drop the provisional addresses (assumed members), except for nodes that are connected and have not registered yet.
+        """Stop treating addresses as cluster members merely because they were configured or discovered at startup.
 
-        Call it once the cluster has its first metadata ring. `connected` has the node ID of each connected peer, by address.
+        Such an address is kept only if its node is connected and has not yet written its node record. Call this once the
+        cluster has its first metadata ring. `connected` has the node ID of each connected peer, by address.
         """
         recorded = {record.node_id for record in self.records if record.address}
         self.provisional = [
@@ -102,7 +103,11 @@ class Roster:
         ]
 
     def report(self, addresses: Sequence[str]) -> DiscoveryReport:
-        """Return this node's response to a discovery request: the cluster's `addresses`, or else its bootstrap progress."""
+        """Build the response for a starting node that is looking for a cluster.
+
+        If this node belongs to a cluster, the response lists the members' `addresses`. Otherwise it lists the nodes that this
+        node has found for bootstrapping one.
+        """
         if self.has_cluster:
             return DiscoveryReport(members=tuple(addresses))
         return DiscoveryReport(
@@ -112,9 +117,10 @@ class Roster:
         )
 
     def learn(self, survey: DiscoveryRound, *, is_isolated: bool = False) -> str:
-        """Update the roster from the responses of the `--join` nodes. Return why startup must wait, or an empty string.
+        """Update the list of cluster members from the responses of the nodes in `--join`.
 
-        Node records take precedence unless the node `is_isolated`: all members may have been replaced while it was offline.
+        Return why startup must wait, or an empty string. The responses are ignored if the control store already lists members,
+        unless `is_isolated` is set: all members may have been replaced while this node was offline.
         """
         if not is_isolated and any(record.address for record in self.records):
             return ""

@@ -28,14 +28,17 @@ class Connectivity:
                     self._cuts.setdefault(other, set()).add(node)
 
     def reaches(self, node: NodeId, other: NodeId) -> bool:
-        """Return whether `node` has a working network link to `other`. Only `node` needs to have reported its down peers."""
+        """Return whether the network link between two nodes works, which means that neither considers the other down.
+
+        `node` must have sent a status report. `other` need not have.
+        """
         return node == other or not (other in self._down[node] or other in self.cut_from(node))
 
     def cut_from(self, node: NodeId) -> Collection[NodeId]:
         return self._cuts.get(node, ())
 
     def cut_links(self) -> set[tuple[NodeId, NodeId]]:
-        """Return the broken links between the nodes that report to the coordinator, each in both directions."""
+        """Return the broken network links between nodes that send status reports, each as both (a, b) and (b, a)."""
         return {(node, other) for node, others in self._cuts.items() for other in others}
 
     def isolated(self) -> set[NodeId]:

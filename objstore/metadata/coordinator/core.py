@@ -174,7 +174,11 @@ class Coordinator:
     # --- nodes
 
     def _has_enough_reports(self, fresh: Mapping[NodeId, NodeReport], now: float) -> bool:
-        """Return whether a quorum of nodes is sending status reports, and all silent nodes can be treated as failed."""
+        """Return whether the coordinator has enough node status reports to assign leaders.
+
+        A majority of the nodes must be reporting. During a grace period, those reports must also reflect the current metadata
+        ring, and most of them must list each silent node as down.
+        """
         has_quorum = bool(fresh) and is_quorum(fresh, self.layout.electorate)
         if not has_quorum or now - self._decided_at > GRACE_S:
             self._grace_until = now + GRACE_S
@@ -230,7 +234,10 @@ class Coordinator:
                 self._unserved_since.setdefault(partition, now)
 
     def _is_late(self, partition: PartitionId, assignment: LeaderAssignment, now: float) -> bool:
-        """Return whether a partition's assigned leader has used up its epoch, or has not started serving in time."""
+        """Return whether a partition's assigned leader should no longer be expected to start serving.
+
+        This is so after a timeout, or if a node reports that the assigned epoch has already been used and cannot be led again.
+        """
         is_spent = self.promised.get(partition, 0) >= assignment.epoch > 0
         return is_spent or self._has_timed_out(partition, now)
 
@@ -243,7 +250,10 @@ class Coordinator:
     def _replace_removed(
         self, picture: ReplicaView, healthy: Collection[ReplicaId]
     ) -> dict[PartitionId, ReplicaId]:
-        """Choose new leaders for partitions whose leader the metadata ring has dropped, once all target replicas are voters."""
+        """Choose new leaders for the partitions whose current leader is no longer one of their replicas in the metadata ring.
+
+        A partition keeps its leader until all replicas that the ring assigns to it have become voters.
+        """
         unwanted = [p for p in self._members if picture.leader_of(p) not in picture.wanted[p]]
         if not unwanted:
             return {}
@@ -253,7 +263,10 @@ class Coordinator:
     def _rebalance(
         self, picture: ReplicaView, healthy: Collection[ReplicaId], now: float
     ) -> dict[PartitionId, ReplicaId]:
-        """Plan leadership transfers that even out the leaders per drive. Return the earlier ones that are ready to complete."""
+        """Plan leadership transfers that even out the number of leaders per drive.
+
+        Return the previously planned transfers whose target replica has caught up, as a map from partition to new leader.
+        """
         handed_over, self._ready_transfers = self._ready_transfers, {}
         if self._balance.is_due(now) and all(p in picture.serving for p in picture.wanted):
             leaders = {partition: picture.leader_of(partition) for partition in self._members}
@@ -294,7 +307,10 @@ class _Candidates:
     def eligible(
         self, partition: PartitionId, assignment: LeaderAssignment, *, is_serving: bool
     ) -> tuple[ReplicaId, ...]:
-        """Return the best replicas to lead a partition. A serving leader without broken links is the only choice."""
+        """Return the replicas that are best suited to lead a partition.
+
+        If the current leader is serving and its node has no broken network links, only that leader is returned.
+        """
         if is_serving and not self._links.cut_from(self._usable[assignment.leader]):
             return (assignment.leader,)
         ranks = {

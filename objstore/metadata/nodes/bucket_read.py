@@ -26,7 +26,11 @@ NodeRead = Callable[[Mapping[str, Any], Sequence[Claim]], Coroutine[Any, Any, tu
 
 
 class BucketRead(Generic[T]):
-    """Reads a bucket's partitions from their leader nodes for one client request. Later calls reuse leader confirmations."""
+    """Reads a bucket's partitions from the nodes that lead them, for one client request.
+
+    A majority of each partition's voters must confirm its leader. The confirmations are kept for further reads of the same
+    request.
+    """
 
     def __init__(self, nodes: Sequence[NodeRead[T]], claims: Sequence[Claim]) -> None:
         self._nodes = nodes

@@ -95,7 +95,7 @@ class ClusterCatalog(RoutedCatalog):
     async def _read_local(
         self, read: Read, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
     ) -> Any:
-        """Run a catalog read on partitions that this node leads, without a quorum read check and without retries."""
+        """Run a catalog read on partitions that this node leads, without confirming leadership and without retries."""
         if not all(map(self._map.is_local, partitions)):
             raise NotLeader("another node leads the partition", partition=partitions[0])
         return await getattr(self._local_partitions.catalog, read.name)(**arguments)
@@ -144,7 +144,10 @@ class ClusterCatalog(RoutedCatalog):
     def _bucket_read(
         self, name: str, partitions: Sequence[PartitionId]
     ) -> tuple[BucketRead[Any], Sequence[int]]:
-        """Group a bucket's partitions by leader node. Return a `BucketRead` over those nodes, and how many each node leads."""
+        """Prepare a read of a bucket's partitions that makes one call to each node that leads some of them.
+
+        Return the `BucketRead`, and the number of these partitions that each node leads.
+        """
         names, ring = self._map.names, self._map.ring
         claims = [Claim(p, (assigned := names[p]).epoch, assigned.leader) for p in partitions]
         by_replica: dict[ReplicaId, list[PartitionId]] = {}

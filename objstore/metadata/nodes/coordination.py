@@ -171,7 +171,10 @@ class Coordination:
     # --- announcements
 
     async def _announce(self) -> None:
-        """Tell peers which local replicas are online, if they do not know yet, so that their leaders update those replicas."""
+        """Send the list of this node's online replicas to each connected peer that does not have the current list.
+
+        The partition leaders on those peers then bring these replicas up to date.
+        """
         local = [store.replica for store in self._host.stores]
         connected = [peer for peer in self._peers if peer.is_connected]
         self._announced = {peer: self._announced.get(peer, []) for peer in connected}

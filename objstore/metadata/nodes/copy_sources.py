@@ -77,7 +77,10 @@ class CopySources:
         router.register(INTACT_REPLICAS, self._intact)
 
     async def can_refill(self, replica: ReplicaId) -> bool:
-        """Return whether a local replica store can be rebuilt, which needs an intact replica of each unreadable partition."""
+        """Return whether a damaged local catalog file can be rebuilt from other replicas.
+
+        Each partition that is unreadable in that file must have an intact replica elsewhere.
+        """
         results = [await self._has_source(p, replica) for p in self._host.unreadable_in(replica)]
         return all(results)
 

@@ -35,7 +35,10 @@ RECONCILE_EVERY_TICKS: Final = 5
 
 
 class NodeHost(ReplicaHost):
-    """The `ReplicaHost` of a cluster node. It takes leader assignments and the metadata ring from the `PartitionMap`."""
+    """Manages the catalog replicas on a cluster node, and serves the partitions that the coordinator assigns to it.
+
+    It takes leader assignments and the metadata ring from the `PartitionMap`.
+    """
 
     def __init__(self, partitions: PartitionMap, *, node_id: NodeId) -> None:
         super().__init__(partitions.names, {})
@@ -49,7 +52,7 @@ class NodeHost(ReplicaHost):
         partitions.on_ring = self._on_ring
 
     def promises_of(self, replica: ReplicaId) -> Promises | None:
-        """Return the epoch and leader that a local replica has promised in each partition, or None if it is not local."""
+        """Return a local replica's latest vote, as (epoch, leader), in each partition. Return None for a remote replica."""
         store = self._stores.get(replica)
         return None if store is None else store.promises
 
@@ -69,7 +72,10 @@ class NodeHost(ReplicaHost):
             self._members.find(store.log_ends)
 
     def _on_assignments(self, assignments: Mapping[PartitionId, LeaderAssignment]) -> None:
-        """Pass new leader assignments to the local replicas. First stop serving those partitions, as new leaders may start."""
+        """Stop serving the partitions that have a new leader assignment, and then tell the local replicas about it.
+
+        Serving stops first because the new leaders may already be starting.
+        """
         self._stop_serving(partition for partition in assignments if partition in self._serving)
         for partition, assignment in assignments.items():
             for store in self.stores:
@@ -87,7 +93,10 @@ class NodeHost(ReplicaHost):
         )
 
     async def check_leadership(self, partitions: Sequence[PartitionId]) -> None:
-        """Run the quorum read check for partitions that this node leads. Raises `NotLeader` if it fails for any of them."""
+        """Before a read, confirm with a majority of each partition's voters that this node still leads it.
+
+        Raises `NotLeader` if that fails for any of the partitions.
+        """
         if len(partitions) == 1:
             await self._check_partition(partitions[0])
             return

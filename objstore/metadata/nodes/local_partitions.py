@@ -56,14 +56,21 @@ class Submitted(msgspec.Struct, frozen=True, array_like=True):
 
 
 class GatherRequest(msgspec.Struct, frozen=True, array_like=True):
-    """A request to read several partitions of a bucket, and to confirm the leaders that the caller expects (`claims`)."""
+    """An RPC request to read several partitions of a bucket from the node that leads them.
+
+    `claims` lists the leader that the caller expects for each partition. The node also reports which of those leaders its own
+    replicas last voted for, which saves a separate round trip to confirm leadership.
+    """
 
     read: PartitionRequest
     claims: Sequence[Claim]
 
 
 class Votes(msgspec.Struct, frozen=True, array_like=True):
-    """The leader confirmations that a node returns with a read. The caller counts them to check each leader's quorum."""
+    """The part of a read response that says which partition leaders the responding node's replicas still follow.
+
+    The caller combines these from all nodes, to check that a majority still follows each leader that it read from.
+    """
 
     unproven: dict[PartitionId, Sequence[ReplicaId]]
     """The partitions that the node read without a quorum read check, each with its voters. The caller must do that check."""
@@ -72,7 +79,7 @@ class Votes(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Gathered(msgspec.Struct, frozen=True, array_like=True):
-    """A node's response to a multi-partition read: the encoded result, and the leaders that the node confirms."""
+    """A node's response to a read of several partitions: the encoded result, and the leaders that its replicas still follow."""
 
     result: msgspec.Raw
     votes: Votes
@@ -115,10 +122,11 @@ class LocalPartitions:
         arguments: Mapping[str, Any],
         claims: Sequence[Claim],
     ) -> tuple[Any, Votes]:
-        """Run a `Catalog` read, and report which of the leaders that the caller expects (`claims`) this node confirms.
+        """Run the `Catalog` read method `name`, and also report which partition leaders this node's replicas still follow.
 
-        Where a claim names the serving leader on this node, the quorum read check is left to the caller. For the remaining
-        partitions, this node runs that check before it reads.
+        `claims` lists the leaders that the caller expects. If the expected leader of a partition is serving on this node, the
+        caller must check from all responses that a majority follows it. For any other partition, this node confirms its
+        leadership before it reads.
         """
         host, votes = self._host, Votes({}, {})
         for store in host.stores:

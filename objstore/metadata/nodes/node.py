@@ -39,7 +39,10 @@ class CatalogNode:
         peers: Sequence[RemoteNode],
         is_down: Callable[[NodeId], bool],
     ) -> None:
-        """The node starts without replica stores. Create each with `self.transport`, and register it with `self.host.add`."""
+        """Create the components, but open no catalog file.
+
+        The caller opens a `ReplicaStore` for each drive with `self.transport`, and registers it with `self.host.add`.
+        """
         self._node_id = node_id
         self.map = PartitionMap(control, node_id, peers)
         self.transport = NodeTransport(self.map.remote_node_of)

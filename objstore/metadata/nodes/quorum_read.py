@@ -58,7 +58,10 @@ CONFIRM: Final = Method[list[_Request], bytes]("replicas.confirm", 5.0)
 
 
 def confirms(promises: Promises, claim: Claim) -> bool:
-    """Return whether a replica confirms a claimed leader, which it does if its latest promise names that leader and epoch."""
+    """Return whether a replica's latest vote in a partition is for the leader and epoch in `claim`.
+
+    `promises` has that replica's latest vote in each partition.
+    """
     return promises.get(claim.partition) == (claim.epoch, claim.leader)
 
 
@@ -73,7 +76,7 @@ class QuorumReadCheck:
     def __init__(
         self, remote_node_of: RemoteNodeOf, promises_of: Callable[[ReplicaId], Promises | None]
     ) -> None:
-        """`promises_of` returns the epoch and leader that a replica has promised in each partition, or None for a remote one."""
+        """`promises_of` returns a local replica's latest vote (epoch, leader) in each partition, or None for a remote replica."""
         self._remote_node_of = remote_node_of
         self._promises_of = promises_of
         self._batchers: dict[int, _Batcher] = {}
@@ -91,9 +94,9 @@ class QuorumReadCheck:
         voters: Collection[ReplicaId],
         is_assigned: Callable[[], bool] = lambda: True,
     ) -> bool:
-        """Return whether a majority of the voters confirms a local leader, at some time after this call.
+        """Ask a partition's voters whether they still follow the local leader in `claim`, and return whether a majority does.
 
-        It waits for late responses only while `is_assigned` returns True.
+        Only confirmations that are made after this call count. Slow voters are awaited only while `is_assigned` returns True.
         """
         confirming: list[ReplicaId] = []
         others: list[tuple[_Batcher, ReplicaId]] = []
@@ -143,11 +146,11 @@ class _Response:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.prompt: asyncio.Future[bool] = loop.create_future()
-        """Whether the replica confirmed the leader, or False if its response is late. `final` always gets the real response."""
+        """Resolves to whether the replica confirmed the leader in time. The future `final` also waits for a late response."""
         self.final: asyncio.Future[bool] = loop.create_future()
 
     def mark_late(self) -> None:
-        """Mark this leader confirmation as late, so that the quorum read checks waiting for it query other voters."""
+        """Mark this replica's response as overdue, so that the reads that wait for it ask other voters to confirm the leader."""
         if not self.prompt.done():
             self.prompt.set_result(False)
 

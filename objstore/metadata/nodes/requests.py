@@ -55,7 +55,10 @@ def arguments_decoder(name: str) -> msgspec.msgpack.Decoder[msgspec.Struct]:
 
 @cache
 def result_decoder(name: str, *, is_walk: bool = False) -> msgspec.msgpack.Decoder[Any]:
-    """Return the decoder for a `Catalog` method's return value. With `is_walk` (a batched scan), the position stays encoded."""
+    """Return the MessagePack decoder for the return value of the `Catalog` method `name`.
+
+    Set `is_walk` if the method returns a batch and a scan position. The position is then left as opaque bytes.
+    """
     kind = get_type_hints(getattr(Catalog, name))["return"]
     return msgspec.msgpack.Decoder(
         GenericAlias(tuple, (get_args(kind)[0], bytes)) if is_walk else kind

@@ -21,7 +21,10 @@ _NO_NODE: Final = NodeId("worker")
 
 
 class MainProcessNode:
-    """A worker's main process as a `RemoteNode`, reached over the connection that the worker inherited."""
+    """An adapter that lets a worker process call its main process in the same way as another cluster node.
+
+    It uses the connection that the worker inherited.
+    """
 
     address = ""
     is_connected = True

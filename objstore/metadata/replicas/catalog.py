@@ -83,7 +83,10 @@ class Replicas(Stores, Protocol):
 
 
 class _TrackedStores:
-    """A `Stores` wrapper that tells `ReadThread` which catalog file is read next, so that it knows which one hangs or fails."""
+    """Finds the catalog file of a partition, and records that the read thread is about to use that file.
+
+    If the read then hangs or fails, `ReadThread` knows which file is at fault.
+    """
 
     def __init__(self, replicas: Replicas, lane: ReadThread[Store]) -> None:
         self._replicas = replicas
@@ -221,7 +224,11 @@ class ReplicatedCatalog(RoutedCatalog):
                 raise rejection_error(refusal, after=failure) from failure
 
     async def _report_fault(self, fault: FileFault, partitions: Sequence[PartitionId]) -> Exception:
-        """Report a damaged catalog file. Return the read error if a retry may succeed, and otherwise raise a corruption error."""
+        """Report that a read found a catalog file damaged or unreadable.
+
+        If another replica may be intact, return the read's error, so that the caller retries. Otherwise raise a corruption
+        error.
+        """
         suspects = partitions or self._tracked.scanned
         if not await self._replicas.suspect(fault.file, suspects, fault.cause):
             raise _damage(fault.cause) from fault.cause

@@ -100,7 +100,10 @@ def compare_replicas(
     placement: Mapping[PartitionId, frozenset[DriveId]],
     readings: Mapping[DriveId, Mapping[PartitionId, ReplicaReading]],
 ) -> Iterator[tuple[PartitionId, Agreement, str]]:
-    """Compare the replicas of each partition. Yield the result with the affected drives, and skip partitions never written to."""
+    """Compare the replicas of each partition, and yield (partition, result, text that names the affected drives).
+
+    A partition is skipped if none of its drives has any state for it, as when it was never written to.
+    """
     for partition, drives in sorted(placement.items()):
         found = {
             drive: readings[drive][partition]

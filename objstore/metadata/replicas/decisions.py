@@ -88,9 +88,10 @@ def next_steps(
     usable: Collection[ReplicaId],
     kept: Collection[ReplicaId],
 ) -> MembershipSteps:
-    """Plan the next membership changes. A leader that is not a target member is replaced once all target members are voters.
+    """Plan the next step for each partition in `unaligned`, whose replicas differ from those that the ring assigns.
 
-    `kept` has the replicas that are in use or may return. All other voters count as permanently lost.
+    The step is normally a membership change. Once all assigned replicas are voters, a leader that is not one of them is
+    replaced. `kept` has the replicas that are in use or may return; all other voters count as permanently lost.
     """
     steps = MembershipSteps()
     for partition in unaligned:

@@ -50,10 +50,10 @@ def holds_everything(before: ReplicaProgress, now: ReplicaProgress, *, without: 
 async def can_do_without(
     host: ReplicaHost, replica: ReplicaId, *, retry_timeout_s: float = 0.0
 ) -> bool:
-    """Return whether every committed entry would remain on a majority if a store's file were discarded.
+    """Return whether every committed log entry would remain on a majority if the catalog file of `replica` were discarded.
 
-    Waits up to `retry_timeout_s` for the other stores to catch up or stop being suspect. Returns False immediately if they cannot
-    form a quorum.
+    Waits up to `retry_timeout_s` for the other replicas to catch up or to recover from a drive stall. Returns False immediately
+    if they cannot form a quorum.
     """
     until = monotonic() + retry_timeout_s
     while host.can_spare(replica, include_suspect=True):

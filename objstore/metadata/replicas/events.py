@@ -118,7 +118,10 @@ class Bootstrap(msgspec.Struct, frozen=True):
 
 
 class Stage(msgspec.Struct, frozen=True):
-    """A request to write one batch of rows of an incoming snapshot to the staging area. A `piece` of None starts a transfer."""
+    """A request to store one batch of rows of an incoming snapshot until the snapshot is installed.
+
+    `piece` is the batch, or None to start a new transfer. `copy` identifies the transfer.
+    """
 
     partition: PartitionId
     copy: CopyId
@@ -184,7 +187,10 @@ class TransferReady(msgspec.Struct, frozen=True):
 
 
 class CannotLead(msgspec.Struct, frozen=True):
-    """Reports that a replica cannot lead the epoch assigned to it. `promised` is the highest epoch that it has promised."""
+    """Reports that a replica cannot become leader in the epoch assigned to it.
+
+    `promised` is the highest epoch in which it has voted.
+    """
 
     partition: PartitionId
     epoch: Epoch

@@ -135,7 +135,7 @@ class ReplicaHost:
         return store
 
     def _retain_entries(self) -> None:
-        """Make every replica store that has enough free space retain log entries for the offline replicas."""
+        """Make each local catalog file keep the log entries that offline replicas will need, unless its drive is nearly full."""
         retained_for = self._retention.retained_for(monotonic())
         for store in self.stores:
             store.retain_for(retained_for if store.replica not in self._low else frozenset())
@@ -167,7 +167,10 @@ class ReplicaHost:
     def _mark_unreadable(
         self, store: ReplicaStore, partition: PartitionId, error: Exception
     ) -> bool:
-        """Mark a replica as unreadable. If another voter may be intact, stop serving the partition from it and return True."""
+        """Record that a read found a partition's local replica damaged, and return whether another voter may be intact.
+
+        If so, the damaged replica stops serving the partition, so that another one can become leader.
+        """
         _log.error("replica_unreadable", drive=store.replica, partition=partition, cause=str(error))
         others = self._responding().intersection(self._voters[partition].voters) - {store.replica}
         has_alternative = self._trust.note_unreadable(
@@ -179,7 +182,10 @@ class ReplicaHost:
         return has_alternative
 
     def condemn(self, replica: ReplicaId) -> None:
-        """Request the replacement of a damaged replica store. It still votes, but stops leading so that it sends no snapshots."""
+        """Request that a drive's damaged catalog file be replaced.
+
+        Until then its replicas still vote. They give up leadership, so that no snapshot is sent from the damaged file.
+        """
         self._condemned_until[replica] = monotonic() + CONDEMNED_S
         self._wake.set()
 
@@ -225,9 +231,10 @@ class ReplicaHost:
         show: Callable[[PartitionId, ReplicaStore | None], None],
         show_full: Callable[[Collection[PartitionId]], None],
     ) -> None:
-        """Register callbacks that receive the replica store serving each partition, and the partitions with full drives.
+        """Register the callbacks that keep worker processes informed of the state of the partitions.
 
-        They are called immediately, and then at each change before anything acts on that change.
+        `show` gets a partition and the catalog file that serves it. `show_full` gets the partitions whose drives are full. Both
+        are called immediately, and then at each change before anything acts on that change.
         """
         self._publish, self._publish_full = show, show_full
         show_full(self._stuck)
@@ -250,7 +257,7 @@ class ReplicaHost:
         return None
 
     def unreadable_in(self, replica: ReplicaId) -> list[PartitionId]:
-        """Return the partitions in which reads found the given replica damaged. Partitions that it has left are omitted."""
+        """Return the partitions in which reads found the given replica damaged, and of which it is still a member."""
         found = self._trust.unreadable_of(replica, monotonic())
         return [partition for partition, _ in found if replica in self._voters[partition].members]
 
@@ -397,7 +404,10 @@ class ReplicaHost:
         self._members.hear(report.partition, report.membership)
 
     def _on_reconfigured(self, _store: ReplicaStore, report: Reconfigured) -> None:
-        """Ignore a follower's membership change: on a standalone node, every leader is local and reports it itself."""
+        """Ignore a membership change that a follower reports.
+
+        On a standalone node, the partition's leader runs in this process too, and reports the same change.
+        """
 
     def _on_damaged(self, store: ReplicaStore, report: Damaged) -> None:
         _log.error(
@@ -459,7 +469,11 @@ class ReplicaHost:
             self._stall(store)
 
     def _stalled(self) -> set[ReplicaStore]:
-        """Return the replica stores on stalled drives. If most drives are slow, assume overload and add no new suspects."""
+        """Return the catalog files whose drives are stalled, because a read hangs or a write takes too long.
+
+        If most drives are slow, the machine is assumed to be overloaded. A slow write then counts only on a drive that had
+        already stalled recently.
+        """
         now = monotonic()
         before = now - STALLED_S - self._scheduling_lag.allowance_s(now)
         slow = {store for store in self.stores if (store.busy_since or now) < before}
@@ -510,6 +524,9 @@ class ReplicaHost:
         }
 
     def _responding(self) -> set[ReplicaId]:
-        """Return the replica stores that respond now, including suspect ones. A suspect one leads only as a last resort."""
+        """Return the local replicas that are usable and whose drives are not stalled at this moment.
+
+        This includes replicas whose drives stalled recently, which are chosen as leaders only as a last resort.
+        """
         stalled = self._stalled()
         return {s.replica for s in self.stores if s.is_usable and s not in stalled}

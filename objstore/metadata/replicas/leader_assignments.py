@@ -59,7 +59,9 @@ class LeaderAssignments:
     async def assign(
         self, leaders: Mapping[PartitionId, ReplicaId], *, above: Mapping[PartitionId, Epoch]
     ) -> dict[PartitionId, LeaderAssignment]:
-        """Assign partition leaders. Each new epoch exceeds both the partition's last epoch and its value in `above`.
+        """Write new partition leaders to the control store, each with a new epoch, and return the assignments.
+
+        A new epoch is higher than the partition's previous one, and higher than `above[partition]` if that is given.
 
         Raises `Unavailable`, or `OperationAborted` if another process has changed the assignments in the meantime.
         """

@@ -179,7 +179,10 @@ class LocalCoordinator(ReplicaHost):
                         store.post(LeaderChanged(partition, name.epoch, name.leader))
 
     def _resume_serving(self, served: Mapping[PartitionId, ReplicaStore]) -> None:
-        """Let the old leaders serve again after storing a new assignment failed. This is safe, as no replica saw its epochs."""
+        """Let the previous leaders serve again, after new leader assignments could not be written to the control store.
+
+        This is safe, because no replica has learned of the new assignments.
+        """
         for partition, store in served.items():
             is_leader = self._used_epochs.get(partition, 0) < self._assignments[partition].epoch
             is_healthy = store.failure is None and self._trust.votes(store.replica, partition)

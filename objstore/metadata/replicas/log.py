@@ -95,7 +95,10 @@ def log_ends(connection: apsw.Connection) -> dict[PartitionId, LogEnd]:
 
 
 def is_one_statement(readies: Sequence[Ready]) -> bool:
-    """Return whether persisting these `Ready` batches takes one SQL statement: a single log append, as is usual on a follower."""
+    """Return whether the only thing to persist for these partition logs is a single new entry, as is usual on a follower.
+
+    One SQL statement is then enough, without an explicit transaction.
+    """
     writing = [ready for ready in readies if ready.must_persist]
     return len(writing) == 1 and writing[0].may_send_appends_early and len(writing[0].entries) == 1
 
@@ -107,10 +110,10 @@ class ReplicaLog:
         self._execute = connection.execute
         self._many = connection.executemany
         self.promises: dict[PartitionId, tuple[Epoch, ReplicaId]] = {}
-        """The latest epoch and leader promised in each partition. Set before the promise is sent; any thread may read it."""
+        """The latest vote (epoch, leader) in each partition. It is set before the vote is sent, and any thread may read it."""
 
     def create(self) -> None:
-        """Create the log tables if they do not exist, and load the epoch and leader that each replica has promised."""
+        """Create the log tables if they do not exist, and load each replica's latest vote (epoch and leader)."""
         self._execute(_SCHEMA)
         rows: Iterable[Any] = self._execute(_PROMISES).fetchall()
         self.promises.update({partition: (epoch, leader) for partition, epoch, leader in rows})
@@ -154,7 +157,10 @@ class ReplicaLog:
     def entries_after(
         self, partition: PartitionId, after: int, *, upto: int
     ) -> tuple[int, list[Entry]]:
-        """Return the epoch of the log entry at index `after`, and the next batch of entries (empty if they were compacted)."""
+        """Read one batch of a partition's log entries from disk, starting after index `after` and ending by `upto`.
+
+        Return the epoch of the entry at `after`, and the batch. The batch is empty if those entries have been compacted.
+        """
         epoch = self._execute(_EPOCH_AT, (partition, after)).get
         if epoch is None:
             row = self._execute(_SELECT, (partition,)).fetchone()
@@ -173,7 +179,10 @@ class ReplicaLog:
         return epoch, entries
 
     def persist(self, partition: PartitionId, ready: Ready) -> None:
-        """Write the snapshot metadata, log entries and hard state of a `Ready`. The caller installs any snapshot rows first."""
+        """Write a partition log's pending changes: snapshot metadata, truncation, new entries and the replica's vote.
+
+        If `ready` has a snapshot, the caller must install the snapshot's rows first.
+        """
         snapshot = ready.snapshot
         if snapshot is not None:
             payload = encode_membership(snapshot.membership)

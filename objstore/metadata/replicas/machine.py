@@ -192,7 +192,10 @@ class ReplicaMachine:
         return True
 
     def catch_up(self, partition: PartitionId | None = None) -> None:
-        """Make the next transaction apply a partition's committed log entries. By default, pick any partition with a backlog."""
+        """Make the next transaction apply a partition's committed but unapplied log entries.
+
+        If `partition` is None, choose any one partition that has such entries.
+        """
         if partition is None:
             partition = next(iter(self._lagging), None)
         if partition in self._lagging:
@@ -256,7 +259,10 @@ class ReplicaMachine:
                 self._applying[replica.partition] = replica
 
     def _commit(self) -> None:
-        """Persist and apply the pending work of all logs in one transaction. If a command or replica fails, retry without it."""
+        """Persist and apply the pending work of all partition logs in one transaction.
+
+        If a command fails unexpectedly or a replica is damaged, roll back and repeat without that command or replica.
+        """
         while True:
             self._applier.results, self._applier.hashes = [], []
             try:
@@ -434,7 +440,10 @@ class ReplicaMachine:
             self._mark_dirty(replica)
 
     def _is_stale_snapshot(self, partition: PartitionId, message: Message) -> bool:
-        """Return whether a message asks to install a snapshot whose rows a newer transfer has replaced. The caller drops it."""
+        """Return whether a message asks to install a snapshot whose rows are not in this catalog file.
+
+        That happens if a newer snapshot transfer has replaced them. The caller then drops the message.
+        """
         return isinstance(message, InstallSnapshot) and not self._stage.has_staged(
             partition, message.snapshot.index
         )

@@ -91,10 +91,10 @@ class _Payload(bytes):
 
 
 def encode_commands(commands: tuple[AnyCommand, ...], now: Instant | None = None) -> bytes:
-    """Encode commands as the payload of a log entry. In a cluster, `now` is the leader's time.
+    """Encode catalog commands as the payload of a log entry. In a cluster, `now` is the leader's time.
 
-    Command times are clamped to `now`. A time in the future would show up as Last-Modified, and would expire the results kept
-    for retries early.
+    A command timestamp later than `now` is lowered to `now`. Otherwise an object could get a Last-Modified time in the future,
+    and the stored results that deduplicate retries would expire too early.
     """
     if now is None:
         payload = _Payload(_PAYLOAD.encode(commands))
@@ -159,7 +159,7 @@ class PartitionReplica:
     added_bytes: int = 0
 
     def note(self, ready: Ready) -> None:
-        """Add the committed entries of a consensus `Ready` to the apply backlog, and record how far the log may be compacted."""
+        """Queue the newly committed log entries in `ready` for applying, and record how far the log may be compacted."""
         if ready.snapshot is not None:
             self.behind.clear()
             self.behind_bytes = self.compact_to = self.compactions = 0

@@ -39,7 +39,10 @@ class PartitionMembers:
         self._are_aligned = False
 
     def find(self, ends: Mapping[PartitionId, LogEnd]) -> None:
-        """Take each partition's membership from a catalog file's log, unless a newer log or the leader has provided one."""
+        """Learn the members of partitions from the replica logs in one catalog file. `ends` describes the end of each log.
+
+        A partition is skipped if its members are already known from its leader, or from a log that is at least as up to date.
+        """
         for partition, end in ends.items():
             if end.membership.voters and end[:2] > self._ends.get(partition, (-1, 0)):
                 self._record(partition, end.membership, end[:2])

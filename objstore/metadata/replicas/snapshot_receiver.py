@@ -23,7 +23,10 @@ class SnapshotReceiver(Protocol):
     """The receiving end of a snapshot transfer. Its methods block the calling thread, and may raise `Unavailable`."""
 
     def stage(self, partition: PartitionId, copy: CopyId, piece: Slice | None) -> bool:
-        """Write one batch of snapshot rows, or start a transfer if `piece` is None. Return False if a newer transfer began."""
+        """Store one batch of snapshot rows (`piece`) for the transfer with the ID `copy`. A batch of None starts the transfer.
+
+        Return False if a newer transfer of the partition has replaced this one.
+        """
         ...
 
     def digest(self, partition: PartitionId) -> bytes:

@@ -113,7 +113,7 @@ class ReplicaStore:
         self._wal = WalLimiter(self._connection, self.stats, self._ballast, free_pages)
         self._machine = ReplicaMachine(self._connection, replica, self)
         self.promises = self._machine.promises
-        """The latest epoch and leader that this replica has promised in each partition. Any thread may read it."""
+        """This replica's latest vote (epoch, leader) in each partition. Any thread may read it."""
         self.log_ends = log_ends(self._connection)
         """The last log position and the membership of each partition at the time when the catalog file was opened."""
         self.reader = CatalogReader(path)
@@ -141,7 +141,7 @@ class ReplicaStore:
 
     @property
     def writer(self) -> ReplicaStore:
-        """Return `self`. `SqlCatalog` submits commands through a store's `writer`, and this class is its own writer."""
+        """The object that accepts commands for this catalog file, as the `Store` interface requires. Here it is `self`."""
         return self
 
     def stamp_by(self, clock: Clock | None) -> None:
@@ -299,7 +299,10 @@ class ReplicaStore:
         self._queue.put(event)
 
     def fail_waiting(self, *, since: float = inf) -> None:
-        """Fail pending commands with "outcome unknown", so that callers retry. Those submitted after `since` keep waiting."""
+        """Fail the pending commands that were submitted at or before the time `since`, by default all of them.
+
+        The error says that the outcome is unknown, so that the callers retry.
+        """
         late = list(takewhile(lambda item: item[1][1] <= since, self._waiting.items()))
         for future, _ in late:
             self._resolve(future, DriveUnavailable("the outcome is unknown", drive=self.replica))

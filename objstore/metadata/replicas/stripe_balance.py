@@ -41,7 +41,10 @@ def stripe_swaps(
     }
 
     def gain(partition: PartitionId, target: ReplicaId) -> int:
-        """Return how much a leadership transfer evens out the leader counts of two nodes. Positive means better balance."""
+        """Return how much moving a partition's leadership to `target` would even out a bucket's leaders over the nodes.
+
+        A positive result means a better balance.
+        """
         stripe = partition % STRIPES
         return counts[node_of[movable[partition]], stripe] - counts[node_of[target], stripe] - 1
 

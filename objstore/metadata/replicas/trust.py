@@ -81,7 +81,10 @@ class ReplicaTrust:
         others: Collection[ReplicaId],
         now: float,
     ) -> bool:
-        """Record that a lookup found damage in a replica. Return whether any responding voter in `others` may be intact."""
+        """Record that a lookup found damage in a replica, and return whether another replica may be intact.
+
+        `others` are the partition's other voters that currently respond.
+        """
         if now < self._unrecoverable_until.get(partition, 0.0):
             return False
         self._unreadable.setdefault((replica, partition), (now, cause))
@@ -94,7 +97,7 @@ class ReplicaTrust:
         return False
 
     def forget(self, replica: ReplicaId) -> None:
-        """Forget which replicas were unreadable in a replica store that has been removed."""
+        """Clear the read failures that are recorded for a drive's catalog file, after that file was taken out of service."""
         self._unreadable = {k: v for k, v in self._unreadable.items() if k[0] != replica}
 
     def votes(self, replica: ReplicaId, partition: PartitionId) -> bool:
@@ -106,8 +109,8 @@ class ReplicaTrust:
     ) -> set[ReplicaId]:
         """Return the voters that may lead a partition.
 
-        `groups` are sets of replicas in order of preference; the first one with a suitable voter is used. Unreadable replicas
-        are returned only if no group has a readable voter.
+        `groups` are sets of replicas in order of preference, and the result comes from the first set that has a suitable voter.
+        A voter on which a lookup has found damage is returned only if no set has an intact one.
         """
         able = {voter for voter in voters if self.votes(voter, partition)}
         readable = {voter for voter in able if (voter, partition) not in self._unreadable}

@@ -99,9 +99,10 @@ class UnappliedWrites:
             self._replaces[extent.data_id] = old
 
     def with_applied(self, applied: Iterable[Extent]) -> Iterator[Extent]:
-        """Yield the extents that unapplied writes add, and then the extents in `applied`.
+        """Yield all extents that may be in use: those that unapplied log entries add, and then those in `applied`.
 
-        If an unapplied command moves an extent's shards, that extent is yielded again with its new locations.
+        `applied` has the extents from the catalog tables. If an unapplied command moves an extent's shards, that extent is
+        yielded again with its new locations.
         """
         for extents in (self._added, applied):
             for extent in extents:
@@ -112,9 +113,10 @@ class UnappliedWrites:
                     yield replace(extent, misplaced=move.misplaced, ring_version=version)
 
     def resolve(self, lost: Collection[DataId]) -> tuple[list[Owner], set[DataId]]:
-        """Find what depends on the data IDs in `lost`.
+        """Find the objects that are affected by the loss of the extents whose data IDs are in `lost`.
 
-        Return the objects whose unapplied writes need that data, and the data IDs to look up in the catalog tables.
+        Return the affected objects among the unapplied writes, and the data IDs under which to find the others in the catalog
+        tables. If a lost extent is an unapplied replacement, those IDs include that of the extent that it replaces.
         """
         ids = {*lost, *(old for new, old in self._replaces.items() if new in lost)}
         return [owner for data_id, owner in self._owners.items() if data_id in ids], ids

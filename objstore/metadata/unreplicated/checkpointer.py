@@ -53,7 +53,10 @@ class Checkpointer:
         """Whether background checkpoints can do no more. The writer then checkpoints the remainder and calls `reset`."""
 
     def advance(self) -> bool:
-        """Between commits, start a background checkpoint if one is due. Return whether the writer must run a blocking one."""
+        """Start a background WAL checkpoint if one is due. The writer calls this between commits.
+
+        Return True if the writer must instead pause its commits and run a checkpoint itself.
+        """
         if not self._wal.is_due:
             if self.is_finished:
                 self.reset()

@@ -182,7 +182,10 @@ class Transactor:
         self._unwritten.append((applier, commands))
 
     def _open(self, partition: PartitionId, position: int) -> Applier:
-        """Load a partition and increment its epoch. This consumes one log index, as a leader election does with replication."""
+        """Load a partition's state on first use, and increment its epoch and its applied log index.
+
+        A leader election does the same in a replicated catalog, so this file can later become a replica.
+        """
         try:
             applier = Applier(self._connection, partition, self._inline_ids)
         except ObjstoreError as error:
@@ -207,7 +210,10 @@ def _bug(error: Exception) -> InvariantError:
 
 
 def _without_results(results: Sequence[Answer | None]) -> list[Answer | None]:
-    """Prepare a batch's results for a retry: keep the errors of commands that failed unexpectedly, and reset the rest to None."""
+    """Return the per-command results with which to retry a batch that was rolled back.
+
+    A command that failed unexpectedly keeps its error. All others get None, which means that they run again.
+    """
     return [
         result if isinstance(result, ObjstoreError) and not isinstance(result, REJECTIONS) else None
         for result in results

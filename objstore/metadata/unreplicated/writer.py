@@ -281,7 +281,10 @@ class CatalogWriter:
             self._batching.schedule(queued)
 
     def _resume(self) -> None:
-        """Resume commits after a blocking checkpoint, even if it was incomplete: a reader can prevent completion for long."""
+        """Resume commits after a checkpoint that paused them.
+
+        They resume even if the checkpoint was incomplete, because a reader can block a checkpoint for a long time.
+        """
         self._checkpointer.reset()
         self._start_next()
 

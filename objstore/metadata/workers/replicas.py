@@ -95,7 +95,10 @@ class WorkerReplicas:
                 yield self.at(partition).reader, partition
 
     async def wait_for_change(self, timeout_s: float) -> None:
-        """Open any leader's catalog file that this worker has not opened yet, then sleep for one poll interval."""
+        """Wait one poll interval, or at most `timeout_s`, for a change of partition leaders.
+
+        If a leader is in a catalog file that this worker has not opened yet, that file is opened first.
+        """
         serving = {self._page[SERVING_WORD + number] for number in range(PARTITIONS_COUNT)}
         if serving - self._open.keys() - self._hanging.keys() - {0}:
             with suppress(TimeoutError, Unavailable):

@@ -42,7 +42,7 @@ __all__ = [
 Suspect: TypeAlias = Callable[[ReplicaStore, Sequence[PartitionId], Exception], Awaitable[bool]]
 
 SERVING_WORD: Final = 16
-"""The shared memory index of the first per-partition word. Each holds the number of the catalog file serving its partition."""
+"""The index in shared memory of an array that holds, for each partition, the number of the catalog file that serves it."""
 _FULL_WORD: Final = SERVING_WORD + PARTITIONS_COUNT
 """The index in shared memory of the bitmap that marks the partitions whose drives are full."""
 _WORD_BITS: Final = 64

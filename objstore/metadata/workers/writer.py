@@ -35,7 +35,10 @@ class _Proposal(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _ReceivedProposal(_Proposal, frozen=True):
-    """A worker's command as the main process decodes it. `command` is typed as the union of all commands for the decoder."""
+    """A command that the main process has received from a worker process.
+
+    The field `command` is declared as the union of all command classes, so that the decoder can select the right one.
+    """
 
     command: AnyCommand
 
