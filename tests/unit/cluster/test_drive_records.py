@@ -7,13 +7,13 @@ import msgspec
 from objstore.cluster.drive_records import DriveRecord, same_directory, slot_of
 
 
-def test_drive_record_without_a_ring_slot_name_falls_back_to_the_drive_id():
+def test_drive_is_named_by_its_id_in_the_placement_ring_unless_its_record_has_another_name():
     record = msgspec.json.decode(b'{"drive_id":"d","path":"/mnt/a"}', type=DriveRecord)
     assert slot_of(record) == "d"
     assert not record.is_doubted
 
 
-def test_same_directory_is_false_for_a_replaced_or_missing_directory(tmp_path):
+def test_directory_identity_check_fails_for_a_replaced_or_missing_directory(tmp_path):
     """Another directory at the same path indicates a missing mount."""
     status = tmp_path.stat()
     assert same_directory(tmp_path, status.st_dev, status.st_ino)

@@ -110,7 +110,9 @@ def test_leftover_node_record_does_not_block_a_standalone_feature_level_increase
 
 @pytest.mark.parametrize("node", ["a", "new"])
 @pytest.mark.parametrize("step", range(8))
-def test_old_node_starting_during_a_level_increase_blocks_it_or_fails_to_start(run, node, step):
+def test_race_between_an_old_node_starting_and_a_feature_level_increase_has_exactly_one_winner(
+    run, node, step
+):
     """The old node starts after the gate's nth control-store call. Exactly one of the two succeeds."""
 
     async def story(cluster):
@@ -140,7 +142,7 @@ def test_old_node_starting_during_a_level_increase_blocks_it_or_fails_to_start(r
     run(story)
 
 
-def test_feature_level_increase_is_rejected_if_a_stale_mirror_hides_an_old_node(run):
+def test_feature_level_increase_detects_a_downgraded_node_despite_a_stale_etcd_mirror(run):
     """A node was rolled back, and crashed before it rewrote the level item. The gate's local copy shows neither."""
 
     async def story(cluster):
@@ -175,7 +177,7 @@ def test_feature_level_increase_is_rejected_if_a_stale_mirror_hides_an_old_node(
         (True, [{"a": 2, "b": 2}, {"b": 1}, {"b": 2}], False),
     ],
 )
-def test_optional_feature_raises_the_level_only_if_no_older_release_ever_ran(
+def test_optional_feature_is_enabled_automatically_only_if_the_cluster_never_ran_an_older_release(
     run, is_new, starts, is_raised
 ):
     async def story(cluster):
@@ -189,7 +191,7 @@ def test_optional_feature_raises_the_level_only_if_no_older_release_ever_ran(
     run(story)
 
 
-def test_finalize_names_older_nodes_and_can_be_repeated(run):
+def test_cluster_finalize_fails_until_all_nodes_are_upgraded_and_is_then_idempotent(run):
     async def story(cluster):
         await cluster.start(a=SUPPORTED_LEVEL, b=1, c=1)
         with pytest.raises(InvalidArgument, match="older version: b, c;"):

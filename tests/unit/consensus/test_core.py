@@ -147,7 +147,7 @@ def test_proposal_above_the_byte_limit_returns_slow_down():
     assert isinstance(log.propose([b"x" * 60], NOW), SlowDown)
 
 
-def test_taking_output_before_the_previous_batch_is_acknowledged_raises():
+def test_take_ready_raises_until_the_previous_ready_is_passed_to_advance():
     """Two outstanding Readies could be persisted out of order."""
     log = alone()
     ready = log.take_ready()

@@ -69,7 +69,7 @@ def test_leader_resends_entries_to_a_rolled_back_follower():
     assert payloads(b) == payloads(a)
 
 
-def test_rolled_back_candidate_waits_for_the_slow_up_to_date_voter():
+def test_candidate_that_lost_log_entries_waits_for_a_slow_voter_that_has_them():
     a, b, c = restarted(A, 1), restarted(B, 1), restarted(C, 3)
     a.become_leader(Epoch(2), NOW)
     held = settle(a, b)
@@ -103,7 +103,7 @@ def test_offline_voter_delays_an_election_only_if_the_other_voters_have_restarte
     assert b.role is Role.LEADER
 
 
-def test_rolled_back_leader_does_not_lead_its_epoch_twice():
+def test_leader_restored_from_an_old_disk_state_cannot_win_the_same_epoch_again():
     """It would write different entries with the same epoch and index."""
     _, b, c = running()
     a = restarted(A, 1)

@@ -445,7 +445,7 @@ def test_follower_behind_the_compaction_point_gets_a_snapshot():
     assert [indexes(message) for message in sent(run(log), C)] == [[13]]
 
 
-def test_divergent_follower_behind_the_compaction_point_resumes_at_its_commit_index():
+def test_follower_that_diverged_before_the_in_memory_log_is_resent_entries_after_its_commit_index():
     """Probing at its hint would never succeed, because the follower keeps reporting the end of its tail."""
     log = behind_compaction(has_history=True)
     log.peer_restarted(C, NOW)
@@ -570,5 +570,5 @@ def test_leader_detects_that_a_followers_state_checksum_differs():
     assert run(log).messages == []
 
 
-def test_followers_are_sorted_by_id():
+def test_leader_lists_its_followers_sorted_by_replica_id():
     assert [name for name, _ in leader().followers()] == [B, C]

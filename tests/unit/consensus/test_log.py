@@ -44,7 +44,7 @@ def test_entries_loaded_from_disk_are_not_persisted_again():
     assert log.emit() == (0, [])
 
 
-def test_repeated_truncations_are_persisted_once_at_the_lowest_index():
+def test_several_log_truncations_cause_one_disk_truncation_at_the_lowest_index():
     """The rows from there on must be deleted before new ones are written."""
     log = log_of(1, 1, 1)
     log.truncate_from(3)

@@ -55,7 +55,7 @@ def test_membership_distinguishes_voters_and_learners():
     assert START.peers_of(C) == (A, D)
 
 
-def test_new_drive_generation_has_a_new_replica_id():
+def test_replica_id_combines_the_drive_id_with_a_generation_number():
     """A store that forgot its promises must not vote under its old ID (trap T2)."""
     assert make_replica_id("drive-1", 1) == "drive-1@1"
     assert make_replica_id("drive-1", 1) != make_replica_id("drive-1", 2)

@@ -65,7 +65,7 @@ steps = st.one_of(
 
 @given(st.lists(steps, max_size=30))
 @settings(max_examples=200, deadline=None)
-def test_followers_acknowledged_index_never_decreases_and_stays_below_the_next_to_send(history):
+def test_acknowledged_index_of_a_follower_never_decreases_and_stays_below_its_next_index(history):
     """Replies may arrive in any order."""
     progress = Progress(next_index=10)
     for name, value in history:

@@ -30,7 +30,7 @@ A, B = ReplicaId("a@1"), ReplicaId("b@1")
         (Ready(entries=[Entry(1, 1)]), True),
     ],
 )
-def test_output_batch_needs_a_disk_write_only_if_it_changes_durable_state(ready, expected):
+def test_ready_must_be_persisted_only_if_it_changes_durable_state(ready, expected):
     """The driver skips the transaction otherwise."""
     assert ready.must_persist is expected
 

@@ -190,7 +190,7 @@ def test_stale_copy_of_a_drive_is_reinitialized_and_rebuilt(pair, tmp_path):
     assert start(a, b)["b"][0] != drive
 
 
-def test_outdated_catalog_directory_starts_alone_but_not_together_with_newer_directories(
+def test_startup_rejects_an_outdated_catalog_copy_unless_its_directory_is_the_only_one_listed(
     pair, tmp_path
 ):
     """The error message tells the operator what starting it alone will lose."""
@@ -213,7 +213,7 @@ def test_copy_of_all_data_directories_starts_with_the_same_drive_ids(pair, tmp_p
     assert start(*pair) == before
 
 
-def test_empty_directory_is_not_formatted_if_a_neighboring_drive_records_its_path(pair):
+def test_startup_refuses_to_create_a_store_at_a_path_that_a_sibling_drive_lists_as_a_member(pair):
     """A new store there would hide the existing one."""
     b = pair[1]
     shutil.rmtree(b)

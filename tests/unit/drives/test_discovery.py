@@ -83,7 +83,7 @@ def test_unwritable_directory_error_names_the_owner_or_mode(tmp_path, monkeypatc
         assert seen.cause == cause
 
 
-def test_wiped_directory_is_recognized_because_a_neighboring_drive_records_its_path(
+def test_empty_directory_is_reported_as_a_missing_mount_if_a_sibling_drive_lists_its_path(
     tmp_path, monkeypatch
 ):
     """Started alone, it would otherwise become a new, empty store."""

@@ -57,7 +57,7 @@ def test_limit_too_low_for_max_connections_fails_startup(machine):
     raise_file_limit(100, 2)
 
 
-def test_shard_file_cache_gets_only_the_descriptors_that_connections_leave(machine):
+def test_open_shard_file_cache_is_smaller_under_a_low_file_descriptor_limit(machine):
     """A busy store would otherwise run out of descriptors within seconds."""
     settings = build_settings({"dirs": (Path("a"), Path("b")), "connections_max": 100})
     machine(300, 300)

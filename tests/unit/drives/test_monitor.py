@@ -72,7 +72,7 @@ def test_missing_mount_is_not_mistaken_for_a_wiped_drive(data_dir, tmp_path):
     assert check_directory(data_dir) is DriveState.ANOTHER
 
 
-def test_new_device_number_is_accepted_only_while_the_drive_is_offline(data_dir):
+def test_changed_device_number_counts_as_another_drive_only_while_the_drive_is_in_service(data_dir):
     """A remount can change the device number."""
     data_dir.device += 1
     assert check_directory(data_dir) is DriveState.FINE

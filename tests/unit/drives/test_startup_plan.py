@@ -81,7 +81,7 @@ def test_replicated_store_starts_with_two_of_three_drives_but_not_one():
     assert "/mnt/1: not listed" in text
 
 
-def test_unreplicated_store_requires_the_catalog_directory_and_lists_it_first():
+def test_startup_with_an_unreplicated_catalog_requires_its_directory_and_plans_it_first():
     """If it is missing, the error names it."""
     plan = decide([drive(1), drive(0)], known(2))
     assert [planned.path for planned in plan.places] == ["/mnt/0", "/mnt/1"]
@@ -189,7 +189,7 @@ def test_stale_copy_of_a_drive_is_reinitialized_and_never_counts_toward_a_majori
     assert "/mnt/2: an outdated copy" in refusal([replicated(0), older], known(3))
 
 
-def test_drives_copied_from_a_running_server_are_trusted_only_if_all_were_copied_that_way():
+def test_drive_copied_from_a_running_server_is_reinitialized_unless_all_drives_are_such_copies():
     """A single one may lack the last writes. If all are copies, the store is treated as crashed."""
     copies = [replicated(number, is_copied=True, is_closed=False) for number in range(3)]
     assert all(planned.action is Action.OPEN for planned in decide(copies, known(3)).places)

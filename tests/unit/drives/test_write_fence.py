@@ -12,7 +12,7 @@ from objstore.model.instant import Instant
 from objstore.model.names import BucketId, OpId, PartitionId
 
 
-def test_earliest_time_allowed_for_new_data_is_the_maximum_over_all_catalogs(tmp_path) -> None:
+def test_write_fence_is_the_latest_gc_cutoff_time_of_any_partition(tmp_path) -> None:
     """It can be read while the writer is open. Directories without a catalog are skipped."""
     one, other = tmp_path / "one", tmp_path / "other"
 

@@ -112,7 +112,9 @@ def test_listing_of_a_multi_partition_bucket_equals_that_of_a_single_partition(
     asyncio.run(story())
 
 
-def test_merged_listing_requests_few_more_rows_than_the_page_needs(path):
+def test_listing_across_nodes_initially_requests_under_20_percent_more_rows_than_the_page_size(
+    path,
+):
     async def story():
         rounds = []
         async with CatalogStore(path, on_fatal=lambda _error: None) as store:

@@ -17,7 +17,7 @@ def test_key_to_partition_mapping_matches_recorded_values():
     assert [partition_of(BUCKET_ID, 16, key) for key in (b"a", b"b", b"c")] == KNOWN
 
 
-def test_partitions_of_a_bucket_contains_no_partition_twice():
+def test_partition_list_of_a_bucket_has_no_duplicates():
     """A partition that held two slots of a bucket would list its keys twice."""
     for spread in (1, 2, 16, PARTITIONS_COUNT):
         assert len(set(partitions_of(BUCKET_ID, spread))) == spread

@@ -21,7 +21,7 @@ def taken_bytes(database):
     return database.with_name("a.sqlite-room").stat().st_blocks * 512
 
 
-def test_ballast_after_release_is_reallocated_only_after_the_retry_interval(database, monkeypatch):
+def test_released_ballast_file_is_reallocated_only_after_the_retry_interval(database, monkeypatch):
     """The writer that released it needs the space first."""
     ballast = BallastFile(database, SIZE_BYTES)
     assert ballast.is_allocated

@@ -175,7 +175,7 @@ def test_io_error_counts_as_full_drive_only_if_the_wal_index_cannot_grow():
     assert translated(apsw.CorruptError("fault"), system_errno=errno.ENOSPC) is apsw.CorruptError
 
 
-def test_quota_error_counts_as_full_drive_except_in_fsync():
+def test_quota_error_is_reported_as_a_full_drive_unless_it_comes_from_fsync():
     """After a failed sync, only recovery can determine what was written."""
     assert translated(apsw.IOError("quota"), system_errno=errno.EDQUOT) is apsw.FullError
     assert translated(apsw.CantOpenError("quota"), system_errno=errno.EDQUOT) is apsw.FullError

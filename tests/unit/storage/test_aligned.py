@@ -97,7 +97,7 @@ def test_concurrent_threads_never_share_a_buffer():
     assert not mixed
 
 
-def test_is_aligned_requires_an_aligned_writable_page():
+def test_buffer_qualifies_for_direct_io_only_if_page_aligned_writable_and_at_least_one_page():
     """Other buffers are written through the page cache."""
     view = AlignedBuffers(arena_bytes=MIB).take(3 * ALIGNMENT_BYTES)
     assert is_aligned(view)

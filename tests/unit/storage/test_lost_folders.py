@@ -15,7 +15,7 @@ from objstore.storage.layout import format_drive
 from objstore.storage.system import SYSTEM
 
 
-def test_shard_write_recreates_deleted_folders_only_once_deletions_have_stopped(
+def test_shard_write_recreates_deleted_subdirectories_only_after_a_quiet_period(
     tmp_path, monkeypatch
 ):
     format_drive(tmp_path, DriveIdentity("store", "drive", 0))

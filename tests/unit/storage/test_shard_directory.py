@@ -433,7 +433,7 @@ def test_inode_exhaustion_error_mentions_inodes(monkeypatch, serve, make_shard):
 @pytest.mark.parametrize(
     ("free_bytes", "is_noticed_at_once"), [(2 * GIB, True), (100 * GIB, False)]
 )
-def test_free_space_check_is_skipped_only_briefly_and_if_space_is_ample(
+def test_write_reuses_a_recent_free_space_measurement_only_if_it_showed_ample_space(
     monkeypatch, serve, make_shard, free_bytes, is_noticed_at_once
 ):
     state = {"now": 1000.0, "free": free_bytes}

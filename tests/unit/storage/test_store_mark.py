@@ -8,7 +8,9 @@ from objstore.storage.layout import MARK_NAME, format_drive
 from objstore.storage.store_mark import StoreMark, read_mark, write_mark
 
 
-def test_last_run_record_round_trips_and_reveals_a_copied_directory(tmp_path, identity):
+def test_record_of_the_last_server_start_round_trips_and_detects_a_copied_data_directory(
+    tmp_path, identity
+):
     """The copy's files have other inodes."""
     drive, copy = tmp_path / "drive", tmp_path / "copy"
     format_drive(drive, identity)

@@ -210,7 +210,7 @@ def test_wait_for_returns_only_when_the_write_is_visible(tmp_path):
     asyncio.run(scenario())
 
 
-def test_late_response_to_a_put_does_not_undo_a_delete(tmp_path):
+def test_view_does_not_restore_a_deleted_item_when_an_earlier_put_returns_late(tmp_path):
     """Another process can delete the item before this one resumes after its put."""
 
     async def scenario():

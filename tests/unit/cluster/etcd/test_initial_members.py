@@ -47,7 +47,7 @@ def test_node_joins_etcd_only_if_it_has_fewer_members_than_its_target_size(
     assert target_size_for(NODES[node], members, candidates) == seats
 
 
-def test_missing_members_names_the_node_that_should_join():
+def test_etcd_with_too_few_members_to_survive_a_failure_reports_which_node_should_join():
     assert missing_members(NODES[:4], NODES[:2], NODES[:2]) == (NODES[2],)
     assert missing_members(NODES[:5], NODES[:3], NODES[:3]) == ()
 

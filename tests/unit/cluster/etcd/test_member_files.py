@@ -55,7 +55,7 @@ def test_disaster_recovery_keeps_the_old_etcd_data_and_uses_a_new_cluster_token(
         assert "--initial-cluster=10.0.0.1:9002=https://10.0.0.1:9004" in files.bootstrap_options()
 
 
-def test_joining_sets_old_etcd_data_aside_and_a_second_attempt_does_not_overwrite_it(tmp_path):
+def test_joining_etcd_backs_up_the_old_member_data_and_a_retry_keeps_that_backup(tmp_path):
     files = MemberFiles(tmp_path, OWN)
     for content in ("served", "never served"):
         files.data.mkdir()

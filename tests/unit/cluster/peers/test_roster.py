@@ -10,7 +10,7 @@ from objstore.cluster.nodes import GATEWAY, REMOVED, STORAGE, NodeRecord
 from objstore.cluster.peers.roster import DiscoveryReport, DiscoveryRound, Roster
 
 
-def test_roster_lists_recorded_nodes_and_unrecorded_ones_that_are_still_starting() -> None:
+def test_roster_lists_registered_nodes_and_connected_nodes_that_have_not_registered_yet() -> None:
     roster = Roster(address="b", node_id="B", seeds="cbaxy", provisional="abcxy")
     roster.records = [
         NodeRecord("A", "a", roles=(STORAGE,)),
@@ -50,7 +50,9 @@ def test_node_joins_a_running_cluster_although_other_seeds_are_down() -> None:
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_addresses_discovered_one_by_one_yield_a_single_set_of_bootstrap_nodes(seed) -> None:
+def test_nodes_agree_on_who_bootstraps_the_cluster_when_dns_reveals_addresses_gradually(
+    seed,
+) -> None:
     """Each node has its own DNS cache, and the calls of different discovery rounds interleave or fail."""
     chance = Random(seed)
     names = chance.sample("abcdefg", 7)

@@ -71,12 +71,12 @@ def test_node_of_an_older_release_can_lead_despite_reporting_outdated_members():
     assert assignments(*reports)[0] == (0.0, "r-a")
 
 
-def test_node_that_misses_leader_assignments_is_not_made_leader():
+def test_node_that_stops_receiving_leader_assignments_is_not_chosen_as_leader_again():
     reports = report("a", "bd", epochs_sum=0), report("c", "bd")
     assert [leader for _, leader in assignments(*reports, seconds=20)] == ["r-a", "r-c", "r-c"]
 
 
-def test_catalog_is_balanced_only_when_leaders_report_the_target_members():
+def test_catalog_counts_as_balanced_only_when_leaders_report_the_replicas_that_the_ring_assigns():
     """Operators remove a drained node when `objstore_data_in_place` is 1."""
     coordinator = Coordinator(LAYOUT)
     assert not coordinator.is_balanced

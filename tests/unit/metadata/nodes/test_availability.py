@@ -58,7 +58,7 @@ def test_nodes_stay_ready_and_warn_if_partitions_are_unavailable_everywhere():
     assert all(f"{lost} of 16 catalog partitions" in notice for _, notice in history[-1])
 
 
-def test_broken_network_link_during_an_etcd_outage_makes_only_its_two_nodes_unready():
+def test_broken_link_during_an_etcd_outage_makes_only_the_nodes_at_its_two_ends_unready():
     cluster = Cluster(Random(1), 3)
     cluster.etcd.is_up = False
     cluster.cuts = {frozenset(cluster.nodes[:2])}

@@ -11,7 +11,9 @@ from objstore.metadata.nodes.copy_sources import RESULT_S, CopySources
 from tests.kit.waiting import until
 
 
-def test_partition_with_verified_checksums_is_not_rescanned_while_another_scan_is_slow(monkeypatch):
+def test_checksum_scan_result_stays_cached_while_the_scan_of_another_partition_is_still_running(
+    monkeypatch,
+):
     clock, scanned, slow_scan_ends = SimpleNamespace(s=0.0), [], Event()
 
     def read_slices(_connection, partition):

@@ -114,7 +114,7 @@ def test_quorum_check_stops_waiting_when_another_leader_is_assigned():
     asyncio.run(scenario())
 
 
-def test_quorum_check_accepts_a_confirmation_that_arrives_at_the_hedge_timeout(monkeypatch):
+def test_leadership_check_counts_a_confirmation_that_arrives_just_as_it_is_marked_late(monkeypatch):
     """Otherwise a confirmed leader would reject a read."""
     monkeypatch.setattr(leader_proof, "HEDGE_S", 0.0)
 
@@ -134,7 +134,7 @@ def test_quorum_check_accepts_a_confirmation_that_arrives_at_the_hedge_timeout(m
         asyncio.run(scenario(turns))
 
 
-def test_quorum_check_fails_if_the_response_has_the_wrong_length():
+def test_leadership_check_fails_if_a_voter_sends_a_response_of_the_wrong_length():
     """The read must fail instead of waiting forever."""
 
     class Garbled(Node):

@@ -55,7 +55,7 @@ def test_partition_survives_a_node_loss_only_if_all_voters_are_up_to_date(
     assert bool(surviving(spread, "abc")) is survives
 
 
-def test_node_loss_is_unsafe_without_an_election_quorum_or_with_a_broken_link():
+def test_partition_is_not_fault_tolerant_if_a_link_is_broken_or_a_node_loss_would_prevent_elections():
     statuses = {node: ReplicationStatus((node,), {}) for node in "bc"}
     statuses["a"] = ReplicationStatus(("a",), {0: Holders(VOTERS, VOTERS)})
     assert surviving(statuses, "abc") == {0}

@@ -44,7 +44,7 @@ def test_leader_on_a_full_drive_stays_if_most_drives_are_full():
     assert missing_leaders(full, is_late=lambda _partition: False, full="a") == {0: "c"}
 
 
-def test_membership_changes_are_batched_and_the_leader_is_replaced_after_new_voters_join():
+def test_membership_changes_are_limited_per_round_and_the_old_leader_stays_until_new_replicas_vote():
     """A leader outside the target stays until all target members are voters."""
     wanted = ("b", "c", "d")
     growing = picture(dict.fromkeys(range(40), "a"), wanted=wanted)

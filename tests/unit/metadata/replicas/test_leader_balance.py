@@ -52,7 +52,7 @@ def test_recently_returned_replica_receives_no_leaders():
     assert balance.moves(without("c"), VOTERS, STEADY_S + EVERY_S) != {}
 
 
-def test_flapping_drive_waits_twice_as_long_for_leaders_after_each_failure():
+def test_drive_that_fails_every_minute_gets_leaders_back_at_most_five_times_in_an_hour():
     balance = LeaderBalance()
     leaders, moved, now = without("c"), 0, 0.0
     while now < 3600:

@@ -115,7 +115,7 @@ def test_snapshot_message_that_does_not_match_the_staged_rows_is_dropped(
     assert machine.replicas()[PARTITION].last_index == 3
 
 
-def test_replica_stops_if_a_snapshot_is_older_than_the_state_in_its_file(
+def test_replica_stops_as_damaged_if_told_to_install_a_snapshot_older_than_its_applied_state(
     machine, effects, connection
 ):
     """The applied index in the file is authoritative, even against the in-memory log."""
@@ -195,7 +195,7 @@ def test_cleanup_of_old_snapshot_rows_keeps_those_of_a_new_transfer(machine, eff
     assert (cursor_of(connection), keys_of(connection)) == (5, "a")
 
 
-def test_snapshot_is_installed_before_the_previous_cleanup_has_finished(
+def test_snapshot_can_be_installed_while_rows_replaced_by_the_previous_one_await_deletion(
     machine, effects, connection
 ):
     """A busy store may have no idle time between two snapshots."""

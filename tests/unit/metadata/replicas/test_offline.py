@@ -5,7 +5,7 @@ from __future__ import annotations
 from objstore.metadata.replicas.offline import CATCH_UP_S, RETAIN_S, OfflineReplicas
 
 
-def test_log_is_kept_for_an_offline_replica_for_an_hour_or_until_soon_after_it_returns():
+def test_log_retention_for_an_offline_replica_ends_after_an_hour_or_soon_after_it_returns():
     """Too long would fill the drives. Too short would make every reboot need a full snapshot."""
     absence = OfflineReplicas()
     absence.record_return("never away", 0.0)

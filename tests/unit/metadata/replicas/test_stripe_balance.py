@@ -74,7 +74,7 @@ class Cluster:
         return self.worst_share(lambda p: [self.leaders[p]], nodes)
 
 
-def test_partitions_of_a_bucket_are_equal_modulo_the_stripe_count():
+def test_multi_partition_bucket_uses_every_eighth_partition():
     assert {frozenset(range(s, PARTITIONS_COUNT, STRIPES)) for s in range(STRIPES)} == BUCKETS
 
 

@@ -49,7 +49,7 @@ def test_damage_on_all_replicas_causes_no_further_failovers():
     assert doubt(trust, A, partition=Q)
 
 
-def test_unreadable_replica_is_not_replaced_until_lookups_had_time_to_try_the_others():
+def test_replica_with_a_read_error_is_reported_for_replacement_only_after_a_delay():
     """If the row is damaged everywhere, a discarded store could not be rebuilt."""
     trust = ReplicaTrust()
     doubt(trust, A, now=10.0)

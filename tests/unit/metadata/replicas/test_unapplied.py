@@ -21,7 +21,7 @@ TARGET = {
 }
 
 
-def test_unapplied_shard_move_references_both_old_and_new_locations():
+def test_logged_but_unapplied_shard_move_keeps_both_shard_locations_referenced():
     """The entry may or may not be committed, so a backup needs the shards in both places."""
     misplaced = (Misplaced(0, 1, "handoff"),)
     writes = UnappliedWrites()
@@ -30,7 +30,7 @@ def test_unapplied_shard_move_references_both_old_and_new_locations():
     assert list(writes.with_applied([OLD])) == [OLD, moved]
 
 
-def test_lost_extent_of_an_unapplied_replacement_resolves_to_the_original_data_id():
+def test_loss_of_a_rewritten_extent_is_traced_to_the_old_extent_while_the_rewrite_is_unapplied():
     """No row names the new extent yet."""
     new = replace(OLD, data_id=b"n" * 24)
     writes = UnappliedWrites()

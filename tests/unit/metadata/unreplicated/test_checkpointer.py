@@ -76,7 +76,7 @@ def test_background_checkpoint_stops_retrying_while_a_read_transaction_blocks_it
     assert play(path, wal, scenario) == []
 
 
-def test_checkpoint_is_left_to_the_writer_if_the_file_cannot_be_opened(path, wal):
+def test_background_checkpoint_ends_without_error_if_it_cannot_open_the_database(path, wal):
     """Clients may have used all file descriptors, which must not stop the server."""
 
     async def scenario(checkpointer):
