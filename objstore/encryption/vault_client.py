@@ -1,6 +1,6 @@
 """HTTP client for Vault: authentication, token renewal, connection reuse and deadlines.
 
-It follows no redirects and uses no proxy, so the token goes only to the address that the administrator configured.
+It follows no redirects, so the token goes only to the address that the administrator configured.
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ from objstore.config.settings import KmsSettings
 from objstore.config.sources import first_line
 from objstore.model.errors import KmsUnavailable
 from objstore.model.limits import MIB
+from objstore.outbound.errors import ProxyError
 from objstore.outbound.http import Endpoint, HttpConnection
+from objstore.outbound.proxy import proxy_for
+from objstore.outbound.tls import client_context
 
 __all__ = ["VaultClient", "VaultResponse"]
 
@@ -56,7 +59,7 @@ class VaultClient:
     def __init__(self, settings: KmsSettings, *, timeout_s: float = TIMEOUT_S) -> None:
         self._endpoint = Endpoint.of(settings.vault_address)
         is_tls = self._endpoint.is_tls
-        self._tls = ssl.create_default_context(cafile=settings.vault_ca_file) if is_tls else None
+        self._tls = client_context(ca_file=settings.vault_ca_file) if is_tls else None
         self._settings = settings
         self._timeout_s = timeout_s
         self._idle: list[HttpConnection] = []
@@ -95,6 +98,8 @@ class VaultClient:
             raise self._unavailable(
                 "failed the TLS handshake: check vault_ca_file", error
             ) from error
+        except ProxyError as error:
+            raise self._unavailable("cannot be reached through the HTTP proxy", error) from error
         except OSError as error:
             raise self._unavailable("cannot be reached", error) from error
         self.problem = ""
@@ -165,7 +170,7 @@ class VaultClient:
             if connection.is_reusable:
                 return connection
             connection.close()
-        return await HttpConnection.open(self._endpoint, self._tls)
+        return await HttpConnection.open(self._endpoint, self._tls, proxy_for(self._endpoint.url))
 
     def _parsed(self, status: int, body: bytes) -> VaultResponse:
         if 300 <= status < 400:

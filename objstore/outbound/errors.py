@@ -5,8 +5,15 @@ from __future__ import annotations
 import os
 import socket
 import ssl
+from typing import Final
 
-__all__ = ["OutboundError", "transport_error"]
+__all__ = ["OutboundError", "ProxyError", "transport_error"]
+
+_CERTIFICATE_STEPS: Final = {
+    **dict.fromkeys((9, 10), "check its dates and the clock of this machine"),
+    **dict.fromkeys((62, 64), "use a host name that it lists"),
+}
+"""By OpenSSL's verification code."""
 
 
 class OutboundError(Exception):
@@ -34,13 +41,20 @@ class OutboundError(Exception):
         self.host_id = host_id
 
 
+class ProxyError(OSError):
+    """The HTTP proxy is malformed, cannot be reached, or rejected a request. The message is free of secrets."""
+
+
 def transport_error(error: Exception, host: str) -> OutboundError:
     """Describe a failure to connect, send or receive."""
     inner = getattr(error, "certificate_error", None) or getattr(error, "os_error", error)
     if isinstance(inner, ssl.SSLCertVerificationError):
-        cause = f"the TLS certificate of {host} is not trusted ({inner.verify_message}); supply its CA certificate"
+        step = _CERTIFICATE_STEPS.get(inner.verify_code, "supply its CA certificate")
+        cause = f"the TLS certificate of {host} is not trusted ({inner.verify_message}); {step}"
         return OutboundError(cause, retryable=False)
-    if isinstance(inner, ssl.SSLError):
+    if isinstance(inner, ProxyError):
+        cause = str(inner)
+    elif isinstance(inner, ssl.SSLError):
         cause = f"the TLS handshake with {host} failed ({inner.reason}); check whether it expects http://"
     elif isinstance(inner, TimeoutError):
         cause = f"{host} did not respond in time"

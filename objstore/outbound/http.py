@@ -1,7 +1,7 @@
 """A minimal HTTP/1.1 client for etcd, Vault and OIDC issuers: one request at a time per connection, buffered or streamed.
 
 These calls are on the request path of every process, so they avoid the import time, memory and per-request cost of aiohttp.
-The client follows no redirects and uses no proxy.
+The client follows no redirects and uses a proxy only if its caller passes one.
 
 A failed or lost connection, and a malformed or oversized response, raise `OSError`. It means that no response will arrive; the
 request may or may not have been executed. The caller sets deadlines. A connection whose response was not read to the end must be
@@ -20,6 +20,7 @@ import httptools
 from msgspec import Struct
 
 from objstore.model.limits import MIB
+from objstore.outbound.proxy import Proxy
 from objstore.rpc.tcp import connect, open_streams
 
 __all__ = ["Endpoint", "HttpAnswer", "HttpConnection"]
@@ -55,6 +56,17 @@ class Endpoint(Struct, frozen=True):
     def authority(self) -> str:
         """The value of the Host header, with an IPv6 address in brackets."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+    async def connect(self, proxy: Proxy | None) -> socket.socket:
+        if proxy is None:
+            return await connect(self.host, self.port)
+        return await proxy.connect(self.authority if self.is_tls else "")
+
+    def request_start(self, method: str, path: str, proxy: Proxy | None) -> str:
+        """Return the request line, followed by the credentials of a proxy that reads the request."""
+        if proxy is None or self.is_tls:
+            return f"{method} {path} HTTP/1.1\r\n"
+        return f"{method} http://{self.authority}{path} HTTP/1.1\r\n{proxy.header_lines}"
 
 
 class HttpAnswer(Struct, frozen=True):
@@ -93,22 +105,29 @@ class HttpConnection:
     """One connection. Not to be used by two tasks at once."""
 
     def __init__(
-        self, endpoint: Endpoint, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+        self,
+        endpoint: Endpoint,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        proxy: Proxy | None = None,
     ) -> None:
         self.endpoint = endpoint
+        self._proxy = proxy
         self._reader = reader
         self._writer = writer
         self._response = _ResponseState()
         self._is_idle = True
 
     @classmethod
-    async def open(cls, endpoint: Endpoint, tls: ssl.SSLContext | None) -> HttpConnection:
-        connected = await connect(endpoint.host, endpoint.port)
+    async def open(
+        cls, endpoint: Endpoint, tls: ssl.SSLContext | None, proxy: Proxy | None = None
+    ) -> HttpConnection:
+        connected = await endpoint.connect(proxy)
         connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for option, value in _KEEP_ALIVE_PROBES:
             connected.setsockopt(socket.IPPROTO_TCP, option, value)
         secured = tls if endpoint.is_tls else None
-        return cls(endpoint, *await open_streams(connected, secured, endpoint.host))
+        return cls(endpoint, *await open_streams(connected, secured, endpoint.host), proxy)
 
     @property
     def is_reusable(self) -> bool:
@@ -125,12 +144,12 @@ class HttpConnection:
         self._is_idle = False
         self._response = _ResponseState()
         lines = [
-            f"{method} {path} HTTP/1.1",
             f"Host: {self.endpoint.authority}",
             f"Content-Length: {len(body)}",
             *(f"{name}: {value}" for name, value in (_JSON | headers).items()),
         ]
-        self._writer.write("\r\n".join(lines).encode("latin-1") + b"\r\n\r\n" + body)
+        head = self.endpoint.request_start(method, path, self._proxy) + "\r\n".join(lines)
+        self._writer.write(head.encode("latin-1") + b"\r\n\r\n" + body)
 
     async def receive(self) -> bytes:
         """Return the next bytes of the response body, or no bytes at its end. Raises `OSError` if it is truncated."""
@@ -172,6 +191,8 @@ class HttpConnection:
                 raise ConnectionAbortedError("the response is too large")
             if self._response.is_complete:
                 break
+        if self._proxy and self.status == 407:
+            raise self._proxy.rejection(self.status, self.endpoint.authority)
         return HttpAnswer(self.status, b"".join(pieces))
 
     def close(self) -> None:

@@ -10,9 +10,10 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
-import ssl
-from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
+from functools import cache, partial
+from ssl import SSLContext
 from typing import Any, Final, Self, TypeAlias
 from urllib.parse import quote, urlsplit
 
@@ -24,7 +25,9 @@ from objstore.model.instant import Clock, Instant
 from objstore.model.targets import Target
 from objstore.outbound.credentials import CredentialCache, Credentials, ProviderChain
 from objstore.outbound.errors import OutboundError, transport_error
+from objstore.outbound.proxy import Proxy, proxy_for
 from objstore.outbound.regions import Route
+from objstore.outbound.tls import client_context
 from objstore.s3 import xml
 from objstore.s3.merge_batch import BATCH_BYTES_MAX, SUBRESOURCE, MergeEntry, MergeOutcome
 from objstore.s3.signature.canonical import canonical_query, encode_component
@@ -149,7 +152,10 @@ class Download:
 
     def __init__(self, response: aiohttp.ClientResponse, host: str) -> None:
         self.status = response.status
-        self.headers = {name.lower(): value for name, value in response.headers.items()}
+        received = response.headers
+        self.headers = {name.lower(): value for name, value in received.items()}
+        if len(self.headers) < len(received):
+            self.headers = {name: ",".join(received.getall(name, ())) for name in self.headers}
         self._content = response.content
         self._host = host
         self.release = response.release
@@ -204,6 +210,7 @@ class S3Client:
         self._chain = CredentialCache(endpoint.chain, clock, timeout_s) if endpoint.chain else None
         self._first_route = Route(self.host, endpoint.region)
         self._routes: dict[str, Route] = {}
+        self._proxy_for = cache(proxy_for)
 
     async def __aenter__(self) -> Self:
         return self
@@ -390,7 +397,9 @@ class S3Client:
         self, request: _Request, route: Route, keys: Credentials
     ) -> aiohttp.ClientResponse:
         if self._session is None:
-            self._session = _new_session(self.endpoint.ca_pem, self._connections, self._timeout_s)
+            ca_pem = self.endpoint.ca_pem
+            tls = client_context(ca_pem=ca_pem) if ca_pem or self._scheme == "https" else None
+            self._session = _new_session(tls, self._connections, self._timeout_s)
         body = request.body
         path, query = _target(request.bucket, request.key, request.query)
         url = yarl.URL.build(
@@ -402,10 +411,12 @@ class S3Client:
         data: Any = upload.chunks() if upload else body or None
         try:
             signed = self._signed(request, (path, query), route, keys)
+            proxy = self._proxy_for(f"{self._scheme}://{route.host}")
+            send = partial(
+                self._session.request, request.method, url, data=data, allow_redirects=False
+            )
             async with deadline:
-                return await self._session.request(
-                    request.method, url, headers=signed, data=data, allow_redirects=False
-                )
+                return await (_through(proxy, send, url, signed) if proxy else send(headers=signed))
         except (aiohttp.ClientError, OSError) as error:
             if upload and upload.failure:
                 raise upload.failure from None
@@ -430,7 +441,7 @@ class S3Client:
             signer = self._current_signer(route.region, keys)
             is_hashed = isinstance(body, bytes) and "content-md5" not in headers
             payload = hashlib.sha256(body).hexdigest() if is_hashed else _UNSIGNED  # type: ignore[arg-type] # is_hashed implies bytes
-            headers["x-amz-content-sha256"] = payload
+            payload = headers.setdefault("x-amz-content-sha256", payload)
             headers["x-amz-date"] = signer.timestamp
             if keys.session_token:
                 headers["x-amz-security-token"] = keys.session_token
@@ -492,28 +503,44 @@ class _Upload:
             self.deadline.reschedule(None if seconds is None else now + seconds)
 
 
-def _new_session(ca_pem: str, connections: int, timeout_s: float) -> aiohttp.ClientSession:
-    """Return a session without cookies, proxies or decompression. Pass `allow_redirects=False` with each request.
+async def _through(
+    proxy: Proxy,
+    send: Callable[..., Awaitable[aiohttp.ClientResponse]],
+    url: yarl.URL,
+    headers: dict[str, str],
+) -> aiohttp.ClientResponse:
+    """Send a request through a proxy. Its credentials stay out of a tunnel, where the destination would see them."""
+    address = f"http://{proxy.host}:{proxy.port}"
+    try:
+        if url.scheme == "https":
+            return await send(headers=headers, proxy=address, proxy_headers=proxy.headers)
+        response = await send(headers=headers | proxy.headers, proxy=address)
+    except aiohttp.ClientHttpProxyError as error:
+        raise proxy.rejection(error.status, url.authority) from None
+    except (aiohttp.ClientProxyConnectionError, aiohttp.ClientConnectorDNSError) as error:
+        raise proxy.failure(error) from None
+    if response.status == 407:
+        response.close()
+        raise proxy.rejection(response.status, url.authority)
+    return response
 
-    `ca_pem` holds certificates to trust besides the system's. `timeout_s` limits connecting and each wait for response bytes.
+
+def _new_session(
+    tls: SSLContext | None, connections: int, timeout_s: float
+) -> aiohttp.ClientSession:
+    """Return a session without cookies or decompression. Pass `allow_redirects=False` with each request.
+
+    `timeout_s` limits connecting and each wait for response bytes.
     """
-    context = None
-    if ca_pem:
-        context = ssl.create_default_context()
-        try:
-            context.load_verify_locations(cadata=ca_pem)
-        except (ssl.SSLError, TypeError, ValueError) as error:
-            raise OutboundError(
-                "the CA certificate is not in PEM format", retryable=False
-            ) from error
     session = aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(limit=connections, ssl=context or True),
+        connector=aiohttp.TCPConnector(limit=connections, ssl=tls or True),
         timeout=aiohttp.ClientTimeout(sock_connect=timeout_s, sock_read=timeout_s),
         cookie_jar=aiohttp.DummyCookieJar(),
         auto_decompress=False,
         skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type"),
         read_bufsize=512 * 1024,
         max_field_size=64 * 1024,
+        max_headers=4096,  # Each entry of an object's metadata is a header.
     )
     # aiohttp would repeat a PUT on a new connection, with what is left of a streamed body.
     session._retry_connection = False  # noqa: SLF001 - there is no public switch

@@ -32,6 +32,7 @@ from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
 from objstore.observability.logs import configure_logs
+from objstore.outbound.tls import client_context
 from objstore.s3.signature.canonical import canonical_query, encode_component
 from objstore.s3.signature.client import ClientSigner
 from objstore.server.node import open_node
@@ -338,7 +339,7 @@ def _connection(scheme: str, netloc: str, *, is_verified: bool) -> http.client.H
     """Open a connection. The local server's certificate is not verified, because it names another host."""
     if scheme != "https":
         return http.client.HTTPConnection(netloc, timeout=_TIMEOUT_S)
-    context = ssl.create_default_context()
+    context = client_context()
     if not is_verified:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE

@@ -11,6 +11,7 @@ import msgspec
 
 from objstore.cli.bench.errors import BenchError
 from objstore.cli.bench.signer import Credentials
+from objstore.outbound.tls import client_context
 
 __all__ = ["Target", "parse_endpoint"]
 
@@ -43,7 +44,7 @@ class Target(msgspec.Struct, frozen=True):
         if not self.is_tls:
             return None
         try:
-            return ssl.create_default_context(cafile=self.ca_file)
+            return client_context(ca_file=self.ca_file)
         except (OSError, ssl.SSLError) as error:
             raise BenchError(
                 f"cannot use the certificates in {self.ca_file}: {error}",

@@ -24,6 +24,7 @@ from objstore.cluster.etcd.messages import MembersReply, VersionReply, decode_re
 from objstore.cluster.etcd.versions import check_server_version, known_fault
 from objstore.model.errors import ControlStoreUnfit, CorruptRecord, check
 from objstore.outbound.http import Endpoint, HttpAnswer, HttpConnection
+from objstore.outbound.tls import client_context
 
 __all__ = ["EtcdSettings", "EtcdTls", "ServerPool", "parse_endpoint"]
 
@@ -205,7 +206,7 @@ def _decoded(response: HttpAnswer, kind: type[T], url: str) -> T:
 def _context(tls: EtcdTls | ssl.SSLContext) -> ssl.SSLContext:
     if isinstance(tls, ssl.SSLContext):
         return tls
-    context = ssl.create_default_context(cafile=tls.authority)
+    context = client_context(ca_file=tls.authority)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_alpn_protocols(["http/1.1"])
     if tls.cert is not None:

@@ -9,6 +9,8 @@ from contextlib import contextmanager, suppress
 from typing import Final, cast
 from urllib.parse import urlsplit
 
+import structlog
+
 from objstore.lazy_imports import load
 from objstore.model.targets import KINDS, Target
 from objstore.outbound.errors import OutboundError, transport_error
@@ -24,6 +26,8 @@ _LIBRARIES: Final = {
     "redis": ("redis.asyncio",),
 }
 _CLOSE_S: Final = 2.0
+
+_log = structlog.get_logger("objstore.targets")
 
 
 class SenderPool:
@@ -59,16 +63,13 @@ class SenderPool:
             if sender is None or sender.target != target:
                 await self.drop(target.name)
                 sender = self._senders[target.name] = await _connect(target)
+                if sender.caveat:
+                    _log.warning("target_may_drop_events", target=target.name, cause=sender.caveat)
             return sender
 
     async def _send(self, sender: Sender, messages: Sequence[Message]) -> None:
         try:
-            with _explained(sender.target):
-                for wave in [messages] if sender.is_ordered else _waves(messages):
-                    async with asyncio.timeout(sender.deadline_s()):
-                        await sender.send(wave)
-                    for message in wave:
-                        message.is_sent = True
+            await _deliver(sender, messages)
         except OutboundError as error:
             # An HTTP error concerns one request, and other buckets may still be using the sender.
             if not error.status and self._senders.get(sender.target.name) is sender:
@@ -76,16 +77,24 @@ class SenderPool:
             raise
 
 
-async def send_once(target: Target, messages: Sequence[Message] = ()) -> None:
-    """Connect, send the messages if there are any, and disconnect. Raises `OutboundError`."""
-    pool = SenderPool()
+async def send_once(target: Target, messages: Sequence[Message] = ()) -> str:
+    """Connect, send the messages if there are any, and disconnect. Return the sender's caveat. Raises `OutboundError`."""
+    sender = await _connect(target)
     try:
         if messages:
-            await pool.send(target, messages)
-        else:
-            await _close(await _connect(target))
+            await _deliver(sender, messages)
     finally:
-        await pool.close()
+        await _close(sender)
+    return sender.caveat
+
+
+async def _deliver(sender: Sender, messages: Sequence[Message]) -> None:
+    with _explained(sender.target):
+        for wave in [messages] if sender.is_ordered else _waves(messages):
+            async with asyncio.timeout(sender.deadline_s()):
+                await sender.send(wave)
+            for message in wave:
+                message.is_sent = True
 
 
 def _waves(messages: Sequence[Message]) -> list[list[Message]]:

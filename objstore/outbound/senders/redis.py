@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from typing import Final
@@ -31,13 +32,14 @@ class RedisSender(Sender):
             username=username,
             password=password,
             ssl=self.url.scheme == "rediss",
-            ssl_ca_data=self.target.option("ca") or None,
             ssl_check_hostname=True,
             socket_timeout=self.timeout_s,
             max_connections=2**31,
             retry=redis.asyncio.retry.Retry(redis.backoff.NoBackoff(), 0),
             protocol=2,
         )
+        if tls := self.tls("rediss"):
+            self._client.connection_pool.connection_class = _connection_class(tls)
         self._stack.push_async_callback(self._client.aclose)
         await self._client.ping()
 
@@ -61,6 +63,16 @@ class RedisSender(Sender):
 
     async def close(self) -> None:
         await self._stack.aclose()
+
+
+def _connection_class(tls: ssl.SSLContext) -> type[redis.asyncio.SSLConnection]:
+    """The library has no parameter for a TLS context."""
+
+    class Connection(redis.asyncio.SSLConnection):
+        def _connection_arguments(self) -> dict[str, object]:
+            return {"host": self.host, "port": self.port, "ssl": tls}
+
+    return Connection
 
 
 SENDER: Final = RedisSender

@@ -10,7 +10,7 @@ from urllib.parse import unquote, urlsplit
 import msgspec
 
 from objstore.model.targets import Target
-from objstore.outbound.errors import OutboundError
+from objstore.outbound.tls import client_context
 
 __all__ = ["Message", "Sender"]
 
@@ -34,6 +34,8 @@ class Sender(ABC):
 
     is_ordered = False
     """Whether the target stores the messages of one `send` in order, and never one after a failed one."""
+    caveat = ""
+    """Set by `connect` if an acknowledgement of this target means less than the operator would expect."""
 
     def __init__(self, target: Target) -> None:
         self.target = target
@@ -69,11 +71,4 @@ class Sender(ABC):
         """Return a verifying TLS context if the URL has this scheme."""
         if self.url.scheme != scheme:
             return None
-        context = ssl.create_default_context()
-        if pem := self.target.option("ca"):
-            try:
-                context.load_verify_locations(cadata=pem)
-            except (ssl.SSLError, TypeError, ValueError) as error:
-                cause = "the option ca is not in PEM format"
-                raise OutboundError(cause, retryable=False) from error
-        return context
+        return client_context(ca_pem=self.target.option("ca"))

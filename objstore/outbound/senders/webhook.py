@@ -17,7 +17,10 @@ import httptools
 from objstore import __version__
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
+from objstore.outbound.http import Endpoint
+from objstore.outbound.proxy import proxy_for
 from objstore.outbound.senders.sender import Message, Sender
+from objstore.rpc.tcp import handed_over
 from objstore.tasks import gather
 
 __all__ = ["SENDER"]
@@ -121,13 +124,20 @@ class WebhookSender(Sender):
         self._slots = asyncio.Semaphore(self._limit)
         self._idle: list[_Connection] = []
         self._is_closed = False
+        self._endpoint = Endpoint.of(target.url)
+
+    async def connect(self) -> None:
+        self._tls = self.tls("https")
+        self._proxy = proxy_for(self.target.url)
         path = (self.url.path or "/") + (f"?{self.url.query}" if self.url.query else "")
         authorization = self._authorization()
         self._head = (
-            f"POST {path} HTTP/1.1\r\nHost: {target.hosts}\r\nUser-Agent: objstore/{__version__}\r\n"
+            self._endpoint.request_start("POST", path, self._proxy)
+            + f"Host: {self.target.hosts}\r\nUser-Agent: objstore/{__version__}\r\n"
             + (f"Authorization: {authorization}\r\n" if authorization else "")
             + "Content-Type: application/json\r\nContent-Length: "
         ).encode()
+        self._idle.append(await self._open())
 
     def _authorization(self) -> str:
         if token := self.target.option("auth_token"):
@@ -136,10 +146,6 @@ class WebhookSender(Sender):
             login = unquote(f"{self.url.username}:{self.url.password or ''}")
             return f"Basic {b64encode(login.encode()).decode()}"
         return ""
-
-    async def connect(self) -> None:
-        self._tls = self.tls("https")
-        self._idle.append(await self._open())
 
     def deadline_s(self) -> None:
         """Each request has its own."""
@@ -186,16 +192,25 @@ class WebhookSender(Sender):
         return b"%b%d\r\n\r\n%b" % (self._head, len(body), body)
 
     async def _open(self) -> _Connection:
-        port = self.url.port or (80 if self._tls is None else 443)
+        name = self._endpoint.host if self._tls else None
         async with asyncio.timeout(self.timeout_s):
-            _, connection = await asyncio.get_running_loop().create_connection(
-                lambda: _Connection(self.timeout_s), self.url.hostname or "", port, ssl=self._tls
-            )
+            connected = await self._endpoint.connect(self._proxy)
+            with handed_over(connected):
+                _, connection = await asyncio.get_running_loop().create_connection(
+                    lambda: _Connection(self.timeout_s),
+                    sock=connected,
+                    ssl=self._tls,
+                    server_hostname=name,
+                )
         return connection
 
     def _rejection(self, status: int) -> OutboundError:
         cause = f"responded with HTTP {status}" if status else "closed without a response"
-        if 300 <= status < 400:
+        if self._proxy and self._tls is None:  # The response can be the proxy's own.
+            cause += f" through {self._proxy}"
+        if status == 407:
+            cause += "; check its user name and password"
+        elif 300 <= status < 400:
             cause += "; redirects are not followed, so give the target the final URL"
         elif status in {401, 403}:
             cause += "; check the option auth_token"

@@ -1,6 +1,6 @@
 """HTTP client for the small documents that OIDC issuers publish.
 
-It follows no redirects and uses no proxy, so a request goes only to an address that an administrator allowed.
+It follows no redirects, so a request goes only to an address that an administrator allowed.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ from urllib.parse import urlencode, urlsplit
 from objstore import __version__
 from objstore.model.limits import KIB
 from objstore.outbound.http import Endpoint, HttpConnection
+from objstore.outbound.proxy import proxy_for
+from objstore.outbound.tls import client_context
 
 __all__ = ["fetch_document"]
 
@@ -39,7 +41,7 @@ async def fetch_document(
         headers["Authorization"] = authorization
     async with asyncio.timeout(_TIMEOUT_S):
         connection = await HttpConnection.open(
-            endpoint, _tls_context() if endpoint.is_tls else None
+            endpoint, _tls_context() if endpoint.is_tls else None, proxy_for(url)
         )
         try:
             response = await connection.exchange(
@@ -54,4 +56,4 @@ async def fetch_document(
 
 @lru_cache(maxsize=1)
 def _tls_context() -> ssl.SSLContext:
-    return ssl.create_default_context()
+    return client_context()
