@@ -3,33 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from typing import Final, Literal
 from urllib.parse import urlsplit
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.redaction import delivery_error
 from objstore.metadata.catalog import Catalog
-from objstore.model.bucket_replication import Failure, Replication, consumer_name, progress_of
-from objstore.model.errors import NoSuchReplicationConfiguration, OperationAborted
+from objstore.model.bucket_replication import Failure, consumer_name, progress_of
 from objstore.model.instant import MS_PER_SECOND
 from objstore.model.objects import BucketRecord
-from objstore.s3.configurations.bucket_replication import REPLICATION
 from objstore.service.change_log import consumer_statuses, log_ends
-from objstore.service.configuration_items import key_in_use
-from objstore.service.configurations import ConfigurationService
+from objstore.service.grants import replication_denial
 from objstore.service.registry import BucketRegistry
+from objstore.service.replication_rules import ReplicationRules
 from objstore.service.targets import TargetRegistry
 
 __all__ = ["BucketReplicationApi"]
 
 _FAILURES_MAX: Final = 100
-_RESYNC_TRIES: Final = 4
 
 
 class ReplicatedBucket(Struct, frozen=True, forbid_unknown_fields=True):
@@ -104,12 +99,12 @@ class BucketReplicationApi:
         self,
         registry: BucketRegistry,
         catalog: Catalog,
-        configurations: ConfigurationService,
+        rules: ReplicationRules,
         targets: TargetRegistry,
     ) -> None:
         self._registry = registry
         self._catalog = catalog
-        self._configurations = configurations
+        self._rules = rules
         self._targets = targets
 
     def operations(self) -> Iterator[Operation]:
@@ -148,8 +143,8 @@ class BucketReplicationApi:
         self, principal: AdminPrincipal, request: ReplicatedBucket
     ) -> ReplicationReport:
         bucket = await self._bucket(principal, request.bucket, "GetBucketReplication")
-        replication = await self._configurations.read(bucket, REPLICATION)
-        if replication is None:
+        replication = await self._rules.read(bucket)
+        if not replication.rules:
             return ReplicationReport([])
         statuses = await consumer_statuses(self._catalog, bucket)
         logs = [page.state.cursors for page in await log_ends(self._catalog, bucket)]
@@ -183,37 +178,18 @@ class BucketReplicationApi:
         return ReplicationReport(found)
 
     async def _resync(self, principal: AdminPrincipal, request: ResyncRequest) -> Nothing:
-        for _ in range(_RESYNC_TRIES - 1):
-            with suppress(OperationAborted):
-                return await self._try_resync(principal, request)
-        return await self._try_resync(principal, request)
-
-    async def _try_resync(self, principal: AdminPrincipal, request: ResyncRequest) -> Nothing:
-        """Raises `OperationAborted` if another request has replaced the configuration since it was read."""
         bucket = await self._bucket(principal, request.bucket, "PutBucketReplication")
-        replication = await self._configurations.read(bucket, REPLICATION)
-        if replication is None:
-            raise NoSuchReplicationConfiguration(bucket_name=bucket.name)
-        names = [name for name in replication.by_destination if request.destination in {"", name}]
-        if not names:
-            message = "No enabled rule has this destination. Name one as TARGET/BUCKET."
-            raise ConsoleError(400, "InvalidArgument", message)
-        resyncs = dict(replication.resyncs) | dict.fromkeys(names, principal.now)
-        changed = replace(replication, resyncs=tuple(sorted(resyncs.items())))
-
-        def check_unchanged(_: Replication, present: BucketRecord) -> None:
-            if key_in_use(present, REPLICATION) != key_in_use(bucket, REPLICATION):
-                raise OperationAborted(bucket_name=bucket.name)
-
-        kind = replace(REPLICATION, validate=check_unchanged)
-        await self._configurations.write(bucket, kind, changed, principal.now)
+        context = principal.context("PutBucketReplication", bucket)
+        await self._rules.resync(context, bucket, request.destination)
         return Nothing()
 
     async def _list_targets(
         self, principal: AdminPrincipal, request: ReplicatedBucket
     ) -> ReplicationTargets:
         bucket = await self._bucket(principal, request.bucket, "PutBucketReplication")
-        usable = [t for t in await self._targets.list() if t.kind == "s3" and t.allows(bucket.name)]
+        context = principal.context("PutBucketReplication", bucket)
+        stores = [one for one in await self._targets.list() if one.kind == "s3"]
+        usable = [one for one in stores if not replication_denial(context, bucket, one)]
         return ReplicationTargets([ReplicationTarget(t.name, t.arn(bucket.region)) for t in usable])
 
 

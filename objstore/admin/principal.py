@@ -64,7 +64,7 @@ class AdminPrincipal:
         """Tell whether an S3 action is allowed on a bucket, or on the name of a bucket that does not exist."""
         try:
             return decision_on(
-                self._context(_operation_of(action), bucket), action.lower()
+                self.context(_operation_of(action), bucket), action.lower()
             ).is_allowed
         except FactAway:
             return False
@@ -79,7 +79,7 @@ class AdminPrincipal:
         find_encryption: FindEncryption | None = None,
     ) -> bool:
         """Tell whether an S3 action is allowed on an object. The facts that a policy depends on are looked up."""
-        context = self._context(_operation_of(action, "GetObject"), bucket)
+        context = self.context(_operation_of(action, "GetObject"), bucket)
         context = msgspec.structs.replace(context, key=key, version_id=version_id, encryption=None)
         permits = Permits(context, find_version, find_encryption)
         try:
@@ -94,11 +94,11 @@ class AdminPrincipal:
         """Raise `ConsoleError` unless an S3 operation on a bucket would be allowed."""
         audit.note_access(OPERATIONS_BY_NAME[operation].action, f"arn:aws:s3:::{bucket.name}")
         try:
-            judge(self._context(operation, bucket, query))
+            judge(self.context(operation, bucket, query))
         except (AccessDenied, FactAway) as error:
             raise denial(OPERATIONS_BY_NAME[operation].action) from error
 
-    def _context(
+    def context(
         self, operation: str, bucket: BucketRecord | str, query: Mapping[str, str] | None = None
     ) -> AuthorizationContext:
         raw = RawRequest(

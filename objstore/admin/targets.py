@@ -18,8 +18,9 @@ from objstore.model.objects import BucketRecord
 from objstore.model.targets import KINDS, Target
 from objstore.service.failed_events import FailedEvents
 from objstore.service.registry import BucketRegistry
+from objstore.service.replication_rules import ReplicationRules
 from objstore.service.target_checks import target_problem
-from objstore.service.targets import TargetRegistry
+from objstore.service.targets import TargetRegistry, is_granted, serves
 
 __all__ = ["TargetsApi"]
 
@@ -133,8 +134,14 @@ class TargetsApi:
     """The handlers and their rows in the operation table."""
 
     def __init__(
-        self, targets: TargetRegistry, buckets: BucketRegistry, failed: FailedEvents, clock: Clock
+        self,
+        targets: TargetRegistry,
+        buckets: BucketRegistry,
+        failed: FailedEvents,
+        clock: Clock,
+        rules: ReplicationRules,
     ) -> None:
+        self._rules = rules
         self._failed = failed
         self._targets = targets
         self._buckets = buckets
@@ -215,10 +222,7 @@ class TargetsApi:
     async def _add(self, principal: AdminPrincipal, new: NewTarget) -> TargetStatus:
         options = {name: value for name, value in new.options.items() if value}
         target = Target(new.name, new.kind, new.url, options)
-        caller = principal.caller
-        if target.uses_server_credentials and (caller.has_limits or not caller.identity.is_root):
-            text = "Only root can give a target the server's AWS credentials."
-            raise ConsoleError(403, "AccessDenied", text)
+        await self._rules.require_may_define(principal.caller, target)
         if not await self._targets.put(target, replace=new.replace):
             text = f"A target named {new.name} exists. Choose another name, or replace it."
             raise ConsoleError(409, "TargetExists", text)
@@ -255,7 +259,9 @@ class TargetsApi:
             [
                 TargetArn(one.name, one.kind, one.arn(principal.region))
                 for one in await self._targets.list()
-                if one.takes_events and one.allows(bucket.name)
+                if one.takes_events
+                and serves(one, bucket)
+                and is_granted(one, principal.caller.principal.account)
             ]
         )
 

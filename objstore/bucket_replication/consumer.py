@@ -19,6 +19,7 @@ from objstore.s3.configurations.bucket_replication import REPLICATION
 from objstore.s3.merge_batch import BATCH_ENTRIES_MAX
 from objstore.service.configurations import ConfigurationService
 from objstore.service.encryption import DataKeys
+from objstore.service.grants import Grants
 from objstore.service.ports import DataStore, Ids
 from objstore.service.reading import ObjectReader
 from objstore.service.targets import TargetRegistry
@@ -42,6 +43,7 @@ class ReplicationParts(NamedTuple):
     ids: Ids
     clock: Clock
     host_id: bytes
+    grants: Grants
 
 
 class BucketReplicationConsumer(ChangeConsumer):
@@ -107,5 +109,7 @@ class BucketReplicationConsumer(ChangeConsumer):
         parts = self._parts
         source = transfer.Source(parts.catalog, ObjectReader(parts.catalog, parts.data), parts.keys)
         opened = destinations.Destinations(parts.targets, source, parts.clock, parts.host_id)
-        self._opened = delivery.DeliveryParts(parts.catalog, opened, parts.ids, parts.clock)
+        self._opened = delivery.DeliveryParts(
+            parts.catalog, opened, parts.ids, parts.clock, parts.grants
+        )
         return self._opened

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from msgspec import msgpack
 
+from objstore.bucket_replication.authorization import withhold
 from objstore.bucket_replication.destinations import Destinations
 from objstore.bucket_replication.transfer import Item
 from objstore.jobs.change_consumer import ChangeBatch
@@ -29,6 +30,7 @@ from objstore.model.names import ObjectKey, VersionId
 from objstore.model.object_lock import is_protected
 from objstore.model.objects import ObjectVersion
 from objstore.outbound.errors import OutboundError
+from objstore.service.grants import Grants
 from objstore.service.ports import Ids
 
 __all__ = ["ITEMS_MAX", "Delivery", "DeliveryParts"]
@@ -56,6 +58,7 @@ class DeliveryParts(NamedTuple):
     destinations: Destinations
     ids: Ids
     clock: Clock
+    grants: Grants
 
 
 class Delivery:
@@ -188,6 +191,9 @@ class Delivery:
         if not items:
             return
         destination = self._destination
+        await withhold(
+            self._parts.grants, self._batch.bucket, self._replication, destination, items
+        )
         writer = await self._parts.destinations.writer(self._batch.bucket, destination)
         await writer.send([item for item in items if not item.is_done])
         self.sent += items

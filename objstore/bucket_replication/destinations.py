@@ -16,7 +16,7 @@ from objstore.model.objects import BucketRecord
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import Response, S3Client, S3Endpoint
-from objstore.service.targets import TargetRegistry
+from objstore.service.targets import TargetRegistry, serves
 
 __all__ = ["Destinations"]
 
@@ -54,6 +54,9 @@ class Destinations:
         """Raises `OutboundError` if the destination cannot take replicas now."""
         name, _, remote = destination.partition("/")
         connection = await self._connect(name, bucket)
+        if not connection.target.reaches(remote):
+            cause = f"the option `destinations` of the target {name} excludes {remote}"
+            raise OutboundError(cause, retryable=False)
         writers, now = connection.writers, self._clock.monotonic_s()
         until, writer = writers.get((bucket.bucket_id, remote), (0.0, None))
         if writer is None or until < now:
@@ -65,7 +68,7 @@ class Destinations:
 
     async def _connect(self, name: str, bucket: BucketRecord) -> _Connection:
         target = await self._targets.find(name)
-        if target is None or target.kind != "s3" or not target.allows(bucket.name):
+        if target is None or target.kind != "s3" or not serves(target, bucket):
             cause = f"the bucket has no S3 target {name}; add it with `objstore-node target add`"
             raise OutboundError(cause, retryable=False)
         old = self._connections.get(name)

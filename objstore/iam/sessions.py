@@ -11,6 +11,7 @@ import base64
 import hmac
 import secrets
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, NamedTuple
 
@@ -26,9 +27,8 @@ from objstore.model.instant import Instant
 from objstore.model.names import CanonicalId
 from objstore.model.objects import Tags
 from objstore.policy.caller import Caller, Temporary, in_session, with_claims
-from objstore.policy.statement import Policy
 
-__all__ = ["Credentials", "Session", "Sessions"]
+__all__ = ["Credentials", "Session", "Sessions", "limits_of", "with_limits"]
 
 _PREFIX: Final = "ASIA"
 _RANDOM_LETTERS: Final = 10
@@ -65,6 +65,11 @@ class Session(msgspec.Struct, frozen=True, array_like=True):
     """ARN of the OIDC provider that `claims` are from."""
     claims: str = ""
     """`Claims.packed` of the OIDC token; chained sessions have none."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _FromToken(Temporary):
+    session: Session
 
 
 class Credentials(NamedTuple):
@@ -123,20 +128,7 @@ class Sessions:
         caller = self._owner(session)
         if caller is None or not all(is_intact(self._directory, one) for one in session.anchors):
             raise InvalidAccessKeyId(aws_access_key_id=access_key)
-        temporary = Temporary(
-            session.issued, session.expires, session.anchors, session.transitive_tags
-        )
-        caller = in_session(
-            caller,
-            access_key=access_key,
-            temporary=temporary,
-            policies=self._policies(session),
-            tags=session.tags,
-        )
-        if not session.claims:
-            return caller
-        claims = Claims.unpacked(session.claims)
-        return with_claims(caller, session.provider, claims.values, claims.unknown)
+        return _limited(self._directory, caller, session, access_key)
 
     def _open_token(self, access_key: str, token: str) -> Session:
         try:
@@ -156,14 +148,42 @@ class Sessions:
             return None
         return self._directory.role_caller(session.account, session.role, session.name)
 
-    def _policies(self, session: Session) -> tuple[Policy, ...] | None:
-        if session.policies is None:
-            return None
-        managed = filter(None, map(self._directory.policy_text, session.policy_arns))
-        return tuple(map(compiled_policy, (*session.policies, *managed)))
-
     def _tag(self, random: str) -> str:
         return _letters(self._sealer.derive(f"{_PREFIX}{random}").encode())[:_TAG_LETTERS]
+
+
+def limits_of(caller: Caller) -> str:
+    """Return the policies, tags and claims of a caller's session, for work that outlasts it. Empty without a session."""
+    if not isinstance(caller.temporary, _FromToken):
+        return ""
+    session = caller.temporary.session
+    anchors = tuple(one for one in session.anchors if one.startswith("policy "))
+    limits = msgspec.structs.replace(session, access_key="", parent="", anchors=anchors)
+    return msgspec.json.encode(limits).decode()
+
+
+def with_limits(directory: Directory, owner: Caller, limits: str) -> Caller | None:
+    """Apply the result of `limits_of`. Return None if one of its managed policies has been deleted."""
+    session = msgspec.json.decode(limits, type=Session)
+    is_complete = all(is_intact(directory, one) for one in session.anchors)
+    return _limited(directory, owner, session, owner.identity.access_key) if is_complete else None
+
+
+def _limited(directory: Directory, owner: Caller, session: Session, access_key: str) -> Caller:
+    policies = None
+    if session.policies is not None:
+        managed = filter(None, map(directory.policy_text, session.policy_arns))
+        policies = tuple(map(compiled_policy, (*session.policies, *managed)))
+    temporary = _FromToken(
+        session.issued, session.expires, session.anchors, session.transitive_tags, session=session
+    )
+    caller = in_session(
+        owner, access_key=access_key, temporary=temporary, policies=policies, tags=session.tags
+    )
+    if not session.claims:
+        return caller
+    claims = Claims.unpacked(session.claims)
+    return with_claims(caller, session.provider, claims.values, claims.unknown)
 
 
 def _letters(data: bytes) -> str:

@@ -16,7 +16,7 @@ from objstore.s3.configurations.notification import NOTIFICATION, consumer_of
 from objstore.s3.events import EventEncoder
 from objstore.service.configurations import ConfigurationService
 from objstore.service.failed_events import failure_mark
-from objstore.service.targets import TargetRegistry
+from objstore.service.targets import TargetRegistry, serves
 
 __all__ = ["NotificationConsumer"]
 
@@ -43,7 +43,7 @@ class NotificationConsumer(ChangeConsumer):
         target = await self._targets.find(name)
         if target is None:
             await self._senders.drop(name)
-        if target is None or not target.takes_events or not target.allows(batch.bucket.name):
+        if target is None or not target.takes_events or not serves(target, batch.bucket):
             cause = f"the bucket has no target {name}; add it again, or remove its rules"
             raise OutboundError(cause, retryable=True)
         encoder = EventEncoder(batch.bucket, rules, is_minio=target.option("format") == "minio")

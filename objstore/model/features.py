@@ -27,6 +27,7 @@ __all__ = [
     "POINT_IN_TIME_RESTORE",
     "SPREAD_BUCKETS",
     "SUPPORTED_LEVEL",
+    "TARGET_GRANTS",
     "Feature",
     "GatedField",
     "feature_of",
@@ -96,7 +97,11 @@ ENCRYPTION: Final = Feature(
 OUTBOUND_TARGETS: Final = Feature("outbound targets", 2, ())
 """The control-store items below `targets/`, which the backups of older releases omit."""
 
+TARGET_GRANTS: Final = Feature("target grants and credentials", 3, ("SavedReplication.grants",))
+"""Also the target options that older releases would ignore."""
+
 FEATURES: Final = (
+    TARGET_GRANTS,
     OUTBOUND_TARGETS,
     SPREAD_BUCKETS,
     OBJECT_LOCK,

@@ -14,7 +14,7 @@ import msgspec
 
 from objstore.model.errors import InvalidArgument
 
-__all__ = ["KINDS", "Option", "Target", "TargetKind", "check_target", "target_name"]
+__all__ = ["KINDS", "Option", "Target", "TargetKind", "check_target", "mc_prefix", "target_name"]
 
 _NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,79}")
 _HOST: Final = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9_][A-Za-z0-9_.-]*)(?::(\d{1,5}))?")
@@ -47,6 +47,10 @@ class TargetKind(NamedTuple):
 _COMMON: Final = (
     Option("ca", "PEM certificates to trust besides those of the system."),
     Option("buckets", "Comma-separated patterns of the buckets that may use the target.", "*"),
+    Option(
+        "accounts",
+        "Comma-separated names or IDs of the accounts that may use it besides root's, or `*`.",
+    ),
 )
 _EVENTS: Final = (
     Option("format", "The layout of event messages.", "s3", choices=("s3", "minio")),
@@ -155,6 +159,11 @@ KINDS: Final = {
             ),
             Option("profile", "The server's AWS profile to use instead of the default one."),
             Option("region", "Region to sign requests for.", "us-east-1"),
+            Option(
+                "destinations",
+                "Comma-separated patterns of the remote buckets that rules may write to.",
+                "*",
+            ),
             *_COMMON,
         ),
     ),
@@ -202,7 +211,14 @@ class Target(msgspec.Struct, frozen=True):
         return f"{parts.scheme}://{self.hosts}{parts.path}"
 
     def allows(self, bucket: str) -> bool:
-        return any(fnmatchcase(bucket, one.strip()) for one in self.option("buckets").split(","))
+        return any(fnmatchcase(bucket, one) for one in self.listed("buckets"))
+
+    def reaches(self, remote_bucket: str) -> bool:
+        return any(fnmatchcase(remote_bucket, one) for one in self.listed("destinations"))
+
+    def listed(self, name: str) -> list[str]:
+        """Return the entries of a comma-separated option."""
+        return [one.strip() for one in self.option(name).split(",") if one.strip()]
 
     def arn(self, region: str) -> str:
         if self.source == "environment":
@@ -210,6 +226,11 @@ class Target(msgspec.Struct, frozen=True):
         if self.takes_events:
             return f"arn:aws:sqs:{region or 'us-east-1'}:{_ACCOUNT}:{self.name}"
         return f"arn:aws:s3::{_ACCOUNT}:target/{self.name}"
+
+
+def mc_prefix(bucket_id: bytes) -> str:
+    """Return the start of the names of the targets that `mc replicate add` creates for a bucket."""
+    return f"mc-{bucket_id.hex()}-"
 
 
 def target_name(arn: str) -> str | None:

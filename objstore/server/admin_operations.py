@@ -62,7 +62,11 @@ def store_operations(
     )
     failed_events = FailedEvents(backend.catalog, path.parts.ids)
     yield from TargetsApi(
-        path.gateway.targets, path.gateway.registry, failed_events, path.parts.clock
+        path.gateway.targets,
+        path.gateway.registry,
+        failed_events,
+        path.parts.clock,
+        path.gateway.services.replication_rules,
     ).operations()
     yield from import_operations(ImportReports(backend.control), path.parts.clock)
     yield activity_operation(activity)

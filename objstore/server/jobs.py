@@ -154,6 +154,7 @@ def _change_log_job(
         parts.ids,
         parts.clock,
         path.parts.host_id,
+        services.grants,
     )
     notifications = NotificationConsumer(services.configurations, path.gateway.targets)
     return ChangeLogJob(parts, [notifications, BucketReplicationConsumer(sending)])

@@ -1,4 +1,4 @@
-"""The request side of bucket replication: checks of a new configuration, and the status header."""
+"""The replication status of a version, for response headers and lifecycle rules."""
 
 from __future__ import annotations
 
@@ -6,76 +6,32 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
-from msgspec.structs import replace
-
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partition_of
-from objstore.model.bucket_replication import Replication, ReplicationStatus, status_of
+from objstore.model.bucket_replication import ReplicationStatus, status_of
 from objstore.model.changes import FROM_END, Cursor
-from objstore.model.errors import BadRequestError, ObjstoreError
+from objstore.model.errors import ObjstoreError
 from objstore.model.names import BucketId, PartitionId
-from objstore.model.objects import BucketRecord, ObjectVersion, Versioning
+from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.s3.configurations.bucket_replication import REPLICATION
-from objstore.s3.configurations.kind import Configuration
 from objstore.s3.merge import STATUS_HEADER
 from objstore.s3.reply import HeaderPairs
 from objstore.service.configurations import ConfigurationService
 from objstore.service.ports import Call
-from objstore.service.registry import BucketRegistry
-from objstore.service.targets import TargetRegistry
 
 __all__ = ["BucketReplicationService"]
 
-_SetConfiguration: TypeAlias = Callable[[Call, Configuration], Awaitable[Any]]
 _Headers: TypeAlias = Callable[[str, Call, Any, Any], Awaitable[HeaderPairs]]
 _CACHED_MAX: Final = 1024
 
 
 class BucketReplicationService:
-    """Adds replication checks to the generic configuration handlers, and the status header to GetObject and HeadObject."""
+    """Adds the status header to GetObject and HeadObject."""
 
-    def __init__(
-        self,
-        registry: BucketRegistry,
-        catalog: Catalog,
-        configurations: ConfigurationService,
-        targets: TargetRegistry,
-    ) -> None:
-        self._registry = registry
+    def __init__(self, catalog: Catalog, configurations: ConfigurationService) -> None:
         self._catalog = catalog
         self._configurations = configurations
-        self._targets = targets
         self._cursors: dict[tuple[BucketId, int, PartitionId], dict[str, Cursor]] = {}
-
-    def validating(self, handler: _SetConfiguration) -> _SetConfiguration:
-        """Wrap the generic Put of bucket configurations with the checks that need other state."""
-
-        async def put(call: Call, request: Configuration) -> Any:
-            if isinstance(request.value, Replication):
-                await self._validate(call, request.value)
-                request = replace(request, value=await self._with_resyncs(call, request.value))
-            return await handler(call, request)
-
-        return put
-
-    async def _with_resyncs(self, call: Call, new: Replication) -> Replication:
-        """Keep the resync requests of the remaining destinations, because a partition may not have seen them yet."""
-        old = await self._configurations.read(call.bucket, REPLICATION)
-        resyncs = () if old is None else old.resyncs
-        return replace(new, resyncs=tuple(r for r in resyncs if r[0] in new.by_destination))
-
-    async def _validate(self, call: Call, replication: Replication) -> None:
-        if await self._registry.versioning.get(call.bucket, call.now) is not Versioning.ENABLED:
-            raise BadRequestError(
-                "Versioning must be 'Enabled' on the bucket to apply a replication configuration"
-            )
-        for name in sorted({name.partition("/")[0] for name in replication.by_destination}):
-            target = await self._targets.find(name)
-            if target is None or target.kind != "s3" or not target.allows(call.bucket.name):
-                raise BadRequestError(
-                    f"The bucket has no S3 target {name}. An administrator adds one with "
-                    f"`objstore-node target add {name} s3 URL`."
-                )
 
     def with_status(self, others: _Headers) -> _Headers:
         """Wrap the provider of extra response headers. For speed, buckets without configurations skip the extra coroutine."""

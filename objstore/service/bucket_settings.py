@@ -62,7 +62,9 @@ class SettingsPropagation:
         kinds = [kind for kind in (*KINDS.values(), *ADMIN_KINDS) if kind.reaches_catalog]
         record, values = await self._items.read(bucket, kinds)
         found = [pair for pair in zip(kinds, values, strict=True) if pair[1] is not None]
-        fields: dict[str, Any] = {kind.setting: value for kind, value in found if kind.setting}
+        fields: dict[str, Any] = {
+            kind.setting: kind.to_setting(value) for kind, value in found if kind.setting
+        }
         names = {name for kind, value in found if kind.consumers for name in kind.consumers(value)}
         return BucketSettings(record.settings_revision, consumers=tuple(sorted(names)), **fields)
 

@@ -43,6 +43,7 @@ __all__ = [
     "DeliveryAuthorizer",
     "Route",
     "cause_of",
+    "present_caller",
 ]
 
 LOGGING_SERVICE: Final = "logging.s3.amazonaws.com"
@@ -127,7 +128,7 @@ class DeliveryAuthorizer:
             raise AccessDenied(f"The policy of {name} denies s3:PutObject to {route.service}.")
         cause = ""
         if route.author is not None and is_same_owner:
-            if (caller := self._caller(route.author)) is not None:
+            if (caller := present_caller(self._directory, route.author)) is not None:
                 with suppress(AccessDenied, FactAway):
                     require(replace(context, caller=caller), "s3:putobject")
                     return
@@ -137,21 +138,21 @@ class DeliveryAuthorizer:
             "policy. Within one account, you can instead save the configuration as a user who may write there."
         )
 
-    def _caller(self, author: Author) -> Caller | None:
-        """Return an author with its present policies, or None if it has been deleted or disabled."""
-        directory = self._directory
-        if author.service_account:
-            caller = directory.caller_of(author.service_account)
-            # A deleted service account's access key can be given to another owner.
-            is_same = caller and replace(author_of(caller), name=author.name) == author
-            return caller if is_same else None
-        if not author.entity_id:
-            return directory.fixed_account(author.name) or directory.account_caller(author.name)
-        if (entity := directory.entity_with(author.entity_id)) is None:
-            return None
-        if session := author.name.partition("/")[2]:
-            return directory.role_caller(author.account, entity.name, session)
-        return directory.user_caller(author.account, entity.name) if entity.has_active_key else None
+
+def present_caller(directory: Directory, author: Author) -> Caller | None:
+    """Return an author with its present policies, or None if it has been deleted or disabled."""
+    if author.service_account:
+        caller = directory.caller_of(author.service_account)
+        # A deleted service account's access key can be given to another owner.
+        is_same = caller and replace(author_of(caller), name=author.name) == author
+        return caller if is_same else None
+    if not author.entity_id:
+        return directory.fixed_account(author.name) or directory.account_caller(author.name)
+    if (entity := directory.entity_with(author.entity_id)) is None:
+        return None
+    if session := author.name.partition("/")[2]:
+        return directory.role_caller(author.account, entity.name, session)
+    return directory.user_caller(author.account, entity.name) if entity.has_active_key else None
 
 
 def cause_of(error: Exception) -> str:

@@ -20,6 +20,7 @@ from objstore.s3.configurations.notification import NOTIFICATION, NotificationRe
 from objstore.s3.events import EventEncoder, encode_test_event
 from objstore.service.change_feed import ChangeFeed
 from objstore.service.configurations import ConfigurationService
+from objstore.service.grants import notification_denial
 from objstore.service.ports import Call
 from objstore.service.targets import TargetRegistry
 
@@ -82,6 +83,7 @@ class NotificationService:
     async def _validate(self, call: Call, wanted: Notifications, *, sends: bool) -> None:
         """Existing destinations are not checked again, so that one that is down or removed does not block other changes."""
         saved = await self._configurations.read(call.bucket, NOTIFICATION) or Notifications(())
+        await self._authorize(call, [rule for rule in wanted.rules if rule not in saved.rules])
         targets: dict[str, tuple[str, Target]] = {}
         for arn in sorted({rule.arn for rule in wanted.rules} - {rule.arn for rule in saved.rules}):
             target = await self._targets.resolve(arn, call.bucket.name)
@@ -99,6 +101,13 @@ class NotificationService:
                 _log.warning("target_test_failed", target=target.name, cause=str(error))
                 cause = f"The target did not accept a test event. `objstore-node target test {target.name}` shows why."
                 raise _invalid_destination(arn, cause) from error
+
+    async def _authorize(self, call: Call, rules: list[NotificationRule]) -> None:
+        context, bucket = call.permission.context, call.bucket
+        for rule in rules:
+            target = await self._targets.resolve(rule.arn, bucket.name)
+            if denial := target and notification_denial(context, bucket, target, rule.prefix or ""):
+                raise _invalid_destination(rule.arn, f"{call.identity.name} {denial}.")
 
 
 def _invalid_destination(arn: str, cause: str) -> InvalidArgument:

@@ -77,6 +77,10 @@ class Permits:
         ) = None
         """The last question about `_read`, if its answer depended on the object's tags, ACL or owner."""
 
+    @property
+    def context(self) -> AuthorizationContext:
+        return self._asked
+
     @staticmethod
     def decided(asked: AuthorizationContext) -> Permits:
         """Authorize a request whose context already has every fact."""

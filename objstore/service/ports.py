@@ -26,6 +26,7 @@ from objstore.model.names import (
 from objstore.model.object_lock import ObjectLock
 from objstore.model.objects import BucketRecord, Extent, Identity, ObjectVersion, Tags
 from objstore.policy.author import Author
+from objstore.s3.auth_context import AuthorizationContext
 from objstore.s3.configurations import LOGGED
 
 __all__ = [
@@ -210,6 +211,11 @@ class Permission(Protocol):
 
     A failed check raises `AccessDenied`.
     """
+
+    @property
+    def context(self) -> AuthorizationContext:
+        """The caller and the condition keys of the request."""
+        ...
 
     async def to_touch(
         self, key: ObjectKey, version_id: str | None, etag: str | None

@@ -32,9 +32,7 @@ async def target_problem(target: Target, clock: Clock, *, sends: bool, timeout_s
 
 
 async def _list_buckets(target: Target, clock: Clock) -> None:
-    keys = target.option("access_key"), target.option("secret_key")
-    endpoint = S3Endpoint(target.url, *keys, target.option("region"), ca_pem=target.option("ca"))
-    async with S3Client(endpoint, clock) as client:
+    async with S3Client(S3Endpoint.of_target(target), clock) as client:
         try:
             await client.request("GET", query={"max-buckets": "1"})
         except OutboundError as error:

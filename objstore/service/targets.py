@@ -10,16 +10,36 @@ import msgspec
 from objstore.cluster.control.cache import ControlCache
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.cluster.feature_level import FeatureGate
+from objstore.iam.records import account_id_of, account_named
 from objstore.iam.sealing import Sealer
 from objstore.model.errors import Corrupt
-from objstore.model.features import OUTBOUND_TARGETS
+from objstore.model.features import OUTBOUND_TARGETS, TARGET_GRANTS
+from objstore.model.names import CanonicalId
+from objstore.model.objects import BucketRecord
 from objstore.model.targets import Target, check_target, target_name
 from objstore.model.versioned import RecordCodec
+from objstore.service.identities import ROOT
 
-__all__ = ["TARGETS", "TargetRegistry"]
+__all__ = ["TARGETS", "TargetRegistry", "is_granted", "serves"]
 
 TARGETS: Final = "targets/"
 _SEALED: Final = RecordCodec(bytes, version=2)
+_LEVEL_3_OPTIONS: Final = {"accounts", "destinations", "credentials", "session_token"}
+
+
+def is_granted(target: Target, account: str) -> bool:
+    """Return whether an account may use a target. Root's account owns all targets."""
+    return bool(account) and any(
+        one in {"*", account_id_of(CanonicalId(account))} or account_named(one) == account
+        for one in (ROOT, *target.listed("accounts"))
+    )
+
+
+def serves(target: Target, bucket: BucketRecord) -> bool:
+    """Return whether a target accepts a bucket's saved rules. Until it has `accounts`, the rules of any owner keep working."""
+    return target.allows(bucket.name) and (
+        not target.option("accounts") or is_granted(target, bucket.owner)
+    )
 
 
 class TargetRegistry:
@@ -43,8 +63,8 @@ class TargetRegistry:
         target = None if name is None else await self.find(name)
         return target if target is not None and target.allows(bucket) else None
 
-    async def list(self) -> Sequence[Target]:
-        targets = map(self._open, await self._control.list(TARGETS))
+    async def list(self, prefix: str = "") -> Sequence[Target]:
+        targets = map(self._open, await self._control.list(TARGETS + prefix))
         return [target for target in targets if target is not None]
 
     async def unreadable(self) -> Sequence[str]:
@@ -55,7 +75,11 @@ class TargetRegistry:
     async def put(self, target: Target, *, replace: bool = True) -> bool:
         """Store a target. Return False if the name is taken and `replace` is not set. Raises `InvalidArgument`."""
         check_target(target)
-        await FeatureGate(self._control).require(OUTBOUND_TARGETS)
+        old = await self.find(target.name)
+        if old is not None and old.option("accounts"):  # Omitting the option withdraws the grants.
+            target = msgspec.structs.replace(target, options={"accounts": ROOT} | target.options)
+        is_newer = target.options.keys() & _LEVEL_3_OPTIONS
+        await FeatureGate(self._control).require(TARGET_GRANTS if is_newer else OUTBOUND_TARGETS)
         key = TARGETS + target.name
         value = _SEALED.encode(self._sealer.seal(msgspec.json.encode(target).decode(), key))
         expected = None if replace else 0

@@ -110,6 +110,7 @@ def receiving_events(
     with ExitStack() as stack:
         receiver = stack.enter_context(EventReceiver())
         target = {"name": name, "kind": "webhook", "url": receiver.url, "replace": True}
+        target["options"] = {"accounts": "*"}
         added = call(RawCall("POST", _TARGETS, body=json.dumps(target).encode()))
         receiver.arn = json.loads(added)["arn"]
         stack.callback(undo, RawCall("DELETE", f"{_TARGETS}/{name}"))

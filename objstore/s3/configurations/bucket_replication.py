@@ -11,6 +11,8 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final
 
+from msgspec.structs import astuple
+
 from objstore.model.bucket_replication import Replication, ReplicationRule, consumer_name
 from objstore.model.errors import (
     BadRequestError,
@@ -22,6 +24,7 @@ from objstore.model.lifecycle import Filter, FilterForm
 from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.targets import target_name
 from objstore.model.versioned import RecordCodec
+from objstore.policy.grant import Grant, RuleGrant
 from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.kind import ConfigurationKind
 from objstore.s3.decode.address import required
@@ -30,7 +33,7 @@ from objstore.s3.storage_class import storage_class_of
 from objstore.s3.tagging import tag_set_of
 from objstore.s3.xml import Element, tag
 
-__all__ = ["REPLICATION"]
+__all__ = ["REPLICATION", "SavedReplication"]
 
 _RULES_MAX: Final = 1000
 _DESTINATIONS_MAX: Final = 16
@@ -44,14 +47,27 @@ _SWITCHES: Final = ("DeleteMarkerReplication", "DeleteReplication", "ExistingObj
 _CRITERIA: Final = ("ReplicaModifications", "SseKmsEncryptedObjects")
 
 
-def _parse(root: Element) -> Replication:
+class SavedReplication(Replication, frozen=True):
+    """The configuration in the control store. The catalog's copy has no grants."""
+
+    grants: tuple[RuleGrant, ...] = ()
+
+    def grant_of(self, rule: ReplicationRule) -> Grant | None:
+        """Return None for a rule from before grants."""
+        return next((one.grant for one in self.grants if rule.rule_id in one.rule_ids), None)
+
+    def uses(self, target: str) -> bool:
+        return any(rule.destination.startswith(f"{target}/") for rule in self.rules)
+
+
+def _parse(root: Element) -> SavedReplication:
     root.only(("Role", "Rule"))
     role, elements = (root.text_of("Role") or "").strip(), root.children_named("Rule")
     if not 1 <= len(elements) <= _RULES_MAX:
         raise MalformedXml(f"A replication configuration must have 1 to {_RULES_MAX} rules.")
     rules = tuple(_rule(element, number, role) for number, element in enumerate(elements, 1))
     _check_together(rules)
-    return Replication(role, rules)
+    return SavedReplication(role, rules)
 
 
 def _rule(element: Element, number: int, role: str) -> ReplicationRule:
@@ -102,7 +118,8 @@ def _switch(parent: Element, name: str) -> bool | None:
     if element is None:
         return None
     element.only(("Status",))
-    return _status(element)
+    # MinIO's SDK writes an empty status for an element that it did not receive.
+    return None if element.text_of("Status") == "" else _status(element)
 
 
 def _filter(rule: Element) -> Filter:
@@ -111,6 +128,10 @@ def _filter(rule: Element) -> Filter:
         return Filter(FilterForm.RULE, _prefix(rule))
     if rule.child("Prefix") is not None:
         raise MalformedXml("A rule cannot have both Filter and Prefix.")
+    if len(element.children) > 1:  # MinIO's SDK also writes the unused conditions, but empty.
+        used = [one for one in element.children if one.children or one.text]
+        element.only(("Prefix", "Tag", "And"))
+        element = Element(element.name, children=tuple(used))
     if len(element.children) > 1:
         raise MalformedXml("Filter can contain only one condition. Combine several in And.")
     holder = element.child("And") or element
@@ -156,7 +177,9 @@ def _check_rule(rule: ReplicationRule) -> None:
     schema = "for this version of Cross Region Replication configuration schema"
     if rule.filter.form is not FilterForm.RULE and rule.markers is None:
         raise BadRequestError(f"DeleteMarkerReplication must be specified {schema}.")
-    if rule.filter.tags and (rule.markers or rule.deletes):
+    # `mc replicate add --tags` enables both by default. They have no effect, because deletions have no tags.
+    is_minio = rule.bucket_arn.startswith("arn:minio:")
+    if rule.filter.tags and (rule.markers or rule.deletes) and not is_minio:
         raise BadRequestError("Delete replication is not supported if any Tag filter is specified.")
     if rule.filter.form is FilterForm.RULE and rule.priority:
         raise BadRequestError(f"Priority cannot be used {schema}. Use Filter instead of Prefix.")
@@ -226,7 +249,8 @@ REPLICATION: Final = ConfigurationKind(
     parse=_parse,
     render=_render,
     missing=NoSuchReplicationConfiguration,
-    codec=RecordCodec(Replication, version=1),
+    codec=RecordCodec(SavedReplication, version=1),
     setting="replication",
+    to_setting=lambda value: Replication(*astuple(value)[:-1]),
     consumers=lambda value: map(consumer_name, value.by_destination),
 )

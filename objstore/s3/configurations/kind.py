@@ -45,6 +45,8 @@ class ConfigurationKind(Struct, Generic[T], frozen=True, kw_only=True):
     """The `BucketRecord` field of a kind that predates separate items. It holds the value, encoded if there is a `codec`."""
     setting: str = ""
     """The `BucketSettings` field of a kind that the catalog enforces."""
+    to_setting: Callable[[T], object] = lambda value: value
+    """Returns the part of a value that the catalog needs."""
     consumers: Callable[[T], Iterable[str]] | None = None
     """Returns the names of the change log cursors that a value needs (`objstore.jobs.change_consumer`)."""
 

@@ -180,7 +180,7 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     yield from ChangeFeedApi(registry, parts.catalog, gateway.feed).operations()
     yield from ReportsApi(registry, services.access_logs, services.inventories).operations()
     yield from BucketReplicationApi(
-        registry, parts.catalog, services.configurations, gateway.targets
+        registry, parts.catalog, services.replication_rules, gateway.targets
     ).operations()
     yield from PolicyViews(parts.control, registry, gateway.directory).operations()
     yield from _share_operations(parts, gateway)

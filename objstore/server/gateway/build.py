@@ -249,7 +249,7 @@ def _pipeline(
     handlers[put] = services.lifecycle.completing(handlers[put])
     handlers[put] = services.notifications.validating(handlers[put])
     handlers[put] = services.access_logs.checking(handlers[put])
-    handlers[put] = services.bucket_replication.validating(handlers[put])
+    handlers[put] = services.replication_rules.saving(handlers[put])
     pipeline = Pipeline(
         edge,
         handlers=handlers,

@@ -37,6 +37,7 @@ from objstore.service.copying import CopyService, CopySources
 from objstore.service.cors import CorsService
 from objstore.service.delivery import DeliveryAuthorizer
 from objstore.service.encryption import DataKeys
+from objstore.service.grants import Grants
 from objstore.service.ingest import Ingest
 from objstore.service.inventory import InventoryService
 from objstore.service.lifecycle import LifecycleService
@@ -52,6 +53,7 @@ from objstore.service.ports import DataStore, Ids
 from objstore.service.quota import QuotaService
 from objstore.service.reading import ObjectReader
 from objstore.service.registry import BucketRegistry
+from objstore.service.replication_rules import ReplicationRules
 from objstore.service.tagging import TaggingService
 from objstore.service.targets import TargetRegistry
 from objstore.service.unset import UnsetService
@@ -106,9 +108,9 @@ class Services:
         updater = AttributeUpdater(writes, ids, FeatureGate(control))
         self.lists = AclService(registry, catalog, updater)
         self.lifecycle = self._lifecycle_service(settings, catalog)
-        self.bucket_replication = BucketReplicationService(
-            registry, catalog, self.configurations, targets
-        )
+        self.bucket_replication = BucketReplicationService(catalog, self.configurations)
+        self.replication_rules = ReplicationRules(registry, self.configurations, targets)
+        self.grants = Grants(directory, targets, clock)
         self.deliveries = deliveries = DeliveryAuthorizer(directory, data_keys)
         self.access_logs = AccessLogTargets(registry, control, self.configurations, deliveries)
         self.inventories = InventoryService(registry, control, deliveries)

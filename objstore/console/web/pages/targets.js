@@ -20,6 +20,7 @@ import { t } from "../texts.js";
 /** @typedef {import("../data_services.js").TargetKind} TargetKind */
 
 const REFRESH_MS = 10_000;
+const KEYS = ["access_key", "secret_key"];
 const MANAGE = "objstore:ManageTargets";
 
 export const NoTargets = () =>
@@ -112,8 +113,9 @@ function TargetForm({ kinds, reload, close }) {
         : {};
     return h(Field, { ...shared, ...shape, value: value ?? "", placeholder: option.default, onInput: set });
   };
-  const required = kind.options.filter((option) => option.is_required);
-  const optional = kind.options.filter((option) => !option.is_required);
+  const usesKeys = (values.credentials ?? "keys") === "keys";
+  const required = kind.options.filter(({ name, is_required }) => is_required || (usesKeys && KEYS.includes(name)));
+  const optional = kind.options.filter((option) => !required.includes(option));
   const isReady = Boolean(name && url) && required.every((option) => values[option.name]);
   const options = Object.fromEntries(Object.entries(values).filter(([, value]) => value));
   const run = () => addTarget({ name: name.trim(), kind: kind.kind, url: url.trim(), options }).then(() => void reload());
