@@ -41,7 +41,7 @@ def decode(data: bytes) -> str:
         line = body[: error.start].count(b"\n") + 1
         msg = f"line {line} is not in UTF-8 (byte {body[error.start]:#04x}): save the file in UTF-8"
         raise ValueError(msg) from error
-    return text.replace("\r\n", "\n")
+    return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
 def plain(text: str) -> str:

@@ -64,7 +64,10 @@ def parse_env_file(text: str) -> dict[str, str]:
         found = _ASSIGNMENT.fullmatch(line)
         if found is None:
             raise ValueError(f"line {number} is not NAME=value")
-        variables[found[1]] = unquoted(plain(found[2]))
+        value = plain(found[2])
+        # MinIO removes matching outer quotes, whatever is between them.
+        is_quoted = len(value) > 1 and value[0] == value[-1] and value[0] in "\"'"
+        variables[found[1]] = value[1:-1] if is_quoted else value
     return variables
 
 
