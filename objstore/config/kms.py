@@ -96,6 +96,7 @@ def _vault_location(kms: KmsSettings) -> Iterator[str]:
         yield "vault_address: it is not http(s)://HOST[:PORT], without credentials or a path"
     for name, path in (
         ("vault_mount", kms.vault_mount),
+        ("vault_approle_mount", kms.vault_approle_mount),
         ("vault_namespace", kms.vault_namespace or "none"),
     ):
         if not _PATH.fullmatch(path):

@@ -483,6 +483,9 @@ class KmsSettings:
     vault_role_id: str = setting(
         Kind.TEXT, "Role ID for Vault's AppRole login, instead of a token.", default=""
     )
+    vault_approle_mount: str = setting(
+        Kind.TEXT, "Path of Vault's AppRole method, below `auth/`.", default="approle"
+    )
     vault_secret_id: Secret = setting(
         Kind.SECRET,
         "Secret ID for the AppRole login. `vault_secret_id_file` reads it from a file.",

@@ -139,9 +139,10 @@ class VaultClient:
         if not settings.vault_role_id:
             return settings.vault_token.reveal()
         login = {"role_id": settings.vault_role_id, "secret_id": settings.vault_secret_id.reveal()}
-        response = await self._send("auth/approle/login", login, "")
+        mount = settings.vault_approle_mount.strip("/").removeprefix("auth/")
+        response = await self._send(f"auth/{mount}/login", login, "")
         if response.auth is None:
-            cause = "rejected the AppRole login: check vault_role_id and vault_secret_id"
+            cause = "rejected the AppRole login: check vault_role_id, vault_secret_id and vault_approle_mount"
             raise self._unavailable(cause, response.errors)
         return response.auth.client_token
 
@@ -150,6 +151,7 @@ class VaultClient:
     ) -> VaultResponse:
         headers = {"X-Vault-Token": token, "X-Vault-Namespace": self._settings.vault_namespace}
         headers = {name: value for name, value in headers.items() if value}
+        headers["X-Vault-Request"] = "true"  # Vault Agent and Vault Proxy can require it.
         method, content = ("GET", b"") if body is None else ("POST", msgspec.json.encode(body))
         async with self._slots:
             connection = await self._connection()

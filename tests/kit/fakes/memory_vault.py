@@ -26,6 +26,7 @@ class MemoryVault(Vault):
         self.reply: tuple[int, bytes] | None = None
         self.requests: list[tuple[str, dict[str, str]]] = []
         self._tokens = {"root"}
+        self._logins: set[str] = set()
         self._keys: dict[str, list[dict[str, str]]] = {}
         """For each version of each key, the plaintexts by ciphertext."""
 
@@ -36,17 +37,19 @@ class MemoryVault(Vault):
         self.reply = None
 
     def serve(self, method: str, path: str, token: str, body: dict[str, Any]) -> _Reply:
-        if token not in self._tokens and path != "auth/approle/login":
+        if token not in self._tokens and path.removesuffix("/login") not in self._logins:
             return _error(403, "permission denied")
         match path.split("/"):
             case ["transit", "keys", name, *rest]:
                 return self._key(method, name, rest)
             case ["transit", "encrypt" | "decrypt", name]:
                 return self._crypt(name, body)
-            case ["auth", "token", "create"] | ["auth", "approle", "login"]:
+            case ["auth", "token", "create"] | ["auth", *_, "login"]:
                 self._tokens.add(token := secrets.token_hex(8))
             case ["auth", "token", "revoke"]:
                 self._tokens.remove(body["token"])
+            case ["sys", "auth", *_]:
+                self._logins.add(path.removeprefix("sys/"))
             case ["auth", *_] | ["sys", *_]:
                 pass
             case _:

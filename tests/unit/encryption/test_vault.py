@@ -142,13 +142,24 @@ async def tokens_are_renewed_and_replaced(vault, service, tmp_path):
 
 
 async def approle_logs_in(vault, service, _):
-    vault.call("sys/auth/approle", type="approle")
-    vault.call("auth/approle/role/store", role_id="role", token_policies=["objstore"])
-    vault.call("auth/approle/role/store/custom-secret-id", secret_id="secret")
-    keys = service(vault_token=Secret(""), vault_role_id="role", vault_secret_id=Secret("secret"))
-    await keys.check("")
-    vault.call("auth/token/revoke", token=keys.transit.client._token)
-    await keys.check("")
+    login = {
+        "vault_token": Secret(""),
+        "vault_role_id": "role",
+        "vault_secret_id": Secret("secret"),
+    }
+    for mount, given in (
+        ("team/apps", {"vault_approle_mount": "auth/team/apps/"}),
+        ("approle", {}),
+    ):
+        with pytest.raises(KmsUnavailable, match="vault_approle_mount"):
+            await service(**login, **given).check("")
+        vault.call(f"sys/auth/{mount}", type="approle")
+        vault.call(f"auth/{mount}/role/store", role_id="role", token_policies=["objstore"])
+        vault.call(f"auth/{mount}/role/store/custom-secret-id", secret_id="secret")
+        keys = service(**login, **given)
+        await keys.check("")
+        vault.call("auth/token/revoke", token=keys.transit.client._token)
+        await keys.check("")
 
 
 async def outages_are_retryable(vault, service, _):
