@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from fnmatch import translate
 from functools import lru_cache
 from typing import Final
 from urllib.parse import quote_plus
@@ -87,8 +88,9 @@ class EventEncoder:
         self._filters = [
             (
                 _causes_of(rule.events, is_minio=is_minio),
-                (rule.prefix or "").encode(),
-                (rule.suffix or "").encode(),
+                _key_filter(
+                    rule.prefix or "", rule.suffix or "", has_wildcards=is_minio or rule.is_minio
+                ),
                 rule.rule_id,
             )
             for rule in rules
@@ -103,8 +105,8 @@ class EventEncoder:
     def encode(self, change: Change) -> Event | None:
         """Return the event of the first rule that selects a change, or None."""
         cause, key = change.cause, change.key
-        for causes, prefix, suffix, rule_id in self._filters:
-            if cause in causes and key.startswith(prefix) and key.endswith(suffix):
+        for causes, selects, rule_id in self._filters:
+            if cause in causes and (selects is None or selects(key)):
                 return self._event(change, rule_id)
         return None
 
@@ -158,6 +160,18 @@ def encode_test_event(bucket: str, now: Instant, request_id: str) -> bytes:
     """Return the message that S3 sends to a new destination."""
     fields = {"Service": "Amazon S3", "Event": "s3:TestEvent", "Time": iso_date(now)}
     return _encode(fields | {"Bucket": bucket, "RequestId": request_id, "HostId": ""})
+
+
+@lru_cache(1024)
+def _key_filter(
+    prefix: str, suffix: str, *, has_wildcards: bool
+) -> Callable[[bytes], object] | None:
+    """Return the test for keys, or None if all pass. MinIO reads `*` and `?` as wildcards, and S3 as themselves."""
+    if has_wildcards and {"*", "?"} & set(prefix + suffix):
+        pattern = re.compile(translate(f"{prefix}*{suffix}".replace("[", "[[]")))
+        return lambda key: pattern.match(key.decode("utf-8", "replace"))
+    start, end = prefix.encode(), suffix.encode()
+    return (lambda key: key.startswith(start) and key.endswith(end)) if start or end else None
 
 
 def _time_text(at: Instant) -> str:
