@@ -24,7 +24,6 @@ __all__ = [
     "aio_pika",
     "aiohttp",
     "aiokafka",
-    "aiomqtt",
     "argon2",
     "awscrt_checksums",
     "crypto_errors",
@@ -111,7 +110,6 @@ if TYPE_CHECKING:
     import aio_pika
     import aiohttp
     import aiokafka
-    import aiomqtt
     import jwt
     import nats.aio.client
     import nats.aio.msg
@@ -131,7 +129,6 @@ else:
     aio_pika = _LazyModule("aio_pika")
     aiohttp = _LazyModule("aiohttp")
     aiokafka = _LazyModule("aiokafka")
-    aiomqtt = _LazyModule("aiomqtt")
     argon2 = _LazyModule("cryptography.hazmat.primitives.kdf.argon2")
     awscrt_checksums = _LazyModule("awscrt.checksums")
     crypto_errors = _LazyModule("cryptography.exceptions")

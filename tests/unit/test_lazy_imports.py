@@ -34,7 +34,7 @@ DURING_THE_START = (
     "objstore.server.workers.",
 )
 """Prefixes of the modules that a server imports either during its start or never."""
-EXTRAS = {"aio_pika", "aiokafka", "aiomqtt", "nats", "redis"}
+EXTRAS = {"aio_pika", "aiokafka", "nats", "redis"}
 
 RECORDER = """
 import os, sys

@@ -21,7 +21,6 @@ __all__ = ["SenderPool", "send_once"]
 _LIBRARIES: Final = {
     "amqp": ("aio_pika",),
     "kafka": ("aiokafka",),
-    "mqtt": ("aiomqtt",),
     "nats": ("nats",),
     "redis": ("redis.asyncio",),
 }
