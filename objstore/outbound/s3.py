@@ -80,17 +80,16 @@ class S3Endpoint(msgspec.Struct, frozen=True):
 
     @classmethod
     def of_target(cls, target: Target) -> S3Endpoint:
-        given = target.options
-        source = given.get("credentials") or "keys"
+        source = target.option("credentials")
         chain = ProviderChain(
-            profile=given.get("profile", ""), instance_metadata=source == "aws-instance"
+            profile=target.option("profile"), instance_metadata=source == "aws-instance"
         )
         return cls(
             target.url,
             target.option("access_key"),
             target.option("secret_key"),
             target.option("region"),
-            given.get("session_token", ""),
+            target.option("session_token"),
             target.option("ca"),
             None if source == "keys" else chain,
         )

@@ -16,7 +16,7 @@ from objstore.cli.server import translate
 from objstore.config.addresses import Address
 from objstore.config.cluster_secret import read_secret_file
 from objstore.config.minio import cluster
-from objstore.config.minio.variables import parse_env_file
+from objstore.config.minio.variables import MinioVariables, parse_env_file
 from objstore.config.minio.volumes import VOLUMES_MAX, expand, parse_volumes, peer_addresses
 from objstore.config.settings import AccessSettings, Secret, build_settings
 from objstore.config.sources import load_settings
@@ -86,6 +86,17 @@ def test_the_parsers_return_a_value_or_raise_value_error(text):
     except ValueError:
         return
     assert all(name.isidentifier() for name in variables)
+
+
+@pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
+def test_the_environment_file_gives_the_same_keys_as_in_minio(tmp_path, line_end):
+    lines = ["# keys", "MINIO_ROOT_USER='operator'", 'MINIO_ROOT_PASSWORD="pass"word"']
+    (tmp_path / "env").write_bytes(line_end.join(lines).encode())
+    found = MinioVariables({"MINIO_CONFIG_ENV_FILE": str(tmp_path / "env")}).settings()
+    assert (found["root_access_key"], found["root_secret_key"].reveal()) == (
+        "operator",
+        'pass"word',
+    )
 
 
 def test_the_defaults_are_those_of_minio_without_its_keys():

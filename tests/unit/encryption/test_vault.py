@@ -208,6 +208,7 @@ def test_unexpected_responses_are_retryable_errors(tmp_path):
                 with pytest.raises(KmsUnavailable, match=message):
                     await attempt
             assert [headers["X-Vault-Namespace"] for _, headers in vault.requests] == ["team/a"] * 3
+            assert all(headers["X-Vault-Request"] == "true" for _, headers in vault.requests)
 
     with memory_vault() as vault:
         play(tmp_path, vault, step)

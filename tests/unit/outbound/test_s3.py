@@ -14,11 +14,6 @@ from objstore.outbound.s3 import S3Client, S3Endpoint, Stream
 pytestmark = pytest.mark.anyio
 
 
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
-
-
 def client_of(server, **changes):
     keys = {"access_key": server.access_key, "secret_key": server.secret_key}
     return S3Client(S3Endpoint(server.endpoint_url, **keys | changes), SystemClock())
