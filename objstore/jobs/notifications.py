@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from objstore.jobs.change_consumer import ChangeBatch, ChangeConsumer
-from objstore.model.changes import Change
+from objstore.metadata.catalog import Catalog
+from objstore.model.changes import Cause, Change
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.senders.pool import SenderPool
@@ -27,7 +28,10 @@ class NotificationConsumer(ChangeConsumer):
     kind = "notify"
     batch_size = 500
 
-    def __init__(self, configurations: ConfigurationService, targets: TargetRegistry) -> None:
+    def __init__(
+        self, configurations: ConfigurationService, targets: TargetRegistry, catalog: Catalog
+    ) -> None:
+        self._catalog = catalog
         self._configurations = configurations
         self._targets = targets
         self._senders = SenderPool()
@@ -52,6 +56,12 @@ class NotificationConsumer(ChangeConsumer):
             for change in batch.changes
             if (event := encoder.encode(change))
         ]
+        if target.kind == "redis" and target.option("layout") == "namespace":
+            events = [
+                (change, await self._uncovered(batch, encoder, change) or message)
+                for change, message in events
+                if change.is_current
+            ]
         if batch.state:  # Otherwise each retry would repeat the events behind the one that fails.
             await self._send_singly(batch, target, events[:1])
         if messages := [message for _, message in events if not message.is_sent]:
@@ -59,6 +69,27 @@ class NotificationConsumer(ChangeConsumer):
                 await self._senders.send(target, messages)
             except OutboundError:
                 await self._send_singly(batch, target, events)
+
+    async def _uncovered(
+        self, batch: ChangeBatch, encoder: EventEncoder, change: Change
+    ) -> Message | None:
+        """Return a creation event for the object that is current after a version or a delete marker was removed, if any."""
+        if not change.is_versioned or change.cause not in (Cause.DELETE, Cause.EXPIRE):
+            return None
+        version = (await self._catalog.find(batch.bucket, change.key, with_data=False)).version
+        if version is None or version.is_delete_marker:
+            return None
+        creation = replace(
+            change,
+            cause=Cause.PUT,
+            version_id=version.version_id,
+            size=version.size,
+            etag=version.etag,
+            content_type=version.system.content_type or "",
+            user=version.user,
+        )
+        event = encoder.encode(creation)
+        return Message(*astuple(event)) if event else None
 
     async def _send_singly(
         self, batch: ChangeBatch, target: Target, events: Sequence[tuple[Change, Message]]

@@ -156,7 +156,9 @@ def _change_log_job(
         path.parts.host_id,
         services.grants,
     )
-    notifications = NotificationConsumer(services.configurations, path.gateway.targets)
+    notifications = NotificationConsumer(
+        services.configurations, path.gateway.targets, backend.job_catalog
+    )
     return ChangeLogJob(parts, [notifications, BucketReplicationConsumer(sending)])
 
 

@@ -50,12 +50,12 @@ class RedisSender(Sender):
         for message in messages:
             if layout == "stream":
                 commands.xadd(key, {"key": message.key, "event": message.body}, maxlen=length)
-            elif not message.key:
-                commands.ping()  # MinIO's layouts have no place for a test event.
+            elif not message.key and layout == "access":
+                commands.ping()  # MinIO's list has no place for a test event.
             elif layout == "access":
                 time = message.time.encode()
                 commands.rpush(key, b'[{"Event":[%b],"EventTime":"%b"}]' % (message.record, time))
-            elif message.is_removal:
+            elif message.is_removal or not message.key:  # A test proves that the hash is writable.
                 commands.hdel(key, message.key)
             else:
                 commands.hset(key, mapping={message.key: b'{"Records":[%b]}' % message.record})
