@@ -19,7 +19,7 @@ from objstore.model.targets import KINDS, Target
 from objstore.service.failed_events import FailedEvents
 from objstore.service.registry import BucketRegistry
 from objstore.service.replication_rules import ReplicationRules
-from objstore.service.target_checks import target_problem
+from objstore.service.target_checks import probe_target, target_problem
 from objstore.service.targets import TargetRegistry, is_granted, serves
 
 __all__ = ["TargetsApi"]
@@ -100,6 +100,8 @@ class TargetTest(msgspec.Struct, frozen=True):
 
     is_ok: bool
     error: str
+    warning: str = ""
+    """Set if the target also acknowledges events that it drops."""
 
 
 class FailedEvent(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -232,8 +234,8 @@ class TargetsApi:
         target = await self._targets.find(request.name)
         if target is None:
             raise _no_such_target(request.name)
-        problem = await target_problem(target, self._clock, sends=True, timeout_s=_TEST_S)
-        return TargetTest(not problem, problem)
+        problem, warning = await probe_target(target, self._clock, sends=True, timeout_s=_TEST_S)
+        return TargetTest(not problem, problem, warning)
 
     async def _skip(self, principal: AdminPrincipal, event: FailedEvent) -> Nothing:
         bucket = await self._bucket(event.bucket)

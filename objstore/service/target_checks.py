@@ -12,23 +12,31 @@ from objstore.outbound.senders.pool import send_once
 from objstore.outbound.senders.sender import Message
 from objstore.s3.events import encode_test_event
 
-__all__ = ["target_problem"]
+__all__ = ["probe_target", "target_problem"]
 
 
 async def target_problem(target: Target, clock: Clock, *, sends: bool, timeout_s: float) -> str:
-    """Connect and log in, and with `sends` deliver a test event. Return the cause of a failure, or an empty string."""
+    """Return the cause of a failure of `probe_target`, or an empty string."""
+    return (await probe_target(target, clock, sends=sends, timeout_s=timeout_s))[0]
+
+
+async def probe_target(
+    target: Target, clock: Clock, *, sends: bool, timeout_s: float
+) -> tuple[str, str]:
+    """Connect and log in, and with `sends` deliver a test event. Return the cause of a failure and a warning, if any."""
+    warning = ""
     try:
         async with asyncio.timeout(timeout_s):
             if target.takes_events:
                 test = Message("", encode_test_event("", clock.now(), ""))
-                await send_once(target, [test] if sends else [])
+                warning = await send_once(target, [test] if sends else [])
             else:
                 await _list_buckets(target, clock)
     except TimeoutError:
-        return f"{target.hosts} did not respond within {timeout_s:g} seconds"
+        return f"{target.hosts} did not respond within {timeout_s:g} seconds", ""
     except OutboundError as error:
-        return str(error)
-    return ""
+        return str(error), ""
+    return "", warning
 
 
 async def _list_buckets(target: Target, clock: Clock) -> None:

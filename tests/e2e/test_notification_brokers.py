@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import getpass
 import json
 from collections import defaultdict
 
@@ -16,10 +17,11 @@ from objstore.outbound.senders.pool import send_once
 from objstore.outbound.senders.sender import Message
 from objstore.testing import S3Server
 from objstore.testing.own_client import OwnClient
+from objstore.testing.ports import free_port
 from objstore.testing.raw_client import RawCall
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.clients.notifications import subscribe
-from tests.kit.machines.brokers import BROKERS, PASSWORD, Kafka, Nats, RabbitMq, Redis
+from tests.kit.machines.brokers import BROKERS, PASSWORD, Kafka, Mosquitto, Nats, RabbitMq, Redis
 from tests.kit.waiting import wait_until
 from tests.needs import require
 
@@ -117,7 +119,7 @@ def test_events_arrive_in_order(kind, kills, store, tmp_path):
 
 def send(broker, *messages, **options):
     target = Target("t", broker.kind, broker.url, broker.options | options)
-    asyncio.run(send_once(target, messages))
+    return asyncio.run(send_once(target, messages))
 
 
 @pytest.mark.extended
@@ -240,3 +242,83 @@ def test_redis_layouts_of_minio(store, tmp_path):
         wait_until(lambda: client.llen("access") == 3, "the list")
         (entry,) = json.loads(client.lindex("access", -1))
         assert entry["EventTime"] == entry["Event"][0]["eventTime"]
+
+
+def test_redis_namespace_lists_the_current_versions(store, tmp_path):
+    require("redis")
+    s3, bucket = store.client(), "history"
+    s3.create_bucket(Bucket=bucket)
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+
+    def put(key, size):
+        return s3.put_object(Bucket=bucket, Key=key, Body=bytes(size))["VersionId"]
+
+    def delete(key, **version):
+        return s3.delete_object(Bucket=bucket, Key=key, **version)["VersionId"]
+
+    with Redis(tmp_path) as broker, broker.client() as client:
+        broker.wait_ready()
+        client.set("text", "1")
+        with pytest.raises(OutboundError, match="WRONGTYPE"):
+            send(broker, Message("", b"test"), key="text", layout="namespace")
+        subscribe(s3, bucket, add(store, bucket, broker, layout="namespace")["arn"])
+        first = {key: put(key, 1) for key in ("deleted", "pruned", "reverted", "undeleted", "gone")}
+        delete("deleted")
+        put("pruned", 2)
+        for key in ("deleted", "pruned", "gone"):
+            delete(key, VersionId=first[key])
+        delete("reverted", VersionId=put("reverted", 2))
+        delete("undeleted", VersionId=delete("undeleted"))
+        put("last", 3)
+        wait_until(lambda: client.hexists("events", "history/last"), "the last event")
+        listed = [json.loads(one)["Records"][0]["s3"]["object"] for one in client.hvals("events")]
+        expected = {"pruned": 2, "reverted": 1, "undeleted": 1, "last": 3}
+        assert {one["key"]: one["size"] for one in listed} == expected
+        subscribe(s3, bucket)
+
+
+@pytest.mark.parametrize("qos", "12")
+def test_mqtt_reports_dropped_events_and_obeys_the_brokers_limits(qos, tmp_path):
+    require("mqtt")
+    broker = Mosquitto(tmp_path)
+    (broker.folder / "acl").write_text("topic events\nuser ann\ntopic private\n")
+    limits = ("max_inflight_messages 2", "max_packet_size 1000")
+    broker.more_settings = (f"user {getpass.getuser()}", "acl_file acl", *limits)
+    with broker:
+        broker.wait_ready()
+        asyncio.run(broker.prepare())
+        with pytest.raises(OutboundError, match="rejected the event: not authorized"):
+            send(broker, Message("b/k", b"1"), topic="private", qos=qos)
+        send(broker, Message("b/k", b"1"), topic="private", qos=qos, username="ann", password="any")
+        with pytest.raises(OutboundError, match="limit of 1000 bytes"):
+            send(broker, Message("b/k", bytes(1000)), qos=qos)
+        bodies = [b"%0200d" % number for number in range(10)]
+        assert send(broker, *(Message(body.decode(), body) for body in bodies), qos=qos) == ""
+        wait_until(lambda: set(asyncio.run(broker.read())) == set(bodies), "the messages")
+
+
+def test_nats_reports_a_denied_subject_and_warns_of_weak_acknowledgements(store, tmp_path):
+    """Its MQTT listener speaks only version 3.1.1."""
+    require("nats")
+    broker, mqtt_port = Nats(tmp_path), free_port()
+    user = {"user": "ann", "password": PASSWORD, "permissions": {"publish": {"deny": "private"}}}
+    settings = {
+        "server_name": "test",
+        "authorization": {"users": [user]},
+        "mqtt": {"listen": f"127.0.0.1:{mqtt_port}"},
+    }
+    (broker.folder / "conf").write_text(json.dumps(settings, indent=1))
+    broker.login, broker.options = ("-c", "conf"), {"username": "ann", "password": PASSWORD}
+    with broker:
+        broker.wait_ready()
+        for jetstream in ("on", "off"):
+            with pytest.raises(OutboundError, match="permissions violation"):
+                send(broker, Message("b/k", b"1"), subject="private", jetstream=jetstream)
+        assert "no subscriber" in send(broker, subject="events", jetstream="off")
+        broker.kind, broker.url = "mqtt", f"mqtt://127.0.0.1:{mqtt_port}"
+        add(store, "old", broker, topic="events")
+        result = admin(store, "POST", "targets/old/test", {})
+        assert result["is_ok"], result
+        assert "does not support MQTT 5" in result["warning"]
+        with pytest.raises(OutboundError, match="rejected the login"):
+            send(broker, topic="events", password="wrong")

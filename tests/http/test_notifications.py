@@ -404,13 +404,29 @@ def test_webhook_over_tls_needs_a_trusted_certificate(run, tmp_path):
     run(story)
 
 
+@pytest.mark.parametrize(
+    ("layout", "expected"),
+    [("s3", ["%5Ba%5D%3F/%2A.jpg"]), ("minio", ["%5Ba%5D1%2Fcat.jpg", "%5Ba%5D%3F%2F%2A.jpg"])],
+)
+def test_filters_have_wildcards_only_for_minio(run, receiver, layout, expected):
+    async def story(web):
+        await add(web, receiver.url, format=layout, connections="1")
+        await configure(web, rule(CREATED, prefix="[a]?/", suffix="*.jpg"))
+        for key in ("a1/cat.jpg", "[a]1/cat.png", "[a]1/cat.jpg", "[a]?/*.jpg"):
+            await put(web, f"/box/{key}")
+        records = await asyncio.to_thread(receiver.wait, len(expected))
+        assert [one["s3"]["object"]["key"] for one in records] == expected
+
+    run(story)
+
+
 def test_missing_client_library_is_named(run, receiver, monkeypatch):
-    monkeypatch.setitem(sys.modules, "aiomqtt", None)
-    monkeypatch.delitem(sys.modules, "objstore.outbound.senders.mqtt", raising=False)
+    monkeypatch.setitem(sys.modules, "nats", None)
+    monkeypatch.delitem(sys.modules, "objstore.outbound.senders.nats", raising=False)
 
     async def story(web):
-        _, added = await add(web, receiver.url.replace("http", "mqtt"), kind="mqtt", topic="t")
-        assert "pip install 'objstore[mqtt]'" in added["error"]
+        _, added = await add(web, receiver.url.replace("http", "nats"), kind="nats", subject="t")
+        assert "pip install 'objstore[nats]'" in added["error"]
 
     run(story)
 

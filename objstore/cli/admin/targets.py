@@ -96,6 +96,8 @@ async def list_targets(client: AdminClient, *, is_json: bool) -> None:
 async def test(client: AdminClient, name: str) -> int:
     result = await client.api("POST", f"targets/{quote(name, safe='')}/test", {})
     echo(f"{name}: {result['error'] or 'OK'}", err=not result["is_ok"])
+    if warning := result.get("warning"):
+        echo(f"Warning: {warning}.", err=True)
     return int(not result["is_ok"])
 
 

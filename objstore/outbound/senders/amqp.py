@@ -28,6 +28,10 @@ class AmqpSender(Sender):
     def __init__(self, target: Target) -> None:
         super().__init__(target)
         self._stack = AsyncExitStack()
+        if not target.flag("mandatory"):
+            self.caveat = (
+                "with mandatory=off, the broker acknowledges and drops events that reach no queue"
+            )
 
     async def connect(self) -> None:
         target = self.target

@@ -37,6 +37,10 @@ class NatsSender(Sender):
     def __init__(self, target: Target) -> None:
         super().__init__(target)
         self.is_ordered = not target.flag("jetstream")
+        if self.is_ordered:
+            self.caveat = (
+                "with jetstream=off, NATS acknowledges and drops events that have no subscriber"
+            )
         self._subject = target.option("subject")
         self._client = nats.aio.client.Client()
         self._error: Exception | None = None

@@ -101,10 +101,11 @@ class Broker(ABC):
 
 class Nats(Broker):
     kind = "nats"
+    login = ("--auth", PASSWORD)
     options: ClassVar = {"subject": "events", "token": PASSWORD}
 
     def command(self) -> list[str]:
-        listen = ["-a", "127.0.0.1", "-p", str(self.port), "--auth", PASSWORD]
+        listen = ["-a", "127.0.0.1", "-p", str(self.port), *self.login]
         if self.tls:
             self.tls_port = self.port
             listen += ["--tls", "--tlscert", str(self.tls.cert), "--tlskey", str(self.tls.key)]
@@ -155,10 +156,12 @@ class _DrainedBroker(Broker):
 
 class Mosquitto(_DrainedBroker):
     kind = "mqtt"
+    more_settings: tuple[str, ...] = ()
     options: ClassVar = {"topic": "events"}
 
     def command(self) -> list[str]:
         lines = [f"listener {self.port} 127.0.0.1", "allow_anonymous true", "max_queued_messages 0"]
+        lines += self.more_settings
         if (
             self.tls
         ):  # Started as root, it would otherwise change to a user that cannot read the key.
