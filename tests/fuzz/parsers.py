@@ -50,7 +50,9 @@ from objstore.model.limits import (
 )
 from objstore.model.names import is_version_id
 from objstore.model.startup import StartupError
-from objstore.outbound.errors import OutboundError
+from objstore.outbound import mqtt_packets
+from objstore.outbound.errors import OutboundError, ProxyError
+from objstore.outbound.proxy import proxy_for
 from objstore.outbound.s3 import Response
 from objstore.policy import minio
 from objstore.s3 import (
@@ -562,6 +564,18 @@ def fuzz_ciphertext(data: bytes) -> None:
     with suppress(CorruptRecord):
         key.decrypt_digest(data)
         raise AssertionError("a forged checksum was accepted")
+
+
+def fuzz_outbound(data: bytes) -> None:
+    """An MQTT broker's packets read back unchanged, and a proxy's variables cannot add a header."""
+    with suppress(ValueError):
+        if found := mqtt_packets.take_packet(bytearray(data)):
+            assert mqtt_packets.take_packet(bytearray(mqtt_packets.packet(*found))) == found
+            mqtt_packets.limits_of(found[1])
+    address, _, exceptions = data.decode(errors="surrogateescape").partition("|")
+    with suppress(ProxyError):
+        proxy = proxy_for("http://192.0.2.1", {"http_proxy": address, "no_proxy": exceptions})
+        assert proxy is None or proxy.header_lines.count("\n") <= 1
 
 
 def fuzz_replication(data: bytes) -> None:

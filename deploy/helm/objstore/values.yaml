@@ -60,6 +60,7 @@ storage:
   # An upgrade changes only the pods with this number or a higher one. Above 0, it also holds back the gateways.
   partition: 0
   # Before a cluster pod stops, it waits up to this long until any one node can be lost.
+  # With 0, an upgrade can stop the next pod before the previous one has caught up.
   stopWaitSeconds: 120
   # false allows several pods on one Kubernetes node, where they fail together.
   onePerHost: true

@@ -12,10 +12,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from objstore.clock import SystemClock
 from objstore.outbound.credentials import ProviderChain
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.regions import Route
 from objstore.outbound.s3 import S3Client, S3Endpoint
+from objstore.s3.dates import iso_date
 from tests.kit.fakes.forward_proxy import serving
 from tests.kit.fakes.machine_clock import MachineClock
 
@@ -80,6 +82,17 @@ async def test_requests_share_a_slow_provider_that_does_not_block_the_loop(cloud
     async with cloud.client(chain=ProviderChain()) as client:
         await asyncio.gather(client.request("GET"), client.request("GET"), provide())
     assert [one.key for one in cloud.requests] == ["slow", "slow"]
+
+
+async def test_a_session_is_renewed_before_it_expires(cloud, environ):
+    environ(AWS_CONTAINER_CREDENTIALS_FULL_URI=cloud.url)
+    session = SESSION | {"Token": "t", "Expiration": iso_date(SystemClock().now() + 600_000)}
+    cloud.respond = lambda _: (200, {}, json.dumps(session))
+    client = cloud.client(chain=ProviderChain())
+    for key in ("first", "second"):
+        session["AccessKeyId"] = key
+        assert (await client.credentials()).access_key == key
+        cloud.clock.run(60_000)
 
 
 async def test_instance_metadata_is_used_only_on_request(cloud, environ):

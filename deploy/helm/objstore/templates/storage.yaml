@@ -16,6 +16,7 @@ spec:
   replicas: {{ int $storage.nodes }}
   # No pod of a cluster becomes ready alone.
   podManagementPolicy: Parallel
+  # Some Kubernetes releases ignore this with Parallel. The preStop hook is what spaces the restarts.
   minReadySeconds: {{ if $isCluster }}10{{ else }}0{{ end }}
   updateStrategy:
     type: RollingUpdate
