@@ -20,7 +20,7 @@ from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.peers import VIEWS
 from objstore.cluster.rings import DATA_RINGS, read_rings
 from objstore.jobs.job import Job, JobState, Scope
-from objstore.model.features import SUPPORTED_LEVEL
+from objstore.model.features import BASE_LEVEL
 from objstore.model.instant import Clock
 from objstore.model.names import NodeId
 from objstore.placement import count_domains
@@ -120,4 +120,4 @@ def _is_away(record: NodeRecord, views: Iterable[NodeView]) -> bool:
 
 def _expires(record: NodeRecord) -> bool:
     """An older gateway would not register again, and a removed one must stay removed."""
-    return not record.has_drives and record.out != REMOVED and record.level >= SUPPORTED_LEVEL
+    return not record.has_drives and record.out != REMOVED and record.level > BASE_LEVEL

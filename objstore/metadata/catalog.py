@@ -228,6 +228,21 @@ class Catalog(Protocol):
         """List (key, version ID, sequence) of a bucket's versions in a partition that this node leads, past `after`."""
         ...
 
+    async def local_tombstones(
+        self,
+        bucket_id: BucketId,
+        partition: PartitionId,
+        names: Sequence[tuple[ObjectKey, VersionId]],
+    ) -> Sequence[ObjectVersion | None]:
+        """Look up the tombstones of deleted versions in a partition that this node leads."""
+        ...
+
+    async def local_tombstone_names(
+        self, bucket_id: BucketId, partition: PartitionId, after: tuple[bytes, str], limit: int
+    ) -> Sequence[tuple[ObjectKey, VersionId]]:
+        """List (key, version ID) of a bucket's tombstones in a partition that this node leads, past `after`."""
+        ...
+
     async def change_logs(self) -> Sequence[LogPage]:
         """Return the state of every change log that is enabled or not empty, in the partitions that this node leads."""
         ...

@@ -342,6 +342,19 @@ class SqlCatalog:
         rows = reader.scan_versions(numbers, Position(*(after or (b"",))), KEY_END, limit)
         return [(row[0], row[8], row[-1]) for row in rows]
 
+    async def local_tombstones(
+        self,
+        bucket_id: BucketId,
+        partition: PartitionId,
+        names: Sequence[tuple[ObjectKey, VersionId]],
+    ) -> Sequence[ObjectVersion | None]:
+        return self._stores.at(partition).reader.tombstones(bucket_id, partition, names)
+
+    async def local_tombstone_names(
+        self, bucket_id: BucketId, partition: PartitionId, after: tuple[bytes, str], limit: int
+    ) -> Sequence[tuple[ObjectKey, VersionId]]:
+        return self._stores.at(partition).reader.tombstone_names(bucket_id, partition, after, limit)
+
     async def change_logs(self) -> Sequence[LogPage]:
         by_file: dict[CatalogReader, dict[PartitionId, list[LogPage]]] = {}
         found: list[LogPage] = []

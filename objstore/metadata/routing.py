@@ -110,6 +110,8 @@ class RoutedCatalog(ABC):
     local_changes = _routed(SqlCatalog.local_changes, Route.LOCAL)
     local_versions = _routed(SqlCatalog.local_versions, Route.LOCAL)
     local_version_names = _routed(SqlCatalog.local_version_names, Route.LOCAL)
+    local_tombstones = _routed(SqlCatalog.local_tombstones, Route.LOCAL)
+    local_tombstone_names = _routed(SqlCatalog.local_tombstone_names, Route.LOCAL)
     garbage = _routed(SqlCatalog.garbage, Route.LOCAL)
     repairs = _routed(SqlCatalog.repairs, Route.LOCAL)
     change_logs = _routed(SqlCatalog.change_logs, Route.LOCAL)

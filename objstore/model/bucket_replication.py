@@ -18,9 +18,9 @@ from objstore.model.changes import Cursor
 from objstore.model.encryption import EncryptionMode
 from objstore.model.instant import Instant
 from objstore.model.lifecycle import Filter, FilterForm
-from objstore.model.merge import NO_ORIGIN
-from objstore.model.names import ObjectKey, VersionId
-from objstore.model.objects import ObjectVersion
+from objstore.model.merge import NO_ORIGIN, SMALL_BYTES_MAX
+from objstore.model.names import CanonicalId, ObjectKey, VersionId
+from objstore.model.objects import ObjectVersion, PartsBody
 
 __all__ = [
     "CONSUMER_KIND",
@@ -30,7 +30,9 @@ __all__ = [
     "ReplicationRule",
     "ReplicationStatus",
     "Scan",
+    "bare_version",
     "consumer_name",
+    "is_small",
     "progress_of",
     "status_of",
 ]
@@ -94,6 +96,26 @@ class Replication(Struct, frozen=True, array_like=True, dict=True):
             if rule.is_enabled:
                 found.setdefault(rule.destination, []).append(rule)
         return found
+
+    @cached_property
+    def destinations(self) -> tuple[str, ...]:
+        """The destinations of all rules, including disabled ones."""
+        return tuple(sorted({rule.destination for rule in self.rules}))
+
+    @cached_property
+    def has_deletes(self) -> bool:
+        return any(rule.deletes for rule in self.rules)
+
+    @cached_property
+    def disabled_rules(self) -> tuple[ReplicationRule, ...]:
+        return tuple(rule for rule in self.rules if not rule.is_enabled)
+
+    def is_paused(self, destination: str, version: ObjectVersion) -> bool:
+        """Return whether only disabled rules of a destination match a version."""
+        return any(
+            rule.destination == destination and rule.matches(version)
+            for rule in self.disabled_rules
+        ) and not self.matching_rule(destination, version)
 
     @cached_property
     def existing_digests(self) -> Mapping[str, int]:
@@ -163,12 +185,30 @@ class Progress(Struct, array_like=True):
     """The number of further failures. Only their versions record them, and a scan retries them."""
     rescan_at: Instant = Instant(0)
     lost_deletes: int = 0
-    """An upper bound of the version deletions that will never be sent. Every change in a gap of the log may be one."""
+    """An upper bound of the version deletions that will never be sent. Without tombstones, every change in a gap may be one."""
+    read_through: int = 0
+    """The last change that was read. The cursor stays behind it while an earlier change is unfinished."""
+    unfinished: set[int] = set()
+    """The numbers of those changes."""
+    paused_revision: int = 0
+    """The settings revision at which a paused rule first withheld a change. The next revision starts a scan."""
+    sent: int = 0
+    """The number of object versions that the destination has acknowledged."""
+    sent_bytes: int = 0
+    resynced: int = 0
+    """The part of `sent` that belongs to the last resync."""
+    resynced_bytes: int = 0
+
+    def has_finished(self, change: int) -> bool:
+        return change <= self.read_through and change not in self.unfinished
 
     def start_scan(self, wanted: Scan) -> None:
         """Start a scan, or start the running one over. Every scan retries the unlisted failures, and counts them again."""
         self.scan = int(self.scan | wanted)
         self.after, self.scanned, self.unlisted = None, 0, 0
+        self.paused_revision = 0
+        if self.scan & Scan.ALL:
+            self.resynced = self.resynced_bytes = 0
 
 
 _PROGRESS: Final = msgpack.Decoder(Progress)
@@ -182,21 +222,41 @@ def consumer_name(destination: str) -> str:
     return f"{CONSUMER_KIND}:{destination}"
 
 
+def bare_version(key: ObjectKey, version_id: VersionId) -> ObjectVersion:
+    """Return the stand-in for a deleted version."""
+    return ObjectVersion(key, version_id, Instant(0), CanonicalId(""))
+
+
+def is_small(version: ObjectVersion) -> bool:
+    """Return whether a version fits in a batch."""
+    return version.size <= SMALL_BYTES_MAX and type(version.body) is not PartsBody
+
+
 def status_of(
-    version: ObjectVersion, replication: Replication | None, cursors: Mapping[str, Cursor]
+    version: ObjectVersion,
+    replication: Replication | None,
+    cursors: Mapping[str, Cursor],
+    *,
+    looks_ahead: bool = True,
 ) -> ReplicationStatus | None:
-    """Return the worst status over all destinations, ignoring that a version may be a replica. None if no rule concerns it."""
+    """Return the worst status over all destinations, ignoring that a version may be a replica. None if no rule concerns it.
+
+    Without `looks_ahead`, every change beyond a cursor is pending, as it is for a node of an older release.
+    """
     origin, found = version.origin or NO_ORIGIN, None
-    for destination in () if replication is None else replication.by_destination:
+    for destination in () if replication is None else replication.destinations:
         cursor = cursors.get(consumer_name(destination))
         if cursor is None or replication is None:
             continue
         progress = progress_of(cursor.state)
         # A destination that was removed and added again has not seen the changes in between.
         if destination in origin.destinations and cursor.revision <= origin.revision:
-            if destination in origin.failed:
+            is_missing = destination in origin.failed
+            if is_missing and not replication.is_paused(destination, version):
                 return ReplicationStatus.FAILED
-            if origin.change > cursor.position or progress.scan & Scan.MISSED:
+            if origin.change > cursor.position:
+                is_missing |= not (looks_ahead and progress.has_finished(origin.change))
+            if is_missing or progress.scan & Scan.MISSED:
                 found = ReplicationStatus.PENDING
             found = found or ReplicationStatus.COMPLETED
         elif not origin.is_replica and (rule := replication.rule_for(destination, version)):

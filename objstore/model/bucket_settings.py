@@ -26,3 +26,5 @@ class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
     feed: FeedSettings | None = None
     restore_window: RestoreWindow | None = None
     replication: Replication | None = None
+    tracks_replication: bool = False
+    """Whether the partition starts to keep tombstones and the backlog of paused rules. It then never stops."""

@@ -123,6 +123,10 @@ class LogState(Struct, array_like=True):
     """The size of all removed changes."""
     trimmed_checksum: bytes = b""
     """The checksum of change `trimmed`."""
+    tracked_after: int | None = None
+    """The position since which bucket replication has tombstones and paused rules; None if it does not have them yet."""
+    paused_rules: tuple[int, ...] = ()
+    """The indexes of the disabled replication rules that were enabled before."""
 
 
 class LogPage(Struct, frozen=True, array_like=True):

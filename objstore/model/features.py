@@ -25,6 +25,7 @@ __all__ = [
     "OBJECT_LOCK",
     "OUTBOUND_TARGETS",
     "POINT_IN_TIME_RESTORE",
+    "REPLICATION_TRACKING",
     "SPREAD_BUCKETS",
     "SUPPORTED_LEVEL",
     "TARGET_GRANTS",
@@ -100,8 +101,18 @@ OUTBOUND_TARGETS: Final = Feature("outbound targets", 2, ())
 TARGET_GRANTS: Final = Feature("target grants and credentials", 3, ("SavedReplication.grants",))
 """Also the target options that older releases would ignore."""
 
+REPLICATION_TRACKING: Final = Feature(
+    "tombstones and paused replication rules",
+    3,
+    (
+        *("BucketSettings.tracks_replication", "MarkDeletions"),
+        *("LogState.tracked_after", "LogState.paused_rules"),
+    ),
+)
+
 FEATURES: Final = (
     TARGET_GRANTS,
+    REPLICATION_TRACKING,
     OUTBOUND_TARGETS,
     SPREAD_BUCKETS,
     OBJECT_LOCK,

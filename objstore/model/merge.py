@@ -18,6 +18,7 @@ __all__ = [
     "NO_ORIGIN",
     "NO_STAMPS",
     "REPLICA_ORIGIN",
+    "SMALL_BYTES_MAX",
     "Origin",
     "Provenance",
     "Stamps",
@@ -26,6 +27,8 @@ __all__ = [
 
 REPLICA_ORIGIN: Final = "replica"
 """The origin, in the change log, of a change that another site has sent."""
+SMALL_BYTES_MAX: Final = 256 * 1024
+"""A larger replica is streamed, and its stamps follow in a second request."""
 
 
 class Stamps(msgspec.Struct, frozen=True, array_like=True):

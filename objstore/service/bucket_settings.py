@@ -18,8 +18,10 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from objstore.cluster.control.store import ControlStore
+from objstore.cluster.feature_level import FeatureGate
 from objstore.model.bucket_settings import BucketSettings
-from objstore.model.errors import OperationAborted, Unavailable
+from objstore.model.errors import OperationAborted, Unavailable, UpgradeIncomplete
+from objstore.model.features import REPLICATION_TRACKING
 from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
 from objstore.s3.configurations import ADMIN_KINDS, KINDS
@@ -37,6 +39,7 @@ class SettingsPropagation:
     def __init__(self, registry: BucketRegistry, control: ControlStore) -> None:
         self._registry = registry
         self._items = ConfigurationItems(registry, control)
+        self._features = FeatureGate(control)
 
     async def propagate(self, bucket: BucketRecord, now: Instant) -> None:
         """Return when every partition has the settings of this record or of a later one."""
@@ -66,6 +69,11 @@ class SettingsPropagation:
             kind.setting: kind.to_setting(value) for kind, value in found if kind.setting
         }
         names = {name for kind, value in found if kind.consumers for name in kind.consumers(value)}
+        replication = fields.get("replication")
+        if replication is not None and (replication.has_deletes or replication.disabled_rules):
+            with suppress(UpgradeIncomplete):  # Until then, the rules work as in the older release.
+                await self._features.require(REPLICATION_TRACKING)
+                fields["tracks_replication"] = True
         return BucketSettings(record.settings_revision, consumers=tuple(sorted(names)), **fields)
 
     async def _record_success(self, bucket: BucketRecord, revision: int) -> None:

@@ -41,6 +41,8 @@ class GatedCatalog:
         self.local_changes = catalog.local_changes
         self.local_versions = catalog.local_versions
         self.local_version_names = catalog.local_version_names
+        self.local_tombstones = catalog.local_tombstones
+        self.local_tombstone_names = catalog.local_tombstone_names
         self.garbage = catalog.garbage
         self.repairs = catalog.repairs
         self.change_logs = catalog.change_logs

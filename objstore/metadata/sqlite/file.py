@@ -20,6 +20,7 @@ __all__ = [
     "FORMAT",
     "FORMAT_VERSION",
     "SETTINGS_FORMAT",
+    "TOMBSTONES_FORMAT",
     "FileIdentity",
     "identity_of",
     "open_catalog_reader",
@@ -38,7 +39,9 @@ SETTINGS_FORMAT: Final = 2
 """The format version that adds the bucket settings and lifecycle schedule tables. A file is upgraded when it first needs them."""
 CHANGES_FORMAT: Final = 3
 """Format version that adds the change log and the restore window. A file is upgraded when either is first used."""
-FORMAT_VERSION: Final = CHANGES_FORMAT
+TOMBSTONES_FORMAT: Final = 4
+"""The format version that adds the tombstones of bucket replication. A file is upgraded when it stores the first one."""
+FORMAT_VERSION: Final = TOMBSTONES_FORMAT
 """The newest supported format version. A file with a higher one is rejected."""
 
 
@@ -51,7 +54,9 @@ FORMAT: Final = FileFormat(
     "the catalog",
     BASE_FORMAT,
     create=partial(_schema, BASE_FORMAT),
-    extensions={number: partial(_schema, number) for number in (SETTINGS_FORMAT, CHANGES_FORMAT)},
+    extensions={
+        number: partial(_schema, number) for number in range(BASE_FORMAT + 1, FORMAT_VERSION + 1)
+    },
 )
 WRITER_CACHE_KIB: Final = 4 * 1024
 """The size of the writer's page cache. It is small because every commit scans it, and most written pages are not read again."""

@@ -19,7 +19,12 @@ from objstore.metadata.listing import Position, Row
 from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.bucket_columns import versioning_in
 from objstore.metadata.sqlite.change_log import active_logs, read_page
-from objstore.metadata.sqlite.file import CHANGES_FORMAT, SETTINGS_FORMAT, open_catalog_reader
+from objstore.metadata.sqlite.file import (
+    CHANGES_FORMAT,
+    SETTINGS_FORMAT,
+    TOMBSTONES_FORMAT,
+    open_catalog_reader,
+)
 from objstore.metadata.sqlite.final_damage import decode_unless_lost
 from objstore.metadata.sqlite.reference_walk import (
     Reference,
@@ -297,6 +302,27 @@ class CatalogReader:
     ) -> LogPage:
         number = self.bucket(bucket_id, partition).number
         return read_page(self._connection, number, (bucket_id, partition), after, limit)
+
+    def tombstones(
+        self,
+        bucket_id: BucketId,
+        partition: PartitionId,
+        names: Sequence[tuple[ObjectKey, VersionId]],
+    ) -> Sequence[ObjectVersion | None]:
+        if format_of(self._connection) < TOMBSTONES_FORMAT:
+            return [None] * len(names)
+        number = self.bucket(bucket_id, partition).number
+        rows = (self._execute(sql.SELECT_TOMBSTONE, (number, *name)).get for name in names)
+        return [None if row is None else VERSION_CODEC.decode(row[-1]) for row in rows]
+
+    def tombstone_names(
+        self, bucket_id: BucketId, partition: PartitionId, after: tuple[bytes, str], limit: int
+    ) -> Sequence[tuple[ObjectKey, VersionId]]:
+        if format_of(self._connection) < TOMBSTONES_FORMAT:
+            return ()
+        terms = (self.bucket(bucket_id, partition).number, *after, limit)
+        rows: list[Any] = self._execute(sql.READ_TOMBSTONE_NAMES, terms).fetchall()
+        return rows
 
     def due_buckets(
         self, lane: int, until: Instant

@@ -33,6 +33,7 @@ from objstore.metadata.sqlite.file import (
     CHANGES_FORMAT,
     FORMAT_VERSION,
     SETTINGS_FORMAT,
+    TOMBSTONES_FORMAT,
 )
 
 __all__ = ["METADATA", "ddl", "generated_files"]
@@ -261,6 +262,18 @@ CHANGES: Final = _clustered(
     PrimaryKeyConstraint("shard", "number"),
     info={"format": CHANGES_FORMAT},
 )
+
+TOMBSTONES: Final = _clustered(
+    "tombstones",
+    _integer("shard"),
+    _blob("key"),
+    _text("version_id"),
+    _integer("check_at"),
+    _blob("record"),
+    PrimaryKeyConstraint("shard", "key", "version_id"),
+    info={"format": TOMBSTONES_FORMAT},
+)
+Index("tombstones_by_time", TOMBSTONES.c.shard, TOMBSTONES.c.check_at)
 
 
 REPLICAS: Final = _clustered(

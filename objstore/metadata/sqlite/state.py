@@ -14,7 +14,7 @@ import apsw
 from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.bucket_columns import deletion_in, state_columns, versioning_in
 from objstore.metadata.sqlite.change_log import load_log
-from objstore.metadata.sqlite.file import CHANGES_FORMAT, FORMAT, SETTINGS_FORMAT
+from objstore.metadata.sqlite.file import CHANGES_FORMAT, FORMAT, SETTINGS_FORMAT, TOMBSTONES_FORMAT
 from objstore.metadata.sqlite.row_buffer import RowBuffer
 from objstore.metadata.state_machine.objects import has_lost_shards
 from objstore.metadata.state_machine.records import (
@@ -29,6 +29,7 @@ from objstore.metadata.state_machine.records import (
     PartHead,
     PartRow,
     RepairItem,
+    TombstoneRow,
     UploadRow,
     VersionRow,
 )
@@ -202,6 +203,7 @@ class SqlState:
             self._rows.write_changes()
             self._execute(sql.REMOVE_CHANGES, (bucket.number, bucket.log.end))
             self._execute(sql.DROP_LOG, (bucket.number,))
+            self.drop_tombstones(bucket)
         # Parts can outlive a damaged record. The next bucket partition with this number must not inherit them.
         self._execute(sql.DROP_INLINE_OF_PARTS, (bucket.number,))
         self._execute(sql.DROP_PARTS, (bucket.number,))
@@ -247,6 +249,41 @@ class SqlState:
             raise CorruptRecord("the change log lacks a row", number=through)
         self._execute(sql.REMOVE_CHANGES, (bucket.number, through))
         return ChangeRow._make(last)
+
+    # --- tombstones
+
+    def tombstone(
+        self, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
+    ) -> TombstoneRow | None:
+        if not self._has_format(TOMBSTONES_FORMAT):
+            return None
+        row = self._execute(sql.SELECT_TOMBSTONE, (bucket.number, key, version_id)).get
+        return None if row is None else TombstoneRow._make(row)
+
+    def due_tombstones(
+        self, bucket: BucketPartition, now: Instant, limit: int
+    ) -> Sequence[TombstoneRow]:
+        if not self._has_format(TOMBSTONES_FORMAT):
+            return ()
+        return [
+            *map(TombstoneRow._make, self._execute(sql.DUE_TOMBSTONES, (bucket.number, now, limit)))
+        ]
+
+    def put_tombstone(self, bucket: BucketPartition, row: TombstoneRow) -> None:
+        self.change_count += 1
+        self._extend(TOMBSTONES_FORMAT)
+        self._execute(sql.PUT_TOMBSTONE, (bucket.number, *row))
+
+    def remove_tombstone(
+        self, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
+    ) -> None:
+        self.change_count += 1
+        self._execute(sql.REMOVE_TOMBSTONE, (bucket.number, key, version_id))
+
+    def drop_tombstones(self, bucket: BucketPartition) -> None:
+        self.change_count += 1
+        if self._has_format(TOMBSTONES_FORMAT):
+            self._execute(sql.DROP_TOMBSTONES, (bucket.number,))
 
     # --- lifecycle due index
 

@@ -137,6 +137,19 @@ def with_text_as_bytes(query: str) -> str:
     return query.replace(_VERSION, ", ".join(columns))
 
 
+# --- tombstones, in files of `TOMBSTONES_FORMAT`
+
+_TOMBSTONES: Final = "SELECT key, version_id, check_at, record FROM tombstones WHERE shard=?"
+SELECT_TOMBSTONE: Final = f"{_TOMBSTONES} AND key=? AND version_id=?"
+DUE_TOMBSTONES: Final = f"{_TOMBSTONES} AND check_at<=? ORDER BY check_at, key, version_id LIMIT ?"
+READ_TOMBSTONE_NAMES: Final = (
+    "SELECT key, version_id FROM tombstones WHERE shard=? AND (key, version_id)>(?,?) "
+    "ORDER BY key, version_id LIMIT ?"
+)
+PUT_TOMBSTONE: Final = "INSERT OR REPLACE INTO tombstones VALUES (?,?,?,?,?)"
+REMOVE_TOMBSTONE: Final = "DELETE FROM tombstones WHERE shard=? AND key=? AND version_id=?"
+DROP_TOMBSTONES: Final = "DELETE FROM tombstones WHERE shard=?"
+
 # --- change log, in files of `CHANGES_FORMAT`
 
 PUT_LOG: Final = "INSERT OR REPLACE INTO change_logs VALUES (?,?)"

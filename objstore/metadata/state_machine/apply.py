@@ -23,7 +23,7 @@ from objstore.metadata.state_machine.bucket_partitions import (
     set_versioning,
     unfence_bucket,
 )
-from objstore.metadata.state_machine.bucket_replication import mark_replication
+from objstore.metadata.state_machine.bucket_replication import mark_deletions, mark_replication
 from objstore.metadata.state_machine.changes import advance_log
 from objstore.metadata.state_machine.commands import (
     AbortIdleUpload,
@@ -43,6 +43,7 @@ from objstore.metadata.state_machine.commands import (
     DropShard,
     FenceShard,
     ForgetGarbage,
+    MarkDeletions,
     MarkReplication,
     MergeVersion,
     MoveShards,
@@ -126,6 +127,7 @@ _ON_BUCKET: Final[
     UnfenceShard: unfence_bucket,
     PutVersion: put_version,
     MergeVersion: merge_version,
+    MarkDeletions: mark_deletions,
     MarkReplication: mark_replication,
     DeleteKey: delete_key,
     DeleteVersion: delete_version,

@@ -11,6 +11,8 @@ from typing import Final, Protocol
 from objstore.metadata.state_machine.commands import AdvanceLog, Done
 from objstore.metadata.state_machine.records import CHANGE_CODEC, ChangeRow, VersionRow, version_of
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState, ChangeLog
+from objstore.metadata.state_machine.tombstones import keeps_tombstones, plan_pruning
+from objstore.model.bucket_replication import consumer_name
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.changes import Actor, Cause, Change, Cursor, LogState
 from objstore.model.errors import BucketNotEmpty
@@ -83,9 +85,16 @@ def record_change(  # noqa: PLR0913 - `written` is only an optimization
     state.add_change(bucket, ChangeRow(log.end, change.at, log.total_bytes, record))
 
 
-def follow_settings(state: CatalogState, bucket: BucketPartition, settings: BucketSettings) -> None:
+def follow_settings(
+    state: CatalogState,
+    bucket: BucketPartition,
+    before: BucketSettings | None,
+    settings: BucketSettings,
+) -> None:
     """Apply new bucket settings to the change log: new consumers start at its end, and removed consumers lose their cursors."""
-    is_enabled = bool(settings.consumers or settings.feed)
+    paused = _paused_rules(bucket, before, settings)
+    consumers = (*settings.consumers, *map(consumer_name, paused.values()))
+    is_enabled = bool(consumers or settings.feed)
     if bucket.log is None and not is_enabled:
         return
     log = bucket.log = bucket.log or ChangeLog(LogState())
@@ -94,17 +103,54 @@ def follow_settings(state: CatalogState, bucket: BucketPartition, settings: Buck
     stored.epoch = (stored.epoch or revision) if is_enabled else 0
     stored.feed = settings.feed
     stored.cursors = {
-        name: stored.cursors.get(name) or Cursor(log.end, revision) for name in settings.consumers
+        name: stored.cursors.get(name) or Cursor(log.end, revision) for name in consumers
     }
+    stored.paused_rules = tuple(paused)
+    if settings.tracks_replication and stored.tracked_after is None:
+        stored.tracked_after = log.end
+    if stored.tracked_after is not None and not keeps_tombstones(bucket):
+        state.drop_tombstones(bucket)
     state.save_log(bucket)
 
 
+def _paused_rules(
+    bucket: BucketPartition, before: BucketSettings | None, settings: BucketSettings
+) -> dict[int, str]:
+    """Return the index and destination of each disabled replication rule that was enabled or paused, highest priority first.
+
+    A rule continues an earlier one of its destination that has the same ID or the same filter.
+    """
+    old, new = None if before is None else before.replication, settings.replication
+    if not settings.tracks_replication or old is None or new is None or bucket.log is None:
+        return {}
+    known = {
+        (rule.destination, name)
+        for index, rule in enumerate(old.rules)
+        if rule.is_enabled or index in bucket.log.state.paused_rules
+        for name in (rule.rule_id or rule.filter, rule.filter)
+    }
+    return {
+        index: rule.destination
+        for index, rule in sorted(enumerate(new.rules), key=lambda pair: -(pair[1].priority or 0))
+        if not rule.is_enabled
+        and known & {(rule.destination, rule.rule_id), (rule.destination, rule.filter)}
+    }
+
+
 def advance_log(state: CatalogState, command: AdvanceLog) -> Done:
-    """Save the consumers' positions in the change log, then delete entries that are consumed or exceed the age or size limit."""
+    """Save the consumers' positions in the change log, then delete entries that are consumed or exceed the age or size limit.
+
+    It also removes expired tombstones.
+    """
     bucket = state.bucket(command.bucket_id)
     if bucket is None or bucket.log is None:
         return Done()
     log, cursors = bucket.log, bucket.log.state.cursors
+    expired, kept = plan_pruning(state, bucket, command.now)
+    for row in expired:
+        state.remove_tombstone(bucket, row.key, row.version_id)
+    for row in kept:
+        state.put_tombstone(bucket, row)
     for name, new in command.cursors.items():
         old = cursors.get(name)
         if old and old.revision == new.revision and old.position <= new.position <= log.end:

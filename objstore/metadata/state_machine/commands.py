@@ -65,6 +65,7 @@ __all__ = [
     "ForgetGarbage",
     "Garbage",
     "LifecycleApplied",
+    "MarkDeletions",
     "MarkReplication",
     "MergeVersion",
     "MoveShards",
@@ -454,6 +455,16 @@ class MarkReplication(Command, frozen=True, array_like=True, tag=True, kw_only=T
     """(object key, version ID, outcome). The outcome is True for failed, False for not failed, and None for not to be sent."""
 
 
+class MarkDeletions(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Update the tombstones of deleted versions for one replication destination. The partition keeps tombstones from then on."""
+
+    destination: str
+    pending: tuple[tuple[ObjectKey, VersionId], ...] = ()
+    """Deletions in the change log that have no tombstone for this destination yet."""
+    acknowledged: tuple[tuple[ObjectKey, VersionId, int], ...] = ()
+    """Each with its tombstone's `origin.change`, so that a later deletion of the same version stays pending."""
+
+
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=True):
     """The result of a successful command that returns no data."""
 
@@ -520,6 +531,7 @@ FREEING: Final = (
     ApplyLifecycle,
     PostponeDue,
     MarkReplication,
+    MarkDeletions,
     AdvanceLog,
     AbortIdleUpload,
 )
@@ -559,6 +571,7 @@ AnyCommand: TypeAlias = (
     | RewrapKey
     | MergeVersion
     | MarkReplication
+    | MarkDeletions
 )
 GROWING: Final = (PutVersion, MergeVersion, PutPart, CreateUpload, SetTags, UpdateAttributes)
 """Commands that add data. They are rejected on a nearly full drive, to leave space for deletes."""

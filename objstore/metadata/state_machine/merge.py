@@ -38,12 +38,14 @@ from objstore.metadata.state_machine.records import (
 )
 from objstore.metadata.state_machine.removal import removable_version
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.metadata.state_machine.tombstones import find_tombstone, is_in_force
+from objstore.model.bucket_replication import is_small
 from objstore.model.changes import Actor, Cause
 from objstore.model.errors import BadRequestError, NoSuchVersion, ObjectLocked
 from objstore.model.instant import MS_PER_DAY, Instant
 from objstore.model.merge import NO_ORIGIN, REPLICA_ORIGIN, Stamps, retention_rank
 from objstore.model.names import NULL_VERSION, ObjectKey, VersionId
-from objstore.model.object_lock import ObjectLock, may_replace
+from objstore.model.object_lock import ObjectLock, is_protected, may_replace
 from objstore.model.objects import ExtentBody, InlineBody, ObjectVersion, PartsBody, Versioning
 
 __all__ = ["find_row", "merge_version", "store_row"]
@@ -52,6 +54,10 @@ _SPACING: Final = 2**24
 """The gap between the sequence numbers of a key's versions after renumbering."""
 _STEP: Final = 2**10
 _NO_LOCK: Final = ObjectLock()
+_DELETED: Final = (
+    "This site has deleted the version. It rejects replicas of it until an hour after the deletion "
+    "has reached its destinations."
+)
 
 
 def merge_version(state: CatalogState, bucket: BucketPartition, command: MergeVersion) -> Written:
@@ -69,9 +75,17 @@ def merge_version(state: CatalogState, bucket: BucketPartition, command: MergeVe
     # Every store has its own null version of a key. The later one replaces the earlier one.
     theirs = version.last_modified, version.etag
     if row is None or (is_null and theirs > (row.last_modified, row.etag)):
+        tombstone = find_tombstone(state, bucket, version.key, version.version_id)
+        is_revived = False
+        if tombstone is not None and (version.origin or NO_ORIGIN).is_replica:
+            is_revived = is_in_force(bucket, tombstone, command.at)
+            command = _revival(command, tombstone) if is_revived else command
         if command.is_update:
             raise NoSuchVersion(key=key_text(version.key), version_id=version.version_id)
-        return _written(bucket, _insert(state, bucket, command, row))
+        row = _insert(state, bucket, command, row, is_revived=is_revived)
+        if tombstone is not None:
+            state.remove_tombstone(bucket, version.key, version.version_id)
+        return _written(bucket, row)
     if not is_null or theirs == (row.last_modified, row.etag):
         _merge_attributes(state, bucket, command, row)
     body = version.body
@@ -111,12 +125,34 @@ def _written(bucket: BucketPartition, row: VersionRow) -> Written:
 def _merge_attributes(
     state: CatalogState, bucket: BucketPartition, command: MergeVersion, row: VersionRow
 ) -> None:
-    """Merge tags, legal hold and retention by last-writer-wins. Equal timestamps are resolved by comparing the values."""
     other = command.version
-    theirs = (other.origin or NO_ORIGIN).stamps
-    if row.is_delete_marker or theirs == NO_ORIGIN.stamps:
+    if row.is_delete_marker or (other.origin or NO_ORIGIN).stamps == NO_ORIGIN.stamps:
         return
     stored = version_of(row)
+    merged = _with_later_attributes(stored, other)
+    old, new = (stored.lock or _NO_LOCK).retention, (merged.lock or _NO_LOCK).retention
+    now, bypasses = command.trusted_at or Instant(0), command.bypass_governance
+    if not may_replace(old, new, now, bypass_governance=bypasses):
+        raise ObjectLocked
+    if merged.lock is not None:
+        check_lockable(bucket)
+    if merged == stored:
+        return
+    if not (other.origin or NO_ORIGIN).is_replica:
+        merged = with_destinations(bucket, merged)
+    before, after = (stored.origin or NO_ORIGIN).stamps, (merged.origin or NO_ORIGIN).stamps
+    cause = Cause.LEGAL_HOLD if after.legal_hold != before.legal_hold else Cause.RETENTION
+    if merged.tags != stored.tags or merged.lock == stored.lock:
+        cause = Cause.TAGS if merged.tags else Cause.TAGS_DELETE
+    changed = version_row(merged, row.inline_id)
+    store_row(state, bucket, changed)
+    is_current = state.current(bucket, other.key) == changed
+    _record(state, bucket, command, cause, changed, is_current=is_current)
+
+
+def _with_later_attributes(stored: ObjectVersion, other: ObjectVersion) -> ObjectVersion:
+    """Merge tags, legal hold and retention by last-writer-wins. Equal timestamps are resolved by comparing the values."""
+    theirs = (other.origin or NO_ORIGIN).stamps
     origin = stored.origin or NO_ORIGIN
     ours, lock, other_lock = origin.stamps, stored.lock or _NO_LOCK, other.lock or _NO_LOCK
     tags_at, tags = ours.tags, stored.tags
@@ -132,25 +168,19 @@ def _merge_attributes(
     rank = retention_rank(other_lock.retention, theirs.retention)
     if theirs.retention and rank > retention_rank(retention, retention_at):
         retention_at, retention = theirs.retention, other_lock.retention
-    now, bypasses = command.trusted_at or Instant(0), command.bypass_governance
-    if not may_replace(lock.retention, retention, now, bypass_governance=bypasses):
-        raise ObjectLocked
     new_lock = None if retention is None and hold is None else ObjectLock(retention, hold)
-    if new_lock is not None:
-        check_lockable(bucket)
     origin = replace(origin, stamps=Stamps(tags_at, retention_at, hold_at))
-    merged = replace(stored, tags=tags, lock=new_lock, origin=origin)
-    if merged == stored:
-        return
-    if not (other.origin or NO_ORIGIN).is_replica:
-        merged = with_destinations(bucket, merged)
-    cause = Cause.LEGAL_HOLD if hold_at != ours.legal_hold else Cause.RETENTION
-    if tags != stored.tags or new_lock == stored.lock:
-        cause = Cause.TAGS if tags else Cause.TAGS_DELETE
-    changed = version_row(merged, row.inline_id)
-    store_row(state, bucket, changed)
-    is_current = state.current(bucket, other.key) == changed
-    _record(state, bucket, command, cause, changed, is_current=is_current)
+    return replace(stored, tags=tags, lock=new_lock, origin=origin)
+
+
+def _revival(command: MergeVersion, tombstone: ObjectVersion) -> MergeVersion:
+    """Reject a replica of a deleted version, unless it has a lock that was not released before the deletion."""
+    merged = _with_later_attributes(command.version, tombstone)
+    # A streamed replica has no stamps. The update that precedes it has them, and has passed this check.
+    judged = merged if is_small(merged) else command.version
+    if not is_protected(judged.lock, command.at):
+        raise BadRequestError(_DELETED)
+    return replace(command, version=merged)
 
 
 def _record(
@@ -171,10 +201,16 @@ def _record(
 
 
 def _insert(
-    state: CatalogState, bucket: BucketPartition, command: MergeVersion, replaced: VersionRow | None
+    state: CatalogState,
+    bucket: BucketPartition,
+    command: MergeVersion,
+    replaced: VersionRow | None,
+    *,
+    is_revived: bool,
 ) -> VersionRow:
+    """A revived version is replicated like a local write, because its deletion may have reached a destination."""
     version = _admitted(state, bucket, command, replaced)
-    if not (version.origin or NO_ORIGIN).is_replica:
+    if is_revived or not (version.origin or NO_ORIGIN).is_replica:
         version = with_destinations(bucket, version)
     key, body = version.key, version.body
     lost = None if replaced is None else removable_version(bucket, replaced, command.trusted_at)
@@ -208,7 +244,8 @@ def _insert(
     _finish(state, bucket, key)
     cause = Cause.COMPLETE if type(body) is PartsBody else Cause.PUT
     cause = Cause.MARKER if row.is_delete_marker else cause
-    _record(state, bucket, command, cause, row, is_current=newer is None)
+    record = record_change if is_revived else _record
+    record(state, bucket, command, cause, row, is_current=newer is None)
     if type(body) is ExtentBody and has_lost_shards(body.extent):
         item = RepairItem(command.at, bucket.bucket_id, key, version.version_id, None, body.extent)
         state.put_repair(bucket, item)

@@ -46,6 +46,7 @@ from objstore.metadata.state_machine.records import (
 from objstore.metadata.state_machine.removal import release_data, removable_version
 from objstore.metadata.state_machine.retired import arrival_after, retire
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.metadata.state_machine.tombstones import save_tombstone, tombstone_for
 from objstore.model.changes import Cause
 from objstore.model.errors import (
     DeleteMarkerNotAllowed,
@@ -276,6 +277,10 @@ def delete_version(state: CatalogState, bucket: BucketPartition, command: Delete
     is_current = current is not None and current.version_id == command.version_id
     row = current if is_current else state.noncurrent(bucket, key, command.version_id)
     if row is None:
+        # A replicated deletion can overtake its version.
+        is_replicated = command.actor is not None and command.actor.origin
+        if is_replicated and (tombstone := tombstone_for(state, bucket, command, None)):
+            save_tombstone(state, bucket, tombstone, command.at)
         return NOTHING_DELETED
     if command.etag is not None and command.etag != row.etag:
         raise PreconditionFailed(condition="If-Match")
@@ -284,6 +289,8 @@ def delete_version(state: CatalogState, bucket: BucketPartition, command: Delete
     )
     # Writes begin here.
     if bucket.log is not None:
+        if tombstone := tombstone_for(state, bucket, command, removed):
+            save_tombstone(state, bucket, tombstone, command.at)
         latest = current or _current_marker(state, bucket, key)
         record_change(state, bucket, command, Cause.DELETE, row, is_current=latest == row)
     if is_current:

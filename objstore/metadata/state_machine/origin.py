@@ -5,12 +5,13 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from objstore.metadata.state_machine.state import BucketPartition
+from objstore.model.bucket_replication import ReplicationRule
 from objstore.model.instant import Instant
 from objstore.model.merge import NO_ORIGIN, Origin, retention_rank
 from objstore.model.object_lock import ObjectLock, RetentionMode
 from objstore.model.objects import ObjectVersion
 
-__all__ = ["with_destinations", "with_stamps"]
+__all__ = ["recording_rules", "with_destinations", "with_stamps"]
 
 
 def with_stamps(
@@ -44,10 +45,9 @@ def with_destinations(bucket: BucketPartition, version: ObjectVersion) -> Object
     settings, log = bucket.settings, bucket.log
     if settings is None or settings.replication is None or log is None:
         return version
-    origin, replication = version.origin or NO_ORIGIN, settings.replication
-    names = []
-    for name in replication.by_destination:
-        rule = replication.rule_for(name, version)
+    origin, names = version.origin or NO_ORIGIN, []
+    for name, matching in recording_rules(bucket, version).items():
+        rule = matching if matching is not None and matching.covers(version) else None
         if origin.is_replica:
             is_covered = rule is not None and bool(rule.replica_changes)
         else:
@@ -65,3 +65,20 @@ def with_destinations(bucket: BucketPartition, version: ObjectVersion) -> Object
         origin.failed,
     )
     return replace(version, origin=pending)
+
+
+def recording_rules(
+    bucket: BucketPartition, version: ObjectVersion
+) -> dict[str, ReplicationRule | None]:
+    """Return the rule that matches a version for each destination. A paused rule applies if no enabled one matches."""
+    settings, log = bucket.settings, bucket.log
+    found: dict[str, ReplicationRule | None] = {}
+    if settings is None or (replication := settings.replication) is None or log is None:
+        return found
+    for name in replication.by_destination:
+        found[name] = replication.matching_rule(name, version)
+    for index in log.state.paused_rules:
+        rule = replication.rules[index]
+        if found.get(rule.destination) is None:
+            found[rule.destination] = rule if rule.matches(version) else None
+    return found

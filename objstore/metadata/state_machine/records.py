@@ -39,6 +39,7 @@ __all__ = [
     "Refused",
     "RepairItem",
     "RepairPosition",
+    "TombstoneRow",
     "UploadRow",
     "VersionRow",
     "part_row",
@@ -114,6 +115,15 @@ class PartHead(NamedTuple):
     etag: str
     checksum: bytes | None
     crc64nvme: bytes
+
+
+class TombstoneRow(NamedTuple):
+    """A row of the table `tombstones`. From `check_at` on, it is removed if no destination needs it."""
+
+    key: ObjectKey
+    version_id: VersionId
+    check_at: Instant
+    record: bytes
 
 
 class ChangeRow(NamedTuple):

@@ -29,7 +29,7 @@ def apply_settings(state: CatalogState, bucket: BucketPartition, command: ApplyS
         raise OperationAborted(settings_revision=old.revision)
     bucket.settings = new
     state.save_settings(bucket)
-    follow_settings(state, bucket, new)
+    follow_settings(state, bucket, old, new)
     follow_window(state, bucket, old, command.at)
     if new.lock is not None and bucket.versioning is not Versioning.ENABLED:
         bucket.versioning = Versioning.ENABLED

@@ -24,6 +24,7 @@ from objstore.metadata.state_machine.records import (
     PartHead,
     PartRow,
     RepairItem,
+    TombstoneRow,
     UploadRow,
     VersionRow,
 )
@@ -150,6 +151,26 @@ class CatalogState(Protocol):
     def remove_changes(self, bucket: BucketPartition, through: int) -> ChangeRow:
         """Delete the change log entries up to and including the number `through`, and return the last one deleted."""
         ...
+
+    # --- tombstones
+
+    def tombstone(
+        self, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
+    ) -> TombstoneRow | None: ...
+
+    def due_tombstones(
+        self, bucket: BucketPartition, now: Instant, limit: int
+    ) -> Sequence[TombstoneRow]:
+        """Return the tombstones whose `check_at` has come, ordered by that time, key and version ID."""
+        ...
+
+    def put_tombstone(self, bucket: BucketPartition, row: TombstoneRow) -> None: ...
+
+    def remove_tombstone(
+        self, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
+    ) -> None: ...
+
+    def drop_tombstones(self, bucket: BucketPartition) -> None: ...
 
     # --- lifecycle due index
 

@@ -16,6 +16,7 @@ from objstore.metadata.state_machine.records import (
     PartHead,
     PartRow,
     RepairItem,
+    TombstoneRow,
     UploadRow,
     VersionRow,
 )
@@ -48,6 +49,7 @@ class MemoryState:
         self.settings: dict[int, BucketSettings | None] = {}
         self.schedule: dict[tuple[int, bytes, int, str], DueEntry] = {}
         self.changes: dict[int, list[ChangeRow]] = {}
+        self.tombstones: dict[int, dict[tuple[bytes, str], TombstoneRow]] = {}
         self._inline_id = 0
         self._shard_number = 0
 
@@ -85,6 +87,7 @@ class MemoryState:
             del self.finished_uploads[name]
         self.settings.pop(shard.number, None)
         self.changes.pop(shard.number, None)
+        self.drop_tombstones(shard)
         self.schedule = {
             name: row for name, row in self.schedule.items() if name[0] != shard.number
         }
@@ -112,6 +115,33 @@ class MemoryState:
         rows = self.changes[shard.number]
         self.changes[shard.number] = [row for row in rows if row.number > through]
         return next(row for row in rows if row.number == through)
+
+    def tombstone(
+        self, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
+    ) -> TombstoneRow | None:
+        return self.tombstones.get(bucket.number, {}).get((key, version_id))
+
+    def due_tombstones(
+        self, bucket: BucketPartition, now: Instant, limit: int
+    ) -> Sequence[TombstoneRow]:
+        rows = [
+            row for row in self.tombstones.get(bucket.number, {}).values() if row.check_at <= now
+        ]
+        return sorted(rows, key=lambda row: (row.check_at, row))[:limit]
+
+    def put_tombstone(self, bucket: BucketPartition, row: TombstoneRow) -> None:
+        self.change_count += 1
+        self.tombstones.setdefault(bucket.number, {})[row.key, row.version_id] = row
+
+    def remove_tombstone(
+        self, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
+    ) -> None:
+        self.change_count += 1
+        del self.tombstones[bucket.number][key, version_id]
+
+    def drop_tombstones(self, bucket: BucketPartition) -> None:
+        self.change_count += 1
+        self.tombstones.pop(bucket.number, None)
 
     def due(
         self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str

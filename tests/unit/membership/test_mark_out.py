@@ -9,7 +9,7 @@ from objstore.cluster.nodes import GATEWAY, REMOVED, list_nodes
 from objstore.cluster.peers.peer import NodeView
 from objstore.membership.mark_out import ABSENT_S, GATEWAY_ABSENT_S, MarkOutJob
 from objstore.model.errors import Unavailable
-from objstore.model.features import SUPPORTED_LEVEL
+from objstore.model.features import BASE_LEVEL
 from objstore.replication.data_rings import read_rings
 from tests.kit.fakes.peer_nodes import SetClock
 from tests.unit.membership.conftest import add_node, address_of
@@ -91,11 +91,11 @@ def test_offline_gateways_are_forgotten_and_have_no_vote(play) -> None:
         watched = Watched(control, 10)
         for peer in watched.peers[2:]:
             peer.is_there = False
-        current = {"roles": (GATEWAY,), "level": SUPPORTED_LEVEL}
+        current = {"roles": (GATEWAY,), "level": BASE_LEVEL + 1}
         for number in range(4, 8):  # Only node 4 is online.
             await add_node(control, number, **current)
         await add_node(control, 8, **current, out=REMOVED)
-        await add_node(control, 9, roles=(GATEWAY,), level=SUPPORTED_LEVEL - 1)
+        await add_node(control, 9, roles=(GATEWAY,), level=BASE_LEVEL)
         await watched.out(GATEWAY_ABSENT_S - 1)
         assert len(await list_nodes(control)) == 9
         await watched.out(2)
