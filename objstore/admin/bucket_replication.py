@@ -71,10 +71,12 @@ class DestinationStatus(Struct, frozen=True):
     failed: int
     failures: list[ReplicationFailure]
     """Up to 100 of them. Empty if the caller may not list the bucket's versions."""
+    is_paused: bool = False
+    """Whether all its rules are disabled. The backlog waits until one is enabled again."""
 
 
 class ReplicationReport(Struct, frozen=True):
-    """The destinations of the enabled rules."""
+    """The destinations of the enabled and paused rules."""
 
     destinations: list[DestinationStatus]
 
@@ -149,7 +151,7 @@ class BucketReplicationApi:
         statuses = await consumer_statuses(self._catalog, bucket)
         logs = [page.state.cursors for page in await log_ends(self._catalog, bucket)]
         found = []
-        for destination in sorted(replication.by_destination):
+        for destination in replication.destinations:
             name = consumer_name(destination)
             if (status := statuses.get(name)) is None:
                 continue
@@ -173,6 +175,7 @@ class BucketReplicationApi:
                     scanned=sum(part.scanned for part in parts),
                     failed=len(failures) + sum(part.unlisted for part in parts),
                     failures=_shown(principal, bucket, failures, host),
+                    is_paused=destination not in replication.by_destination,
                 )
             )
         return ReplicationReport(found)

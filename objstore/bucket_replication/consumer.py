@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
-import structlog
-from msgspec import msgpack
-
-from objstore.jobs.change_consumer import ChangeBatch, ChangeConsumer, ChangeGap
+from objstore.jobs.change_consumer import ChangeConsumer, ChangeHandler
 from objstore.metadata.catalog import Catalog
-from objstore.model.bucket_replication import CONSUMER_KIND, Scan, progress_of
+from objstore.model.bucket_replication import CONSUMER_KIND
+from objstore.model.changes import Cursor
 from objstore.model.instant import Clock
-from objstore.model.names import BucketId, PartitionId
 from objstore.observability.metrics import Gauge
-from objstore.s3.configurations.bucket_replication import REPLICATION
 from objstore.s3.merge_batch import BATCH_ENTRIES_MAX
 from objstore.service.configurations import ConfigurationService
 from objstore.service.encryption import DataKeys
@@ -28,8 +25,6 @@ if TYPE_CHECKING:
     from objstore.bucket_replication.delivery import DeliveryParts
 
 __all__ = ["BucketReplicationConsumer", "ReplicationParts"]
-
-_log = structlog.get_logger("objstore.worker")
 
 
 class ReplicationParts(NamedTuple):
@@ -47,7 +42,7 @@ class ReplicationParts(NamedTuple):
 
 
 class BucketReplicationConsumer(ChangeConsumer):
-    """Runs one `Delivery` for each batch. The sending code loads with the first one, so that the server starts faster."""
+    """Runs one `Delivery` for each cursor. The sending code loads with the first one, so that the server starts faster."""
 
     kind = CONSUMER_KIND
     batch_size = BATCH_ENTRIES_MAX
@@ -57,43 +52,23 @@ class BucketReplicationConsumer(ChangeConsumer):
     def __init__(self, parts: ReplicationParts) -> None:
         self._parts = parts
         self._opened: DeliveryParts | None = None
-        self._done: dict[tuple[BucketId, PartitionId, str], dict[int, str | None]] = {}
         self._results: Counter[str] = Counter(completed=0, failed=0)
 
-    async def deliver(self, batch: ChangeBatch) -> None:
+    @asynccontextmanager
+    async def follow(
+        self, name: str, cursor: Cursor, wake: Callable[[], None]
+    ) -> AsyncIterator[ChangeHandler]:
         from objstore.bucket_replication.delivery import Delivery  # noqa: PLC0415 - see above
 
-        replication = await self._parts.configurations.read(batch.bucket, REPLICATION)
-        if (
-            replication is None
-            or batch.consumer.partition(":")[2] not in replication.by_destination
-        ):
-            return
-        delivery = Delivery(self._opened or self._open(), batch, replication)
-        place = (batch.bucket.bucket_id, batch.partition, batch.consumer)
-        done = self._done.pop(place, {})
+        delivery = Delivery(self._opened or self._open(), name, cursor, wake)
         try:
-            await delivery.run(done)
+            yield delivery
         finally:
-            if done:
-                self._done[place] = done
-            failed = sum(bool(item.error) for item in delivery.sent)
-            self._results.update(completed=len(delivery.sent) - failed, failed=failed)
-
-    async def on_gap(self, gap: ChangeGap) -> None:
-        progress = progress_of(gap.state)
-        progress.start_scan(Scan.MISSED)
-        replication = await self._parts.configurations.read(gap.bucket, REPLICATION)
-        destination = gap.consumer.partition(":")[2]
-        rules = () if replication is None else replication.by_destination.get(destination, ())
-        if any(rule.deletes for rule in rules):
-            progress.lost_deletes += gap.lost
-            _log.error("version_deletions_may_be_lost", bucket=gap.bucket.name, to=destination)
-        gap.state = msgpack.encode(progress)
+            await delivery.stop()
 
     async def close(self) -> None:
         if self._opened is not None:
-            await self._opened.destinations.close()
+            await self._opened.sending.destinations.close()
 
     def gauges(self) -> Iterator[Gauge]:
         yield Gauge(
@@ -104,12 +79,21 @@ class BucketReplicationConsumer(ChangeConsumer):
         )
 
     def _open(self) -> DeliveryParts:
-        from objstore.bucket_replication import delivery, destinations, transfer  # noqa: PLC0415 - see the class
+        from objstore.bucket_replication import (  # noqa: PLC0415 - see the class
+            delivery,
+            destinations,
+            key_queues,
+            sender,
+            transfer,
+        )
 
         parts = self._parts
         source = transfer.Source(parts.catalog, ObjectReader(parts.catalog, parts.data), parts.keys)
         opened = destinations.Destinations(parts.targets, source, parts.clock, parts.host_id)
+        sending = sender.SenderParts(
+            parts.catalog, opened, parts.ids, parts.clock, parts.grants, self._results
+        )
         self._opened = delivery.DeliveryParts(
-            parts.catalog, opened, parts.ids, parts.clock, parts.grants
+            sending, parts.configurations, defaultdict(key_queues.new_slots)
         )
         return self._opened

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from objstore.bucket_replication.transfer import SMALL_BYTES_MAX, Item, object_headers
+from objstore.bucket_replication.transfer import Item, object_headers
 from objstore.bucket_replication.writer import Writer, is_outage
+from objstore.model.bucket_replication import is_small
 from objstore.model.checksum import Checksum
 from objstore.model.errors import ObjstoreError
 from objstore.model.merge import NO_ORIGIN, NO_STAMPS, Provenance
-from objstore.model.objects import InlineBody, ObjectVersion, PartsBody
+from objstore.model.objects import InlineBody, ObjectVersion
 from objstore.s3.merge import merge_headers
 from objstore.s3.merge_batch import (
     EntryKind,
@@ -32,13 +33,14 @@ class SiteWriter(Writer):
 
     async def send(self, items: Sequence[Item]) -> None:
         """First offer the tags and lock of what the destination may have, then send the data that it lacks."""
+        await self._release_locks([item for item in items if item.is_delete])
         offered = [item for item in items if _is_offered(item)]
         await self._post([(item, _entry(item, EntryKind.UPDATE)) for item in offered])
         left = [item for item in items if not item.is_done]
         group: list[Item] = []
         size = 0
         for item in left:
-            if _is_small(item.version):
+            if is_small(item.version):
                 group.append(item)
                 size += item.version.size
             if size >= _BODY_BYTES_MAX:
@@ -46,6 +48,16 @@ class SiteWriter(Writer):
                 group, size = [], 0
         await self._send_small(group)
         await self._each([item for item in left if not item.is_done], self._send_large)
+
+    async def _release_locks(self, deletions: Sequence[Item]) -> None:
+        """Send the last lock changes of deleted versions. If one is rejected, the deletion then reports the lock."""
+        entries = [
+            _entry(item, EntryKind.UPDATE)
+            for item in deletions
+            if (stamps := (item.version.origin or NO_ORIGIN).stamps).retention or stamps.legal_hold
+        ]
+        if entries:
+            await self._client.merge_versions(self._remote, entries)
 
     async def _send_small(self, items: Sequence[Item]) -> None:
         entries = []
@@ -93,14 +105,10 @@ class SiteWriter(Writer):
             raise outage
 
 
-def _is_small(version: ObjectVersion) -> bool:
-    return version.size <= SMALL_BYTES_MAX and type(version.body) is not PartsBody
-
-
 def _is_offered(item: Item) -> bool:
     if item.is_delete or item.version.is_delete_marker:
         return False
-    return not (item.is_new and _is_small(item.version))
+    return not (item.is_new and is_small(item.version))
 
 
 def _identity(version: ObjectVersion) -> dict[str, str]:

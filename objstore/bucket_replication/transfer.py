@@ -19,6 +19,7 @@ from objstore.model.digests import encode_digest
 from objstore.model.encryption import EncryptionMode
 from objstore.model.errors import BadRequestError, UnreadableData
 from objstore.model.limits import PARTS_MAX
+from objstore.model.merge import SMALL_BYTES_MAX
 from objstore.model.object_lock import ObjectLock
 from objstore.model.objects import BucketRecord, ObjectVersion, Part, PartsBody
 from objstore.outbound.errors import OutboundError
@@ -42,8 +43,6 @@ __all__ = [
     "object_headers",
 ]
 
-SMALL_BYTES_MAX: Final = 256 * 1024
-"""Larger bodies are streamed."""
 _ABORT_S: Final = 3.0
 SYSTEM_HEADERS: Final = (
     "cache-control",
@@ -57,7 +56,7 @@ SYSTEM_HEADERS: Final = (
 
 @dataclass(slots=True)
 class Item:
-    """A version to send, as it is stored now. For a deletion, only its key and ID are known."""
+    """A version to send, as it is stored now. For a deletion, it is the tombstone."""
 
     version: ObjectVersion
     rule: ReplicationRule

@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import nullcontext
 from typing import Final
 
 from objstore.bucket_replication.transfer import Item, Uploader
+from objstore.model.bucket_replication import is_small
 from objstore.model.errors import NotLeader, ObjstoreError, SlowDown
 from objstore.outbound.errors import OutboundError
 from objstore.tasks import gather
@@ -33,7 +35,7 @@ class Writer(ABC):
     """Sends items to one destination bucket."""
 
     def __init__(self, uploader: Uploader, slots: asyncio.Semaphore) -> None:
-        """`slots` limits the transfers of all partitions to one target, and thereby their memory."""
+        """`slots` limits the small transfers of all partitions to one target, and thereby their memory."""
         self._uploader = uploader
         self._client = uploader.client
         self._remote = uploader.remote
@@ -71,7 +73,7 @@ class Writer(ABC):
 
     async def _try(self, item: Item, send: Callable[[Item], Awaitable[None]]) -> None:
         try:
-            async with self._slots:
+            async with self._slots if is_small(item.version) else nullcontext():
                 await send(item)
         except OutboundError as error:
             if is_outage(error):

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import astuple, replace
 
-from objstore.jobs.change_consumer import ChangeBatch, ChangeConsumer
+from objstore.jobs.change_consumer import ChangeBatch, ChangeConsumer, ChangeHandler
 from objstore.metadata.catalog import Catalog
 from objstore.model.changes import Cause, Change
 from objstore.model.targets import Target
@@ -22,7 +22,7 @@ from objstore.service.targets import TargetRegistry, serves
 __all__ = ["NotificationConsumer"]
 
 
-class NotificationConsumer(ChangeConsumer):
+class NotificationConsumer(ChangeConsumer, ChangeHandler):
     """Applies a bucket's current rules to its changes. Each pair of bucket and target has its own cursor."""
 
     kind = "notify"

@@ -215,7 +215,10 @@ def test_scans_cover_existing_objects_a_gap_and_a_resync(link):
     one.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=ON)
     replicate(one, bucket, "peer", rule(bucket, ExistingObjectReplication=ON), deletes=True)
     wait_for_status(one, bucket, "null", "COMPLETED")
+    marker = one.delete_object(Bucket=bucket, Key="null")["VersionId"]
+    wait_for_equal(link, bucket)
     link.connect(secret_key="rejected-secret-key")
+    one.delete_object(Bucket=bucket, Key="null", VersionId=marker)
     for _ in range(4):
         one.delete_objects(
             Bucket=bucket, Delete={"Objects": [{"Key": f"k{n}"} for n in range(150)]}
@@ -223,7 +226,8 @@ def test_scans_cover_existing_objects_a_gap_and_a_resync(link):
     wait_until(lambda: "secret key" in report(link.a, bucket)["error"], "the cause")
     link.a.kill()
     link.a.start()
-    wait_until(lambda: report(link.a, bucket)["lost_deletes"], "the gap")
+    wait_until(lambda: report(link.a, bucket)["lost"], "the gap")
+    assert report(link.a, bucket)["lost_deletes"] == 0
     link.connect()
     wait_until(lambda: not report(link.a, bucket)["is_scanning"], "the scan")
     wait_for_equal(link, bucket)
@@ -270,7 +274,7 @@ def test_rejected_objects_are_listed_kept_and_retried(link):
     wait_until(lambda: not one.list_objects_v2(Bucket=bucket, Prefix="x")["KeyCount"], "the expiry")
 
 
-def test_failed_deletions_hold_the_log_unless_a_lock_causes_them(link):
+def test_failed_deletions_are_kept_and_delay_nothing(link):
     one, two = link.one, link.two
     bucket = new_bucket(one, two, ObjectLockEnabledForBucket=True)
     replicate(one, bucket, "peer", deletes=True)
@@ -286,18 +290,50 @@ def test_failed_deletions_hold_the_log_unless_a_lock_causes_them(link):
         "Resource": f"arn:aws:s3:::{bucket}/*",
     }
     two.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [denial]}))
-    for version in versions[:27]:
-        two.put_object_legal_hold(Bucket=bucket, **version, LegalHold={"Status": "ON"})
+    two.put_object_legal_hold(Bucket=bucket, **versions[0], LegalHold={"Status": "ON"})
     for version in versions:
         one.delete_object(Bucket=bucket, **version)
     one.put_object(Bucket=bucket, Key="later")
-    wait_until(lambda: "deletions fail" in report(link.a, bucket)["error"], "the cause")
-    two.delete_bucket_policy(Bucket=bucket)
     wait_for_status(one, bucket, "later", "COMPLETED")
     found = report(link.a, bucket)
-    assert (found["failed"], found["lost_deletes"], found["error"]) == (25, 2, "")
-    kept = {row[0] for row in history(two, bucket)["Versions"]}
-    assert kept == {"later", *map(str, range(27))}
+    assert (found["failed"], found["lost_deletes"], found["error"]) == (30, 0, "")
+    two.delete_bucket_policy(Bucket=bucket)
+    wait_until(
+        lambda: [row[0] for row in history(two, bucket)["Versions"]] == ["0", "later"],
+        "the retries",
+    )
+
+
+def test_a_paused_rule_keeps_writes_and_deletions(link):
+    one, two = link.one, link.two
+    bucket = new_bucket(one, two, ObjectLockEnabledForBucket=True)
+    for s3 in (one, two):
+        replicate(s3, bucket, "peer", deletes=True)
+    two.put_object(
+        Bucket=bucket, Key="held", Body=b"x", ObjectLockLegalHoldStatus="ON", Metadata={"a": "b"}
+    )
+    two.put_object(
+        Bucket=bucket,
+        Key="retained",
+        Body=bytes(MIB),
+        ObjectLockMode="GOVERNANCE",
+        ObjectLockRetainUntilDate=LATER,
+    )
+    wait_for_equal(link, bucket)
+    replicate(one, bucket, "peer", rule(bucket, Status="Disabled"), deletes=True)
+    one.put_object_legal_hold(Bucket=bucket, Key="held", LegalHold={"Status": "OFF"})
+    for key, version, *_ in history(one, bucket)["Versions"]:
+        one.delete_object(Bucket=bucket, Key=key, VersionId=version, BypassGovernanceRetention=True)
+    one.put_object(Bucket=bucket, Key="waiting")
+    admin(link.b, f"buckets/{bucket}/replication/resync", {})
+    wait_until(lambda: report(link.b, bucket)["failed"] == 2, "the rejections")
+    assert "has deleted the version" in report(link.b, bucket)["failures"][0]["cause"]
+    assert report(link.a, bucket)["is_paused"]
+    assert status(one, bucket, "waiting") == "PENDING"
+    replicate(one, bucket, "peer", deletes=True)
+    wait_for_equal(link, bucket)
+    assert [row[0] for row in history(two, bucket)["Versions"]] == ["waiting"]
+    wait_until(lambda: not report(link.b, bucket)["failed"], "an empty list of failures")
 
 
 def test_a_resync_keeps_simultaneous_rule_changes(link):

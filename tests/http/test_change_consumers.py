@@ -9,7 +9,7 @@ import apsw
 import pytest
 from msgspec.structs import replace
 
-from objstore.jobs.change_consumer import ChangeConsumer
+from objstore.jobs.change_consumer import ChangeConsumer, ChangeHandler
 from objstore.jobs.change_log import ChangeLogJob
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.errors import DriveUnavailable
@@ -17,7 +17,7 @@ from tests.http.test_change_feed import api, send
 from tests.kit.waiting import until
 
 
-class Recorder(ChangeConsumer):
+class Recorder(ChangeConsumer, ChangeHandler):
     """Keeps the keys that each cursor was given."""
 
     kind = "test"

@@ -94,10 +94,12 @@ def check_bucket_replication(store: MixedCluster) -> None:
     store.admin(first, "targets", "POST", target)
     for number in range(10):
         if number == 5:
-            replicate(s3, source, "self", rule(copy, ExistingObjectReplication=ON))
+            replicate(s3, source, "self", rule(copy, ExistingObjectReplication=ON), deletes=True)
         s3.put_object(Bucket=source, Key=f"k{number % 7}", Body=b"x" * number * 50_000)
     s3.delete_object(Bucket=source, Key="k0")
     wait_until(lambda: history(other, copy) == history(s3, source), "the replicas")
+    s3.delete_object(Bucket=source, Key="k0", VersionId=history(s3, source)["DeleteMarkers"][0][1])
+    wait_until(lambda: history(other, copy) == history(s3, source), "the deletion")
     wait_until(
         lambda: {status(other, source, k) for k in ("k4", "k6")} == {"COMPLETED"}, "the status"
     )
