@@ -18,9 +18,11 @@ from objstore.cli.bench.units import parse_duration, parse_size
 from objstore.cli.errors import print_startup_error
 from objstore.cli.output import echo, format_size
 from objstore.clock import SystemClock
+from objstore.importer.directory import internal_format
 from objstore.importer.options import ImportOptions, Location
 from objstore.importer.report import Report
 from objstore.model.startup import StartupError
+from objstore.outbound.credentials import ProviderChain
 from objstore.outbound.s3 import S3Endpoint
 
 __all__ = ["import_"]
@@ -31,13 +33,15 @@ _LOG_EVERY_TICKS: Final = 10
 _FLAGS: Final = {
     "--dry-run": "Count what would be copied, and list known obstacles. Change nothing.",
     "--watch": "Repeat the import until it is interrupted.",
-    "--verify": "Compare both sides instead of copying.",
-    "--deep": "With --verify, also compare bodies, metadata and locks. Otherwise, reread the tags and locks of all versions.",
-    "--overwrite": "Replace or hide what others wrote at the destination, instead of reporting a conflict.",
+    "--verify": "Compare content, metadata, tags and locks instead of copying, and list each difference.",
+    "--deep": "With --verify, download every original. Otherwise, reread the tags and locks of all versions.",
+    "--overwrite": "Replace or hide what others wrote at the destination, and repair the differences that --verify found.",
     "--no-delete": "Keep imported versions that were deleted at the source.",
     "--no-configuration": "Copy no bucket configurations besides versioning and the object lock switch.",
     "--force-configuration": "Also apply bucket configurations to a destination that holds other objects.",
     "--ignore-etags": "Do not treat the source's ETags as MD5 digests.",
+    "--source-anonymous": "Read the source without credentials.",
+    "--source-instance-metadata": "Also ask the EC2 instance metadata service for the source's credentials.",
 }
 
 
@@ -76,7 +80,7 @@ def _with_flags(command: Any) -> Any:
     type=click.IntRange(1, 256),
     default=32,
     show_default=True,
-    help="Keys to copy at once.",
+    help="Keys to copy at once. As many large ones run beside them.",
 )
 @click.option(
     "--retries",
@@ -98,8 +102,12 @@ def _with_flags(command: Any) -> Any:
 @click.option(
     "--report", type=_FILE, help="Write all failures and a summary to this file, as JSON lines."
 )
+@click.option("--source-profile", metavar="NAME", help="The AWS profile for the source.")
 @click.option(
-    "--source-region", default="us-east-1", show_default=True, help="The region of the source."
+    "--source-region",
+    default="us-east-1",
+    show_default=True,
+    help="The region to try first. Each bucket's own region is followed.",
 )
 @click.option(
     "--region", default="us-east-1", show_default=True, help="The region of the destination."
@@ -118,18 +126,23 @@ def import_(
     SOURCE is a directory, or an S3 endpoint such as http://minio:9000, optionally with /BUCKET or /BUCKET/PREFIX. Run the same
     command again to resume, or to copy what has changed.
 
-    The source's keys are read from SOURCE_ACCESS_KEY, SOURCE_SECRET_KEY and SOURCE_SESSION_TOKEN. The destination's keys are read
-    from DESTINATION_ACCESS_KEY and DESTINATION_SECRET_KEY, or else OBJSTORE_ROOT_ACCESS_KEY and OBJSTORE_ROOT_SECRET_KEY.
+    The source's keys are read from SOURCE_ACCESS_KEY, SOURCE_SECRET_KEY and SOURCE_SESSION_TOKEN. Without them, AWS credentials
+    are used if there are any. The destination's keys are read from DESTINATION_ACCESS_KEY and DESTINATION_SECRET_KEY, or else
+    OBJSTORE_ROOT_ACCESS_KEY and OBJSTORE_ROOT_SECRET_KEY.
 
-    The exit code is 0 if everything was imported, 1 after failures, 2 if the import cannot start, and 130 if it was interrupted.
+    The exit code is 0 if everything was imported or verified, 1 after failures or differences, 2 if the import cannot start, and
+    130 if it was interrupted.
 
     \b
       objstore-node import http://minio:9000 --to http://new:9000 --watch
+      objstore-node import http://minio:9000 --to http://new:9000 --verify
+      objstore-node import https://s3.amazonaws.com --source-profile old --to http://new:9000
       objstore-node import ./files --to http://new:9000/files
     """  # noqa: D301 - what click reads
     options = _options(source, to, given)
     display = _Display(options)
     results = display.report = Report(report, include, display.show)
+    results.shows_all = options.verify
     try:
         _run(options, display)
     except StartupError as error:
@@ -138,7 +151,7 @@ def import_(
         raise click.ClickException(
             f"cannot write {error.filename or 'the report'}: {error.strerror}"
         ) from error
-    display.summarize(has_file=report is not None)
+    display.summarize(has_file=report is not None or options.verify)
     return {"finished": 0, "failed": 1}.get(results.state, 130)
 
 
@@ -176,12 +189,15 @@ def _options(source: str, to: str, given: dict[str, Any]) -> ImportOptions:
         raise click.UsageError(
             "set DESTINATION_ACCESS_KEY and DESTINATION_SECRET_KEY to the destination's root keys"
         )
-    region = given.pop("source_region")
+    region, chain = given.pop("source_region"), _source_chain(given)
     if "://" not in source:
         return ImportOptions(
             source=_directory(source, destination), destination=_as_folder(destination), **given
         )
     origin = _location(source, "SOURCE", region, ca_pem)
+    if not (origin.endpoint.access_key and chain and chain.optional):
+        endpoint = S3Endpoint(origin.endpoint.url, region=region, ca_pem=ca_pem, chain=chain)
+        origin = Location(endpoint, origin.bucket, origin.prefix)
     if destination.prefix or (destination.bucket and not origin.bucket):
         raise click.UsageError(
             "objects keep their keys, so --to can only name a bucket, and only if SOURCE names one"
@@ -194,6 +210,20 @@ def _options(source: str, to: str, given: dict[str, Any]) -> ImportOptions:
     return ImportOptions(source=origin, destination=destination, **given)
 
 
+def _source_chain(given: dict[str, Any]) -> ProviderChain | None:
+    """Take the credential options. Without any, the chain is optional, and SOURCE_ACCESS_KEY comes before it."""
+    profile, metadata = given.pop("source_profile") or "", given.pop("source_instance_metadata")
+    if not given.pop("source_anonymous"):
+        return ProviderChain(
+            profile=profile, instance_metadata=metadata, optional=not (profile or metadata)
+        )
+    if profile or metadata:
+        raise click.UsageError(
+            "--source-anonymous cannot be combined with --source-profile or --source-instance-metadata"
+        )
+    return None
+
+
 def _pem(path: Path) -> str:
     content = path.read_bytes()
     is_utf16 = content[:2] in (b"\xff\xfe", b"\xfe\xff")
@@ -203,10 +233,8 @@ def _pem(path: Path) -> str:
 def _directory(source: str, destination: Location) -> Path:
     if not source or not Path(source).is_dir():
         raise click.UsageError("SOURCE must be a directory, or a URL such as http://minio:9000")
-    if (Path(source) / ".minio.sys").exists():
-        raise click.UsageError(
-            "this directory has MinIO's own data format; start MinIO on it, and import from its URL"
-        )
+    if reason := internal_format(Path(source).resolve()):
+        raise click.UsageError(f"this directory cannot be imported: {reason}")
     if not destination.bucket:
         raise click.UsageError("name the bucket for the directory: --to URL/BUCKET")
     return Path(source).resolve()
@@ -267,6 +295,7 @@ class _Display:
         copied = f"{progress.versions_copied:,} versions ({format_size(progress.bytes_copied)})"
         if options.verify:
             echo(f"Verified {report.verified:,} versions.")
+            self._summarize_differences()
         elif options.dry_run:
             rate = options.bandwidth or 100_000_000
             duration = timedelta(seconds=progress.bytes_copied // rate)
@@ -276,13 +305,27 @@ class _Display:
             echo(f"Copied {copied}, updated {report.updated:,}, deleted {progress.deleted:,}.")
         if report.size_only:
             echo(
-                f"The source has no digest for {report.size_only:,} of them. Compare their bodies with --verify --deep."
+                f"Unverified: {report.size_only:,}. The source has no digest for them; --verify compares their bodies."
             )
         if progress.failed or report.warnings:
             more = "" if has_file else " --report FILE lists all of them."
             echo(f"Failures: {progress.failed:,}. Warnings: {report.warnings:,}.{more}")
         if report.state not in ("finished", "failed"):
             echo("Interrupted. Run the same command to resume.")
+
+    def _summarize_differences(self) -> None:
+        found = self.report.differences
+        if found:
+            counts = ", ".join(f"{count:,} {name}" for name, count in sorted(found.items()))
+            echo(f"Differences: {counts}.")
+        if found.keys() - {"extra", "unverified"}:
+            echo(
+                "To copy the source's versions, run this command with --overwrite instead of --verify."
+            )
+        if found["extra"]:
+            echo(
+                "An import deletes only the extra versions that it wrote. Delete the others at the destination."
+            )
 
     def _line(self) -> str:
         report, progress = self.report, self.report.progress

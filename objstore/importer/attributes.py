@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from urllib.parse import parse_qsl
 
-from objstore.importer.records import Attributes, Claim, ItemError, Source
+from objstore.importer.context import Context
+from objstore.importer.records import Attributes, Claim, Difference, ItemError, Source
 from objstore.importer.remote import RemoteBucket
 from objstore.model.instant import Instant
+from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import content_md5
 from objstore.s3.dates import iso_date
 from objstore.s3.xml import document, tag
@@ -17,20 +20,26 @@ _NAMES = ("tags", "retention", "legal hold")
 
 
 async def update_attributes(
+    context: Context,
     source: Source,
     destination: RemoteBucket,
     claim: Claim,
-    now: Instant,
-    *,
     stored_id: str,
-    overwrite: bool,
+    differences: Collection[Difference],
 ) -> Attributes:
     """Apply what changed at the source since the claim, and return the source's attributes.
 
-    Raises `ItemError` if a client has changed the same attribute at the destination.
+    Attributes with known `differences` are applied even if they did not change at the source. Raises `ItemError` if that would
+    undo a client's change at the destination.
     """
-    wanted = await source.attributes(claim.version)
-    if wanted == claim.attributes:
+    try:
+        wanted = await source.attributes(claim.version)
+    except OutboundError as error:
+        if error.code != "AccessDenied" or differences or claim.attributes != Attributes():
+            raise
+        context.report.warn_of_tags(destination.name)
+        return claim.attributes
+    if wanted == claim.attributes and not differences:
         return wanted
     copy = claim.version._replace(source_id=stored_id)
     present = await destination.attributes(copy)
@@ -38,12 +47,15 @@ async def update_attributes(
     for name, before, new, there in zip(
         _NAMES, _fields(claim.attributes), _fields(wanted), _fields(present), strict=True
     ):
-        if new in (before, there):
+        is_known = ("tags" if name == "tags" else "lock") in differences
+        if new == there or (new == before and not is_known):
             continue
-        if there != before and not overwrite:
+        if there != before and not context.options.overwrite:
             conflicts.append(name)
             continue
-        subresource, body = _request(name, new, now)
+        if context.options.dry_run:
+            continue
+        subresource, body = _request(name, new, context.clock.now())
         headers = content_md5(body)
         if subresource == "retention" and there:
             headers["x-amz-bypass-governance-retention"] = "true"
@@ -53,7 +65,7 @@ async def update_attributes(
         )
     if conflicts:
         raise ItemError(
-            f"its {' and '.join(conflicts)} changed on both sides; --overwrite applies the source's values"
+            f"its {' and '.join(conflicts)} changed at the destination; --overwrite applies the source's values"
         )
     return wanted
 

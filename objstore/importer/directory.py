@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import mimetypes
 import os
 import stat
 from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from itertools import islice
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -17,15 +16,29 @@ from objstore.importer.records import NULL, Attributes, Content, ItemError, Piec
 from objstore.importer.report import Report
 from objstore.model.limits import MIB
 
-__all__ = ["DirectorySource"]
+__all__ = ["DirectorySource", "internal_format"]
 
 _CHUNK_BYTES: Final = MIB
+_MINIO: Final = "it has MinIO's own data format; start MinIO on its volume, and import from its URL"
+_OBJSTORE: Final = (
+    "it has objstore's own data format; start objstore on it, and import from its URL"
+)
+
+
+def internal_format(root: Path) -> str:
+    """Return a reason if a directory holds the internal files of an object store instead of objects."""
+    # In MinIO's former `fs` format, the folder of a bucket has ordinary files.
+    formats = (_start_of(bytes(parent / ".minio.sys/format.json")) for parent in root.parents)
+    if os.path.lexists(root / ".minio.sys") or any(b'"xl' in text for text in formats):
+        return _MINIO
+    return _OBJSTORE if os.path.lexists(root / "objstore-drive.json") else ""
 
 
 class DirectorySource:
     """Implements `Source`. Symbolic links are never followed, and paths that start with `ignored` are left out."""
 
     lists_attributes = True
+    is_locked = False
 
     def __init__(
         self, root: Path, bucket: str, prefix: bytes, report: Report, ignored: Path
@@ -52,16 +65,16 @@ class DirectorySource:
         try:
             with open(self._path(version), "rb", opener=_open_regular) as file:  # noqa: ASYNC230 - only reads go to threads
                 _require_same(version, file)
-                if piece is None and size > _CHUNK_BYTES:
-                    # The destination compares the second reading with this digest.
-                    digest = await asyncio.to_thread(hashlib.file_digest, file, "md5")
-                    headers["etag"] = digest.hexdigest()
                 yield Content(headers, size, _chunks(version, file, start, size))
         except OSError as error:
             raise _unreadable(error) from error
 
     async def describe(self, version: Version) -> tuple[Mapping[str, str], int]:
         return _headers(version), 0
+
+    async def require_readable(self, version: Version) -> None:
+        async with self.open(version):
+            return
 
     async def tags(self, _version: Version) -> str:
         return ""
@@ -88,6 +101,10 @@ class DirectorySource:
         waiting = [self._root]
         while waiting:
             directory = waiting.pop()
+            if _start_of(directory + b"/xl.meta").startswith(b"XL2 "):
+                if self._report.includes(self._bucket, self._key(directory)):
+                    self._report.fail(self._bucket, self._key(directory), _MINIO)
+                continue
             try:
                 with os.scandir(directory) as entries:
                     for entry in entries:
@@ -116,7 +133,17 @@ class DirectorySource:
             kind = "a symbolic link" if entry.is_symlink() else "not a regular file"
             self._report.warn(self._bucket, key, f"skipped: it is {kind}")
             return None
-        return Version(key, NULL, status.st_mtime_ns // 1_000_000, status.st_size)
+        # A program can restore the modification time after a write, but not the status change time.
+        mtime, changed = status.st_mtime_ns // 1_000_000, str(status.st_ctime_ns)
+        return Version(key, NULL, mtime, status.st_size, source_id=changed)
+
+
+def _start_of(path: bytes) -> bytes:
+    with suppress(OSError):
+        if stat.S_ISREG(os.lstat(path).st_mode):
+            with open(path, "rb", opener=_open_regular) as file:
+                return file.read(256)
+    return b""
 
 
 def _open_regular(path: str | bytes, flags: int) -> int:

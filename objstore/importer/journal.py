@@ -6,17 +6,17 @@ import asyncio
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any, Final, Literal, cast
+from typing import Any, Final, Literal, NamedTuple, cast
 
 import apsw
 
 from objstore.importer.records import Attributes, Claim, Version
 from objstore.model.startup import StartupError
 
-__all__ = ["Journal", "Side", "open_journal"]
+__all__ = ["Journal", "Side", "Work", "open_journal"]
 
-Side = Literal["listed", "present"]
-"""The listing of the source, or that of the destination."""
+Side = Literal["listed", "present", "large_listed"]
+"""The listing of the source, that of the destination, or the source's versions of the large keys, which outlast a pass."""
 
 _FORMAT: Final = "1"
 _VERSION: Final = "key, version_id, mtime, size, etag, is_marker, source_id"
@@ -24,26 +24,47 @@ _LISTING: Final = f"{_VERSION}, is_latest, tags, lock, obstacle"
 _SCHEMA: Final = f"""
 CREATE TABLE IF NOT EXISTS notes (name PRIMARY KEY, value) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS uploads (upload_id, bucket, key);
+CREATE TABLE IF NOT EXISTS suspects (bucket, key, PRIMARY KEY (bucket, key)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS claims (
     bucket, {_VERSION}, stored_mtime, stored_etag, tags, lock, is_done,
     PRIMARY KEY (bucket, key, version_id, stored_mtime)) WITHOUT ROWID;
 CREATE TABLE scratch.listed (bucket, position, {_LISTING}, PRIMARY KEY (bucket, key, version_id)) WITHOUT ROWID;
 CREATE TABLE scratch.present (bucket, position, {_LISTING}, PRIMARY KEY (bucket, key, version_id)) WITHOUT ROWID;
 CREATE TABLE scratch.work (bucket, key, versions, bytes, PRIMARY KEY (bucket, key)) WITHOUT ROWID;
+CREATE TABLE scratch.large_listed (bucket, position, {_LISTING}, PRIMARY KEY (bucket, key, version_id)) WITHOUT ROWID;
+CREATE TABLE scratch.large_work (bucket, key, versions, bytes, PRIMARY KEY (bucket, key)) WITHOUT ROWID;
 """
 _SAME: Final = "(c.bucket, c.key, c.version_id) = (v.bucket, v.key, v.version_id)"
 _UNCOPIED: Final = f"""
 INSERT INTO work SELECT bucket, key, count(*), sum(size) FROM listed v WHERE bucket = :bucket AND NOT EXISTS (
-    SELECT 1 FROM claims c WHERE {_SAME} AND is_done AND (c.mtime, c.size, c.etag) = (v.mtime, v.size, v.etag))
+    SELECT 1 FROM claims c WHERE {_SAME} AND is_done
+        AND (c.mtime, c.size, c.etag, c.source_id) = (v.mtime, v.size, v.etag, v.source_id))
 GROUP BY key"""
 _OTHERWISE_CHANGED: Final = f"""
 INSERT OR IGNORE INTO work SELECT bucket, key, 0, 0 FROM claims c WHERE bucket = :bucket AND (:everything
     OR NOT EXISTS (SELECT 1 FROM listed v WHERE {_SAME}
         AND coalesce(v.tags, c.tags) = c.tags AND coalesce(v.lock, c.lock) = c.lock)
-    OR :has_snapshot AND NOT EXISTS (SELECT 1 FROM present v WHERE {_SAME} AND v.etag = c.stored_etag))"""
+    OR :has_snapshot AND NOT EXISTS (SELECT 1 FROM present v WHERE {_SAME} AND v.etag = c.stored_etag
+        AND v.size = c.size AND (v.version_id != 'null' OR v.mtime / 1000 <= c.stored_mtime / 1000)));
+INSERT OR IGNORE INTO work SELECT bucket, key, 0, 0 FROM suspects WHERE bucket = :bucket"""
+_SPLIT_LARGE: Final = """
+DELETE FROM large_work WHERE bucket = :bucket;
+DELETE FROM large_listed WHERE bucket = :bucket;
+INSERT INTO large_work SELECT * FROM work WHERE bucket = :bucket AND bytes >= :size;
+INSERT INTO large_listed SELECT v.* FROM large_work w CROSS JOIN listed v USING (bucket, key) WHERE w.bucket = :bucket;
+DELETE FROM work WHERE bucket = :bucket AND bytes >= :size"""
 _ALL_KEYS: Final = """
 INSERT INTO work SELECT bucket, key, count(*), sum(size) FROM listed WHERE bucket = :bucket GROUP BY key;
 INSERT OR IGNORE INTO work SELECT bucket, key, 0, 0 FROM present WHERE bucket = :bucket"""
+
+
+class Work(NamedTuple):
+    """A queued key, its share of the backlog, and its versions at the source."""
+
+    key: bytes
+    versions: int
+    size: int
+    listed: list[Version]
 
 
 @contextmanager
@@ -129,6 +150,7 @@ class Journal:
 
     def forget_bucket(self, bucket: str) -> None:
         self._run("DELETE FROM claims WHERE bucket = ?", (bucket,))
+        self._run("DELETE FROM suspects WHERE bucket = ?", (bucket,))
         self._run("DELETE FROM notes WHERE name GLOB ?", (f"bucket/{bucket}/*",))
 
     def add_upload(self, bucket: str, key: bytes, upload_id: str) -> None:
@@ -166,6 +188,17 @@ class Journal:
             (bucket, version.key, version.version_id),
         )
 
+    def add_suspect(self, bucket: str, key: bytes) -> None:
+        """Record that a verification found a difference, so that passes no longer trust the key's claims."""
+        self._run("REPLACE INTO suspects VALUES (?, ?)", (bucket, key))
+
+    def remove_suspect(self, bucket: str, key: bytes) -> None:
+        self._run("DELETE FROM suspects WHERE bucket = ? AND key = ?", (bucket, key))
+
+    def is_suspect(self, bucket: str, key: bytes) -> bool:
+        query = "SELECT 1 FROM suspects WHERE bucket = ? AND key = ?"
+        return bool(self._run(query, (bucket, key)).get)
+
     def clear_listings(self) -> None:
         self._run("DELETE FROM listed; DELETE FROM present; DELETE FROM work")
 
@@ -179,7 +212,7 @@ class Journal:
 
     def history(self, side: Side, bucket: str, key: bytes) -> list[Version]:
         """Return the versions of a key, oldest first. Servers list the newest first, which decides among equal dates."""
-        order = "is_latest, mtime, -position" if side == "listed" else "-position"
+        order = "-position" if side == "present" else "is_latest, mtime, -position"
         query = f"SELECT {_LISTING} FROM {side} WHERE bucket = ? AND key = ? ORDER BY {order}"
         return list(map(Version._make, self._run(query, (bucket, key))))
 
@@ -199,12 +232,17 @@ class Journal:
         versions, size = self._run("SELECT total(versions), total(bytes) FROM work").get
         return int(versions), int(size)
 
-    def work(self, bucket: str) -> Iterator[tuple[bytes, int, int]]:
-        """Yield the queued keys, each with its share of the backlog."""
-        query = "SELECT key, versions, bytes FROM work WHERE bucket = ? AND key > ? ORDER BY key LIMIT 1000"
-        after = b""
-        while rows := cast(
-            "list[tuple[bytes, int, int]]", self._run(query, (bucket, after)).fetchall()
-        ):
-            yield from rows
-            after = rows[-1][0]
+    def work(self, bucket: str) -> Iterator[Work]:
+        return self._queued("work", "listed", bucket)
+
+    def split_large(self, bucket: str, size: int) -> Iterator[Work]:
+        """Move the keys with a backlog of at least `size` bytes to a queue that lasts until the next call for this bucket."""
+        self._run(_SPLIT_LARGE, {"bucket": bucket, "size": size})
+        return self._queued("large_work", "large_listed", bucket)
+
+    def _queued(self, table: str, side: Side, bucket: str) -> Iterator[Work]:
+        query = f"SELECT key, versions, bytes FROM {table} WHERE bucket = ? AND key > ? ORDER BY key LIMIT 1000"
+        key = b""
+        while rows := cast("list[Any]", self._run(query, (bucket, key)).fetchall()):
+            for key, versions, size in rows:
+                yield Work(key, versions, size, self.history(side, bucket, key))

@@ -14,11 +14,25 @@ from objstore.model.names import is_version_id
 from objstore.outbound.errors import OutboundError
 from objstore.s3.xml import Element
 
-__all__ = ["ARCHIVED", "CUSTOMER_KEY", "Page", "etag_of", "lock_of", "parse_page", "tags_of"]
+__all__ = [
+    "ARCHIVED",
+    "CUSTOMER_KEY",
+    "INVALID_ENTRY",
+    "Page",
+    "etag_of",
+    "lock_of",
+    "parse_page",
+    "tags_of",
+    "without_user_metadata",
+]
 
 ARCHIVED: Final = "it is archived; restore it at the source, then import again"
 CUSTOMER_KEY: Final = "it is encrypted with a customer key (SSE-C); copy it with a client that has the key"  # fmt: skip
+INVALID_ENTRY: Final = (
+    "the source lists it with an invalid date or size; write it again at the source"
+)
 
+_USER_METADATA: Final = re.compile(rb"<X-Amz-Meta-[^<>]*>[^<]*</X-Amz-Meta-[^<>]*>")
 _ETAG: Final = re.compile(r"[0-9a-f]{32}(-[1-9][0-9]{0,3}|-10000)?")
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
@@ -31,6 +45,11 @@ class Page(NamedTuple):
     versions: list[Version]
     following: dict[str, str | bytes]
     """The parameters of the next page; empty after the last page."""
+
+
+def without_user_metadata(listing: bytes) -> bytes:
+    """Remove the elements that are named after user metadata. Their names can be too many for the parser, or invalid in XML."""
+    return _USER_METADATA.sub(b"", listing)
 
 
 def parse_page(document: Element, *, has_locks: bool) -> Page:
@@ -87,16 +106,28 @@ def _version(entry: Element, *, is_encoded: bool, has_locks: bool) -> Version:
     listed = Version(
         _key(fields["Key"], is_encoded=is_encoded),
         source_id if is_version_id(source_id) else _digest(source_id),
-        _milliseconds(fields["LastModified"]),
+        0,
         is_marker=entry.name == "DeleteMarker",
         source_id=source_id,
         is_latest=fields.get("IsLatest", "true") == "true",
     )
+    if not listed.key:
+        raise ValueError("empty key")
+    try:
+        return _described(listed, entry, fields, has_locks=has_locks)
+    except (KeyError, ValueError):
+        return listed._replace(obstacle=INVALID_ENTRY)
+
+
+def _described(
+    listed: Version, entry: Element, fields: Mapping[str, str], *, has_locks: bool
+) -> Version:
+    mtime = _milliseconds(fields["LastModified"])
     size = 0 if listed.is_marker else int(fields["Size"])
-    if not listed.key or not 0 <= size < 2**50:
-        raise ValueError("empty key or impossible size")
+    if not 0 <= size < 2**50:
+        raise ValueError("impossible size")
     if listed.is_marker:
-        return listed
+        return listed._replace(mtime=mtime)
     tags = lock = None
     obstacle = ARCHIVED if fields.get("StorageClass") in ("GLACIER", "DEEP_ARCHIVE") else ""
     if "UserMetadata" in fields:
@@ -108,7 +139,9 @@ def _version(entry: Element, *, is_encoded: bool, has_locks: bool) -> Version:
         if "x-amz-server-side-encryption-customer-algorithm" in metadata:
             obstacle = CUSTOMER_KEY
     etag = etag_of(fields.get("ETag", ""))
-    return listed._replace(size=size, etag=etag, tags=tags, lock=lock, obstacle=obstacle)
+    return listed._replace(
+        mtime=mtime, size=size, etag=etag, tags=tags, lock=lock, obstacle=obstacle
+    )
 
 
 def _key(text: str, *, is_encoded: bool) -> bytes:

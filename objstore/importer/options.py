@@ -48,6 +48,10 @@ class ImportOptions:
     ignore_etags: bool = False
 
     @property
+    def is_read_only(self) -> bool:
+        return self.dry_run or self.verify
+
+    @property
     def source_name(self) -> str:
         return str(self.source).encode(errors="backslashreplace").decode()
 

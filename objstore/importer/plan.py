@@ -8,13 +8,14 @@ from typing import Final, NamedTuple
 
 from objstore.importer.records import NULL, Attributes, Claim, Version
 
-__all__ = ["Action", "Step", "plan_key"]
+__all__ = ["OVERWRITE_HINT", "Action", "Step", "plan_key"]
 
-_OVERWRITE: Final = "; --overwrite imports the source's version"
-_REMOVED: Final = "it was imported, and then deleted at the destination" + _OVERWRITE
-_REPLACES: Final = "the destination has another object that this import did not write" + _OVERWRITE
-_HIDES: Final = "it would hide a version that this import did not write" + _OVERWRITE
-_SAME_ID: Final = "the destination has different content under the same version ID"
+OVERWRITE_HINT: Final = "; --overwrite imports the source's version"
+_REMOVED: Final = "it was imported, and then deleted at the destination" + OVERWRITE_HINT
+_REPLACES: Final = (
+    "the destination has another object that this import did not write" + OVERWRITE_HINT
+)
+_HIDES: Final = "it would hide a version that this import did not write" + OVERWRITE_HINT
 
 
 class Action(Enum):
@@ -22,7 +23,7 @@ class Action(Enum):
 
     COPY = auto()
     KEEP = auto()
-    """The destination has it. Its tags and lock may need an update."""
+    """The destination seems to have it. Unless the claim is done, only a comparison can tell."""
     DELETE = auto()
     """The importer wrote it, and the source no longer lists it."""
     FORGET = auto()
@@ -61,7 +62,7 @@ def plan_key(
         for version in present
         if version.is_latest
         and not any(claim.covers(version) for claim in by_id.get(version.version_id, ()))
-        and not _is_equal(wanted.get(version.version_id), version)
+        and not _resembles(wanted.get(version.version_id), version)
     ]
     # The destination orders versions by date, so each date must exceed the previous one.
     earliest, hidden_from = 1, min(foreign, default=None)
@@ -86,8 +87,8 @@ def plan_key(
             yield Step(Action.FORGET, by_id[version_id][-1])
 
 
-def _is_equal(version: Version | None, present: Version) -> bool:
-    """Return whether the destination's version is a copy of the source's, judging without the journal."""
+def _resembles(version: Version | None, present: Version) -> bool:
+    """Return whether the destination's version looks like a copy of the source's in the listings."""
     return version is not None and Claim(version, version.mtime, version.etag).covers(present)
 
 
@@ -95,6 +96,8 @@ def _step(
     version: Version, date: int, present: Version | None, claims: list[Claim], *, overwrite: bool
 ) -> Step:
     exact = next((c for c in reversed(claims) if c.version.identity == version.identity), None)
+    if exact and not exact.is_done and exact.version.source_id != version.source_id:
+        exact = None  # The file may have changed since that attempt.
     new = Claim(version, date, version.etag, Attributes(version.tags or "", version.lock or ""))
     claim = exact._replace(version=version) if exact else new
     if present is None:
@@ -104,13 +107,13 @@ def _step(
     is_own = any(one.covers(present) for one in claims)
     if claim.is_done and claim.covers(present):
         return Step(Action.KEEP, claim)
-    if _is_equal(version, present) and (version.version_id != NULL or not is_own):
+    if _resembles(version, present) and (version.version_id != NULL or not is_own):
         if exact is None:  # Without a record, differing tags and locks count as a client's.
             tags = version.tags if version.tags == present.tags else ""
             claim = new._replace(attributes=Attributes(tags or ""))
         return Step(Action.KEEP, claim._replace(stored_etag=present.etag))
     if version.version_id != NULL:
-        return Step(Action.CONFLICT, claim, _SAME_ID)
+        return Step(Action.KEEP, claim._replace(is_done=False))
     if not is_own and not overwrite:
         return Step(Action.CONFLICT, claim, _REPLACES)
     # Only a later date replaces a null version.

@@ -2,17 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Literal, NamedTuple, Protocol
 
-__all__ = ["NULL", "Attributes", "Claim", "Content", "ItemError", "Piece", "Source", "Version"]
+__all__ = [
+    "NULL",
+    "Attributes",
+    "Claim",
+    "Content",
+    "Difference",
+    "ItemError",
+    "Piece",
+    "Source",
+    "Version",
+]
 
 NULL: Final = "null"
+
+Difference = Literal[
+    "missing", "extra", "content", "metadata", "tags", "lock", "etag", "date", "order", "unverified"
+]
 
 
 class ItemError(Exception):
     """One version, bucket or identity cannot be imported now. The message is the reason."""
+
+    def __init__(self, reason: str, differences: Sequence[Difference] = ()) -> None:
+        super().__init__(reason)
+        self.differences = differences
 
 
 class Version(NamedTuple):
@@ -28,13 +46,17 @@ class Version(NamedTuple):
     """Without quotes. Empty for a marker and for a file."""
     is_marker: bool = False
     source_id: str = NULL
-    """Differs from `version_id` only if objstore cannot store the source's ID."""
+    """Differs from `version_id` if objstore cannot store the source's ID. For a file, it is the status change time."""
     is_latest: bool = True
     tags: str | None = None
     lock: str | None = None
     """As in `Attributes`, or None if the listing does not include them."""
     obstacle: str = ""
     """A reason for which reading it will probably fail."""
+
+    @property
+    def shown_id(self) -> str:
+        return self.source_id if self.etag or self.is_marker else self.version_id
 
     @property
     def identity(self) -> tuple[str, int, int, str, bool]:
@@ -65,13 +87,16 @@ class Claim(NamedTuple):
     is_done: bool = False
 
     def covers(self, present: Version) -> bool:
-        """Return whether a version at the destination is this one. The destination lists whole seconds."""
-        own = self.version
+        """Return whether a version at the destination is this one.
+
+        The destination lists whole seconds, and lists a future date as the present.
+        """
+        own, ahead_s = self.version, self.stored_mtime // 1000 - present.mtime // 1000
         return (
             (own.version_id, own.is_marker, own.size)
             == (present.version_id, present.is_marker, present.size)
             and self.stored_etag in ("", present.etag)
-            and (own.version_id != NULL or self.stored_mtime // 1000 == present.mtime // 1000)
+            and (own.version_id != NULL or ahead_s == 0 or (ahead_s > 0 and self.is_done))
         )
 
 
@@ -96,6 +121,8 @@ class Source(Protocol):
 
     lists_attributes: bool
     """Whether the last listing showed all tags and locks."""
+    is_locked: bool
+    """False if no version can have a retention."""
 
     def pages(self) -> AsyncIterator[list[Version]]:
         """Yield all versions. The iterator ends without an error only if the listing is complete."""
@@ -110,6 +137,8 @@ class Source(Protocol):
     async def describe(self, version: Version) -> tuple[Mapping[str, str], int]:
         """Return the headers of a version, and the number of its original parts, or 0 if they cannot be read."""
         ...
+
+    async def require_readable(self, version: Version) -> None: ...
 
     async def tags(self, version: Version) -> str: ...
 

@@ -1,4 +1,4 @@
-"""Read access to one bucket of an S3 server: the source of an import, or its destination."""
+"""Access to one bucket of an S3 server: the source of an import, or its destination."""
 
 from __future__ import annotations
 
@@ -15,13 +15,15 @@ from objstore.importer.listing import (
     lock_of,
     parse_page,
     tags_of,
+    without_user_metadata,
 )
-from objstore.importer.records import Attributes, Content, ItemError, Piece, Version
+from objstore.importer.records import NULL, Attributes, Content, ItemError, Piece, Version
 from objstore.importer.retry import Retry
 from objstore.model.limits import MIB
 from objstore.outbound.errors import OutboundError
-from objstore.outbound.s3 import Query, S3Client
+from objstore.outbound.s3 import Query, Response, S3Client, content_md5
 from objstore.s3.dates import parse_http_date
+from objstore.s3.xml import Element, document, tag
 
 __all__ = ["UNSUPPORTED", "RemoteBucket"]
 
@@ -29,7 +31,7 @@ UNSUPPORTED: Final = (400, 405, 501)
 """The statuses with which servers reject an API that they lack."""
 
 _MISSING: Final = ("NoSuchKey", "NoSuchVersion")
-_CHANGED: Final = "it changed at the source after it was listed; the next pass imports the change"
+_CHANGED: Final = "it changed after it was listed; the next pass imports the change"
 
 
 class RemoteBucket:
@@ -67,7 +69,7 @@ class RemoteBucket:
             yield versions
 
     async def history(self, key: bytes) -> list[Version]:
-        """Return the versions of one key at a server that lists keys in order."""
+        """Return the versions of one key, oldest first, at a server that lists keys in order."""
         base: Query = {"prefix": key, "versions": "", "max-keys": "100"}
         found: list[Version] = []
         first = await self._retry(partial(self._page, base))
@@ -76,7 +78,7 @@ class RemoteBucket:
                 found += [version for version in versions if version.key == key]
                 if versions and versions[-1].key != key:
                     break
-        return found
+        return found[::-1]
 
     @asynccontextmanager
     async def open(self, version: Version, piece: Piece | None = None) -> AsyncIterator[Content]:
@@ -91,7 +93,7 @@ class RemoteBucket:
         is_open = False
         try:
             async with self.client.download(
-                self.name, version.key, query=query, headers=headers
+                self.name, version.key, query=query, headers=headers, size=size
             ) as download:
                 is_open = True
                 _require_same(version, download.headers)
@@ -120,6 +122,18 @@ class RemoteBucket:
         has_parts = is_valid and headers.get("x-amz-mp-parts-count") == str(count)
         return headers, count if has_parts else 0
 
+    async def require_readable(self, version: Version) -> None:
+        query, headers = self.selector(version), {"range": "bytes=0-0"} if version.size else {}
+        if version.obstacle == ARCHIVED:
+            restore = (await self._head(version, {})).get("x-amz-restore", "")
+            if 'ongoing-request="false"' not in restore:
+                raise ItemError(ARCHIVED)
+        try:
+            async with self.client.download(self.name, version.key, query=query, headers=headers):
+                return
+        except OutboundError as error:
+            raise _explained(error) from None
+
     async def tags(self, version: Version) -> str:
         query = {**self.selector(version), "tagging": ""}
         try:
@@ -128,8 +142,8 @@ class RemoteBucket:
             if error.status in (405, 501):
                 return ""
             raise _explained(error) from None
-        found = [tag for tags in response.document("Tagging").children for tag in tags.children]
-        pairs = [{child.name: child.text for child in tag.children} for tag in found]
+        found = [one for tags in response.document("Tagging").children for one in tags.children]
+        pairs = [{child.name: child.text for child in one.children} for one in found]
         return tags_of((pair.get("Key", ""), pair.get("Value", "")) for pair in pairs)
 
     async def attributes(self, version: Version) -> Attributes:
@@ -147,6 +161,33 @@ class RemoteBucket:
             if error.retryable:
                 raise
             return error.status == 404 and error.code in _MISSING
+
+    async def delete(self, version: Version) -> bool:
+        """Delete a version, unless a client has just replaced it. Only null versions can be replaced."""
+        request, selector = self.client.request, self.selector(version)
+        try:
+            if version.version_id != NULL or version.is_marker:
+                await request("DELETE", self.name, version.key, query=selector)
+            elif not selector:
+                headers = {"if-match": f'"{version.etag}"'}
+                await request("DELETE", self.name, version.key, headers=headers)
+            else:  # Only DeleteObjects accepts a condition together with a version ID.
+                entry = (
+                    tag("Key", version.key.decode())
+                    + tag("VersionId", NULL)
+                    + tag("ETag", version.etag)
+                )
+                body = document("Delete", f"<Object>{entry}</Object>{tag('Quiet', True)}")
+                response = await request(
+                    "POST", self.name, query={"delete": ""}, headers=content_md5(body), body=body
+                )
+                for failure in response.document("DeleteResult").children_named("Error"):
+                    raise ItemError(f"it cannot be deleted: {failure.text_of('Message')}")
+        except OutboundError as error:
+            if error.status not in (404, 412):
+                raise
+            return False
+        return True
 
     def selector(self, version: Version) -> dict[str, str]:
         """Return the query that addresses a version."""
@@ -170,17 +211,26 @@ class RemoteBucket:
 
     async def _page(self, query: Query) -> Page:
         # `metadata` is an extension of MinIO and objstore. Other servers ignore it.
-        query = {**query, "encoding-type": "url", "metadata": "true"}
-        response = await self.client.request("GET", self.name, query=query)
-        if "versions" in query and b"<ListBucketResult" in response.body[:200]:
-            raise OutboundError("the server cannot list versions", retryable=False, status=501)
-        document = response.document(
-            "ListVersionsResult" if "versions" in query else "ListBucketResult"
-        )
+        query = {**query, "encoding-type": "url"}
+        response = await self.client.request("GET", self.name, query={**query, "metadata": "true"})
+        try:
+            listing = _listing(response, query)
+        except OutboundError:
+            if b"<UserMetadata" not in response.body:
+                raise
+            # The metadata of one object must not make the whole page unreadable.
+            listing = _listing(await self.client.request("GET", self.name, query=query), query)
         if not self.listed_at:
             self.listed_at = 1000 * (parse_http_date(response.headers.get("date", "")) or 0)
         is_minio = response.headers.get("server", "").startswith("MinIO")
-        return parse_page(document, has_locks=is_minio or not self.is_locked)
+        return parse_page(listing, has_locks=is_minio or not self.is_locked)
+
+
+def _listing(response: Response, query: Query) -> Element:
+    if "versions" in query and b"<ListBucketResult" in response.body[:200]:
+        raise OutboundError("the server cannot list versions", retryable=False, status=501)
+    plain = Response(response.status, response.headers, without_user_metadata(response.body))
+    return plain.document("ListVersionsResult" if "versions" in query else "ListBucketResult")
 
 
 def _require_same(version: Version, headers: Mapping[str, str]) -> None:

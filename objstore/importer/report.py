@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fnmatch
 import re
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -11,6 +12,7 @@ from typing import BinaryIO
 
 import msgspec
 
+from objstore.importer.records import Difference
 from objstore.model.import_progress import (
     FAILURES_MAX,
     TEXT_MAX,
@@ -39,7 +41,11 @@ class Report:
         self.verified = 0
         self.size_only = 0
         """Copied versions for which the source had no digest."""
+        self.differences = Counter[Difference]()
+        self.shows_all = False
+        """Whether to print every failure, and not only the first ones."""
         self.show = show
+        self._without_tags: set[str] = set()
         self._path = path
         self._file: BinaryIO | None = None
         self._shown: set[str] = set()
@@ -61,6 +67,8 @@ class Report:
         """Count failures from zero. The report file is replaced when the pass ends, for whatever reason."""
         self.progress.failed, self.progress.failures, self.warnings = 0, [], 0
         self._shown_before, self._shown = self._shown, set()
+        self.differences.clear()
+        self._without_tags.clear()
         if self._path is None:
             yield
             return
@@ -76,32 +84,55 @@ class Report:
                     "updated": self.updated,
                     "verified": self.verified,
                     "size_only": self.size_only,
+                    "differences": dict(self.differences),
                 }
                 self._write({"type": "summary", **summary, **more, "warnings": self.warnings})
                 file.flush()
                 self._file = None
                 unfinished.replace(self._path)
 
-    def fail(self, bucket: str, key: bytes, reason: str, version_id: str = "") -> None:
+    def fail(
+        self,
+        bucket: str,
+        key: bytes,
+        reason: str,
+        version_id: str = "",
+        differences: Sequence[Difference] = (),
+    ) -> None:
         texts = (text[:TEXT_MAX] for text in (bucket, _text(key), version_id, _valid(reason)))
         failure = ImportFailure(*texts)
         self.progress.failed += 1
         if self.progress.failed <= FAILURES_MAX:
             self.progress.failures.append(failure)
-        self._note("failure", failure, self.progress.failed)
+        self.differences.update(differences)
+        more = {"differences": differences} if differences else {}
+        self._note("failure", failure, self.progress.failed, **more)
 
     def warn(self, bucket: str, key: bytes, reason: str) -> None:
         self.warnings += 1
         self._note("warning", ImportFailure(bucket, _text(key), "", _valid(reason)), self.warnings)
 
-    def _note(self, kind: str, item: ImportFailure, number: int) -> None:
-        self._write({"type": kind, **msgspec.structs.asdict(item)})
-        if number > FAILURES_MAX:
+    def warn_of_tags(self, bucket: str) -> None:
+        if bucket not in self._without_tags:
+            self._without_tags.add(bucket)
+            self.warn(bucket, b"", "the source denies access to tags, so they are unverified")
+
+    def add_unverified(self, bucket: str, key: bytes, version_id: str) -> None:
+        self.size_only += 1
+        item = ImportFailure(
+            bucket, _text(key), version_id, "the source has no digest that matches"
+        )
+        self._write({"type": "unverified", **msgspec.structs.asdict(item)})
+
+    def _note(self, kind: str, item: ImportFailure, number: int, **more: object) -> None:
+        self._write({"type": kind, **msgspec.structs.asdict(item), **more})
+        if number > FAILURES_MAX and not (self.shows_all and kind == "failure"):
             return
         name = "/".join(filter(None, (item.bucket, item.key)))
         version = f" (version {item.version_id})" if item.version_id not in ("", "null") else ""
         line = f"{kind}: {name}{version}: {item.reason}" if name else f"{kind}: {item.reason}"
-        self._shown.add(line)
+        if number <= FAILURES_MAX:
+            self._shown.add(line)
         if line not in self._shown_before:
             self.show(line)
 

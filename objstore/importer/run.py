@@ -12,15 +12,18 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from objstore.importer.bucket_pass import BucketPass, Context
+from objstore.importer.bucket_pass import BucketPass
+from objstore.importer.context import Context
 from objstore.importer.directory import DirectorySource
 from objstore.importer.iam_export import read_export
 from objstore.importer.journal import open_journal
 from objstore.importer.options import ImportOptions, Location
+from objstore.importer.preflight import choose_credentials, require_objstore
 from objstore.importer.records import ItemError, Source
 from objstore.importer.remote import RemoteBucket
 from objstore.importer.report import Report
-from objstore.importer.retry import Retry, Throttle, is_outage
+from objstore.importer.retry import OutageDetector, Retry, Throttle, is_outage
+from objstore.importer.scheduler import Scheduler
 from objstore.importer.transfer import PARTS_AT_ONCE
 from objstore.model.import_progress import TEXT_MAX
 from objstore.model.instant import Clock
@@ -35,6 +38,8 @@ if TYPE_CHECKING:
 __all__ = ["run_import"]
 
 _PUBLISH_EVERY_S: Final = 5.0
+_SLOW_KEY_S: Final = 2.0
+"""A pass of a watch waits this long for its last keys. Slower ones continue during the next passes."""
 _RECHECK_FACTOR: Final = 10
 """A watch spends at most a tenth of its time on reading attributes that the source does not list."""
 
@@ -57,41 +62,28 @@ async def run_import(
             )
 
         try:
-            source = await connect(options.source) if isinstance(options.source, Location) else None
             destination = await connect(options.destination)
-            await _require_objstore(destination, Retry(min(options.retries, 2), report.progress))
+            await require_objstore(destination, Retry(min(options.retries, 2), report.progress))
+            source = None
+            if isinstance(options.source, Location):
+                source = await connect(options.source)
+                chosen = await choose_credentials(source, options.source, report, clock)
+                source = source if chosen is options.source else await connect(chosen)
         except OutboundError as error:
-            raise StartupError(
-                str(error), next_step="check SOURCE, --to and the destination's keys"
-            ) from error
+            raise StartupError(str(error), next_step="check SOURCE, --to and their keys") from error
         path = options.journal_path
-        if (options.dry_run or options.verify) and not path.exists():
+        if options.is_read_only and not path.exists():
             path = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "journal.db"
         journal = stack.enter_context(open_journal(path, options.subject))
-        context = Context(
-            options, journal, report, retry, Throttle(options.bandwidth, clock), clock
-        )
+        outages = OutageDetector([client for client in (source, destination) if client])
+        throttle = Throttle(options.bandwidth, clock)
+        context = Context(options, journal, report, retry, throttle, clock, outages)
         iam = None
         if export is not None:
             from objstore.importer.iam import IamImport  # noqa: PLC0415 - slow to import
 
             iam = IamImport(context, destination, export)
         await _Importer(context, source, destination, iam).run(tick)
-
-
-async def _require_objstore(client: S3Client, retry: Retry) -> None:
-    """Another server would ignore the merge headers, and so store duplicates with new IDs."""
-    body = b""
-    try:
-        body = (await retry(partial(client.request, "GET", "_", b"api/v1/openapi.json"))).body
-    except OutboundError as error:
-        if error.status not in (400, 404, 405, 501):
-            raise
-    if b'"/imports"' not in body:
-        raise StartupError(
-            f"{client.host} is not the S3 endpoint of an objstore release that supports imports",
-            next_step="correct --to, or upgrade the destination",
-        )
 
 
 class _Importer:
@@ -107,13 +99,17 @@ class _Importer:
         self._source, self._destination, self._iam = source, destination, iam
         self._settled: set[str] = set()
         """Buckets that have had a complete pass, after which few keys need work."""
+        self._filled: set[str] = set()
+        """Buckets that have had no backlog once. From then on, a slow key does not delay changes of their configurations."""
+        self._scheduler = Scheduler()
         self._complete_at_s: float | None = None
 
     async def run(self, tick: Callable[[], None]) -> None:
         report = self._report
         report.state = "verifying" if self._options.verify else "copying"
+        workers = self._scheduler.workers(self._options.parallel)
         try:
-            async with background(partial(self._measure, tick), self._keep_publishing):
+            async with background(partial(self._measure, tick), self._keep_publishing, *workers):
                 await self._passes()
             report.state = "failed" if report.progress.failed else "finished"
         finally:
@@ -135,20 +131,30 @@ class _Importer:
                 except OutboundError as error:
                     self._report.progress.error = str(error)[:TEXT_MAX]
                     self._report.fail("", b"", f"the pass ended early: {error}")
-            if not options.watch:
-                return
-            now_s = self._clock.monotonic_s()
-            if recheck or recheck_at_s is None:
-                recheck_at_s = now_s + _RECHECK_FACTOR * max(now_s - started_s, options.interval)
-            if self._complete_at_s is not None:
-                self._report.state = "watching"
+                if not options.watch:
+                    return
+                now_s = self._clock.monotonic_s()
+                if recheck or recheck_at_s is None:
+                    recheck_at_s = now_s + _RECHECK_FACTOR * max(
+                        now_s - started_s, options.interval
+                    )
+                if self._complete_at_s is not None:
+                    self._report.state = "watching"
+                if not self._scheduler.is_idle:
+                    # The report stays open during this pause, because the remaining keys can fail.
+                    await asyncio.sleep(options.interval)
+                    for failure in self._scheduler.repeated_failures():
+                        self._report.fail(*failure)
+                    continue
             await asyncio.sleep(options.interval)
 
     async def _pass(self, *, recheck: bool) -> bool:
         """Return whether every bucket was listed completely and processed."""
         context, progress = self._context, self._report.progress
+        scheduler = self._scheduler
+        scheduler.new_pass()
         context.journal.clear_listings()
-        if not self._options.dry_run and not self._options.verify:
+        if not self._options.is_read_only:
             await self._abort_uploads()
         if self._iam is not None and await self._iam.run():
             self._iam = None
@@ -165,30 +171,27 @@ class _Importer:
         scanned = [one for one in passes if await self._attempt(one, one.scan)]
         progress.versions_left, progress.bytes_left = context.journal.backlog()
         progress.is_listed = True
-        done = [
-            one.name for one in scanned if await self._attempt(one, one.run) and one.is_complete
+        started = [
+            one for one in scanned if await self._attempt(one, partial(one.start, scheduler))
         ]
-        self._settled = set(done)
+        await scheduler.wait(_SLOW_KEY_S if self._options.watch else None)
+        context.journal.commit()
+        self._settled = {one.name for one in started if one.is_complete}
+        done = {name for name in self._settled if not scheduler.has_backlog(name)}
+        self._filled |= done
+        for one in started:
+            if one.name in self._filled and not await self._attempt(one, one.finish):
+                done.discard(one.name)
         return len(done) == len(passes)
 
     async def _attempt(self, bucket: BucketPass, action: Callable[[], Awaitable[None]]) -> bool:
         try:
             await action()
         except (OutboundError, ItemError) as error:
-            if is_outage(error) and not await self._are_reachable():
-                raise
+            if is_outage(error):
+                await self._context.outages.check(error)
             self._report.fail(bucket.name, b"", str(error))
             return False
-        return True
-
-    async def _are_reachable(self) -> bool:
-        """Return whether both servers respond, so that one broken bucket does not hold up the others."""
-        for client in filter(None, (self._source, self._destination)):
-            try:
-                await client.request("GET")
-            except OutboundError as error:
-                if is_outage(error):
-                    return False
         return True
 
     async def _buckets(self) -> list[tuple[Source, RemoteBucket]]:
@@ -214,6 +217,8 @@ class _Importer:
     async def _abort_uploads(self) -> None:
         journal = self._context.journal
         for bucket, key, upload_id in journal.uploads():
+            if self._scheduler.is_running(bucket, key):
+                continue
             try:
                 await self._destination.abort_upload(bucket, key, upload_id)
             except OutboundError as error:

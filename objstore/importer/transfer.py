@@ -8,15 +8,16 @@ import hashlib
 import math
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
-from objstore.importer.journal import Journal
+from objstore.importer.context import Context
 from objstore.importer.listing import lock_of
 from objstore.importer.records import Attributes, Claim, Content, ItemError, Piece, Source, Version
-from objstore.importer.report import Report
-from objstore.importer.retry import Retry, Throttle
+from objstore.importer.remote import RemoteBucket
+from objstore.model.checksum import ChecksumAlgorithm
+from objstore.model.digests import DigestSet
 from objstore.model.instant import Instant
 from objstore.model.limits import GIB, MIB
 from objstore.model.merge import Provenance
@@ -28,7 +29,7 @@ from objstore.s3.merge import merge_headers
 from objstore.s3.merge_batch import EntryKind, MergeEntry
 from objstore.tasks import gather
 
-__all__ = ["PARTS_AT_ONCE", "MergeBatcher", "Transfer", "metadata_of"]
+__all__ = ["PARTS_AT_ONCE", "MergeBatcher", "Transfer"]
 
 PARTS_AT_ONCE: Final = 4
 _BUFFERED_MAX: Final = MIB
@@ -47,13 +48,8 @@ _BATCHED_BYTES_MAX: Final = 64 * 1024
 _ENTRIES_MAX: Final = 64
 
 
-def metadata_of(headers: Mapping[str, str]) -> dict[str, str]:
-    """Return the headers that are an object's metadata."""
-    return {
-        name: value
-        for name, value in headers.items()
-        if name in _METADATA or name.startswith("x-amz-meta-")
-    }
+class _OpaqueEtagError(Exception):
+    """A body does not match an ETag that need not be its MD5 digest."""
 
 
 @dataclass(slots=True)
@@ -88,28 +84,29 @@ class MergeBatcher:
             raise own.error
 
     async def _send(self, batch: list[_Waiting]) -> list[OutboundError | None]:
+        half = len(batch) // 2
         try:
             return await self._client.merge_versions(self._bucket, [one.entry for one in batch])
         except OutboundError as error:
-            return [error] * len(batch)
+            if not half or error.status not in (400, 413, 500):
+                return [error] * len(batch)
+        except ValueError as error:
+            if not half:
+                return [OutboundError(f"it cannot be encoded ({error})", retryable=False)]
+        # One entry may be the cause, and it must fail alone.
+        return await self._send(batch[:half]) + await self._send(batch[half:])
 
 
-@dataclass(slots=True)
 class Transfer:
     """Copies versions from a source into one bucket."""
 
-    source: Source
-    client: S3Client
-    bucket: str
-    journal: Journal
-    report: Report
-    retry: Retry
-    throttle: Throttle
-    trusts_etags: bool
-    _batcher: MergeBatcher = field(init=False)
-
-    def __post_init__(self) -> None:
-        self._batcher = MergeBatcher(self.client, self.bucket)
+    def __init__(self, context: Context, source: Source, destination: RemoteBucket) -> None:
+        self._source, self._destination = source, destination
+        self._client, self._bucket = destination.client, destination.name
+        self._journal, self._report = context.journal, context.report
+        self._retry, self._throttle = context.retry, context.throttle
+        self._trusts_etags = not context.options.ignore_etags
+        self._batcher = MergeBatcher(self._client, self._bucket)
 
     async def copy(self, claim: Claim, version_id: str) -> Claim:
         """Store a version under an ID, with retries, and return the finished claim."""
@@ -119,61 +116,82 @@ class Transfer:
         )
         if version.is_marker:
             request = partial(
-                self.client.request, "DELETE", self.bucket, version.key, headers=merge
+                self._client.request, "DELETE", self._bucket, version.key, headers=merge
             )
-            await self.retry(request)
+            await self._retry(request)
             return claim._replace(is_done=True)
         has_parts = "-" in version.etag and version.size > 0
-        result = None
+        is_whole = not has_parts and version.size <= (5 * GIB if version.etag else _PART_BYTES)
         try:
-            if not has_parts and version.size <= (5 * GIB if version.etag else _PART_BYTES):
-                result = await self.retry(partial(self._put, version, merge))
-            etag, attributes = result or await self._put_parts(version, merge)
+            etag, attributes = await (self._put if is_whole else self._put_parts)(version, merge)
         except OutboundError as error:
             if error.code == "BadDigest":
                 raise ItemError(_MISMATCH) from error
             raise
         return Claim(version, claim.stored_mtime, version.etag or etag, attributes, is_done=True)
 
-    async def _put(self, version: Version, merge: dict[str, str]) -> tuple[str, Attributes] | None:
-        """Copy with one request. Return None if the body is large and no digest of it is known in advance."""
-        async with self.source.open(version) as content:
-            digests = {
-                name: content.headers[name]
-                for name in _CHECKSUMS
-                if "-" not in content.headers.get(name, "-")
-            }
-            etag = version.etag or content.headers.get("etag", "")
-            is_md5 = len(etag) == 32 and (not version.etag or self._is_md5(content.headers))
-            is_size_only = not (digests or is_md5) and bool(version.etag)
-            body: Body = Stream(self._chunks(content), content.size)
-            if content.size <= _BUFFERED_MAX:
-                body = b"".join([chunk async for chunk in self._chunks(content)])
-                if not is_md5:
-                    etag, is_md5 = _md5(body).hexdigest(), True
-            elif not (digests or is_md5):
-                return None
-            headers, attributes = await self._headers(version, content.headers)
-            if isinstance(body, bytes) and len(body) <= _BATCHED_BYTES_MAX and version.etag:
-                if _md5(body).hexdigest() != etag:
-                    raise OutboundError(_MISMATCH, retryable=True, status=400)
-                checksum = object_checksum(digests) if digests else None
-                key = version.key.decode()
-                await self._batcher.merge(
-                    MergeEntry(EntryKind.OBJECT, key, headers | merge, body, checksum)
-                )
-            else:
-                if is_md5:  # The destination compares the body with it, and with the checksum.
-                    digests["content-md5"] = base64.b64encode(bytes.fromhex(etag)).decode()
-                response = await self.client.request(
-                    "PUT", self.bucket, version.key, headers=headers | digests | merge, body=body
-                )
-                etag = response.headers.get("etag", "").strip('"')
-        self.report.size_only += is_size_only
+    async def _put(self, version: Version, merge: dict[str, str]) -> tuple[str, Attributes]:
+        attempt = partial(self._put_once, version, merge)
+        try:
+            return await self._retry(partial(attempt, uses_etag=len(version.etag) == 32))
+        except _OpaqueEtagError:
+            return await self._retry(partial(attempt, uses_etag=False))
+
+    async def _put_once(
+        self, version: Version, merge: dict[str, str], *, uses_etag: bool
+    ) -> tuple[str, Attributes]:
+        async with self._source.open(version) as content:
+            read = content.headers
+            digests = {name: read[name] for name in _CHECKSUMS if "-" not in read.get(name, "-")}
+            md5 = version.etag if uses_etag and self._is_md5(read) else ""
+            headers, attributes = await self._headers(version, read)
+            try:
+                etag = await self._send(version, content, headers | merge, digests, md5)
+            except OutboundError as error:
+                if error.code == "BadDigest" and md5 and _may_be_opaque(version, read):
+                    raise _OpaqueEtagError from error
+                raise
+        if version.etag and not (digests or md5):
+            self._report.add_unverified(self._bucket, version.key, version.source_id)
         return etag, attributes
 
+    async def _send(
+        self,
+        version: Version,
+        content: Content,
+        headers: dict[str, str],
+        checksums: dict[str, str],
+        md5: str,
+    ) -> str:
+        """Store a body that must match the checksums and the MD5 digest, if there are any. Return its ETag."""
+        body: Body
+        if content.size > _BUFFERED_MAX:
+            body = Stream(self._chunks(content), content.size)
+            if not (checksums or md5):
+                body, checksums = _with_trailer(body)
+        else:
+            body = b"".join([chunk async for chunk in self._chunks(content)])
+            if len(body) <= _BATCHED_BYTES_MAX and version.etag:
+                if md5 and _md5(body).hexdigest() != md5:
+                    raise OutboundError(_MISMATCH, retryable=True, status=400, code="BadDigest")
+                key, checksum = (
+                    version.key.decode(),
+                    object_checksum(checksums) if checksums else None,
+                )
+                await self._batcher.merge(
+                    MergeEntry(EntryKind.OBJECT, key, headers, body, checksum)
+                )
+                return version.etag
+            md5 = md5 or _md5(body).hexdigest()
+        if md5:
+            headers = headers | {"content-md5": base64.b64encode(bytes.fromhex(md5)).decode()}
+        response = await self._client.request(
+            "PUT", self._bucket, version.key, headers=headers | checksums, body=body
+        )
+        return response.headers.get("etag", "").strip('"')
+
     async def _put_parts(self, version: Version, merge: dict[str, str]) -> tuple[str, Attributes]:
-        described, count = await self.retry(partial(self.source.describe, version))
+        described, count = await self._retry(partial(self._source.describe, version))
         try:
             return await self._upload(version, merge, described, count)
         except OutboundError as error:
@@ -186,61 +204,57 @@ class Transfer:
         self, version: Version, merge: dict[str, str], described: Mapping[str, str], count: int
     ) -> tuple[str, Attributes]:
         """Upload the source's `count` parts, or ranges if that is 0. The upload is completed only after verification."""
-        headers, attributes = await self.retry(partial(self._headers, version, described))
+        headers, attributes = await self._retry(partial(self._headers, version, described))
         pieces = [Piece(number + 1) for number in range(count)] or _ranges(version.size)
-        target = self.bucket, version.key
+        target = self._bucket, version.key
         # The merge headers permit a retention that has ended.
-        create = partial(self.client.create_upload, *target, headers | merge)
-        upload, created = await self.retry(create)
+        create = partial(self._client.create_upload, *target, headers | merge)
+        upload, created = await self._retry(create)
         is_checked = count > 0 and self._is_md5(described)
-        # If the destination's part ETags add up to the source's ETag, hashing here would add nothing.
-        send = partial(
-            self._part, version, upload, hashes=not (is_checked and _has_md5_etag(created))
-        )
-        self.journal.add_upload(*target, upload)
+        is_required = is_checked and not _may_be_opaque(version, described)
+        # If the destination's part ETags must add up to the source's ETag, a digest from here adds nothing.
+        # Object lock demands one all the same.
+        hashes = is_checked and not _has_md5_etag(created)
+        has_trailer = hashes or not is_required or self._destination.is_locked
+        send = partial(self._part, version, upload, hashes=hashes, has_trailer=has_trailer)
+        self._journal.add_upload(*target, upload)
         waiting, parts = iter(pieces), dict[int, tuple[str, bytes, int]]()
 
         async def work() -> None:
             for piece in waiting:
-                parts[piece.number] = await self.retry(partial(send, piece))
+                parts[piece.number] = await self._retry(partial(send, piece))
 
         try:
             await gather(work() for _ in range(PARTS_AT_ONCE))
             etags, digests, sizes = zip(*(parts[piece.number] for piece in pieces), strict=True)
             computed = f"{_md5(b''.join(digests)).hexdigest()}-{count}"
-            if sum(sizes) != version.size or (is_checked and computed != version.etag):
+            if sum(sizes) != version.size or (is_required and computed != version.etag):
                 raise ItemError(_MISMATCH)  # noqa: TRY301 - the upload must be aborted
             listed = list(enumerate(etags, 1))
-            complete = partial(self.client.complete_upload, *target, upload, listed, merge)
-            response = await self.retry(complete)
+            complete = partial(self._client.complete_upload, *target, upload, listed, merge)
+            response = await self._retry(complete)
         except (ItemError, OutboundError):
             with suppress(OutboundError):  # The next pass tries again.
-                await self.client.abort_upload(*target, upload)
-                self.journal.remove_upload(upload)
+                await self._client.abort_upload(*target, upload)
+                self._journal.remove_upload(upload)
             raise
-        self.journal.remove_upload(upload)
-        self.report.size_only += not is_checked and bool(version.etag)
+        self._journal.remove_upload(upload)
+        if version.etag not in ("", computed):
+            self._report.add_unverified(self._bucket, version.key, version.source_id)
         return response.headers["etag"].strip('"'), attributes
 
     async def _part(
-        self, version: Version, upload: str, piece: Piece, *, hashes: bool
+        self, version: Version, upload: str, piece: Piece, *, hashes: bool, has_trailer: bool
     ) -> tuple[str, bytes, int]:
         """Return the part's ETag, MD5 digest and size."""
         digest = _md5(b"")
-        query = {"partNumber": str(piece.number), "uploadId": upload}
-        async with self.source.open(version, piece) as content:
+        async with self._source.open(version, piece) as content:
             body = Stream(self._chunks(content, digest if hashes else None), content.size)
-            response = await self.client.request(
-                "PUT", self.bucket, version.key, query=query, body=body
+            body, headers = _with_trailer(body) if has_trailer else (body, {})
+            etag = await self._client.upload_part(
+                self._bucket, version.key, upload, piece.number, body, headers
             )
-        etag = response.headers.get("etag", "")
-        if not hashes:
-            return etag, bytes.fromhex(etag.strip('"')), content.size
-        if _has_md5_etag(response.headers) and etag.strip('"') != digest.hexdigest():
-            raise OutboundError(
-                f"part {piece.number} was damaged in transit", retryable=True, status=400
-            )
-        return etag, digest.digest(), content.size
+        return etag, digest.digest() if hashes else bytes.fromhex(etag.strip('"')), content.size
 
     async def _chunks(self, content: Content, digest: Any = None) -> AsyncIterator[bytes]:
         size = 0
@@ -250,7 +264,7 @@ class Transfer:
                 break
             if digest is not None:
                 digest.update(chunk)
-            await self.throttle.take(len(chunk))
+            await self._throttle.take(len(chunk))
             yield chunk
         if size != content.size:
             raise ItemError(f"the source did not send the {content.size} bytes that it announced")
@@ -259,12 +273,17 @@ class Transfer:
         self, version: Version, read: Mapping[str, str]
     ) -> tuple[dict[str, str], Attributes]:
         """Return the headers that recreate a version, and its attributes."""
-        headers, tags = metadata_of(read), version.tags or ""
+        headers, tags = _metadata(read), version.tags or ""
         count = read.get("x-amz-tagging-count")
         if count not in (None, "0") and not tags:
-            tags = await self.source.tags(version)
+            tags = await self._source.tags(version)
         elif version.tags is None and "-" in version.etag:
-            tags = await self.source.tags(version)  # A HEAD response may lack the count.
+            try:  # A HEAD response may lack the count.
+                tags = await self._source.tags(version)
+            except OutboundError as error:
+                if error.code != "AccessDenied":
+                    raise
+                self._report.warn_of_tags(self._bucket)
         if tags:
             headers["x-amz-tagging"] = tags
         lock = lock_of(read)
@@ -279,8 +298,55 @@ class Transfer:
         return headers, Attributes(tags, lock)
 
     def _is_md5(self, headers: Mapping[str, str]) -> bool:
-        # MinIO's ETags are not always MD5 digests under SSE-S3 either.
-        return self.trusts_etags and _SSE not in headers
+        return self._trusts_etags and _has_md5_etag(headers)
+
+
+def _metadata(headers: Mapping[str, str]) -> dict[str, str]:
+    """Return the headers that are an object's metadata. Raises `ItemError` if the copy could not have the same."""
+    found = {
+        name: value
+        for name, value in headers.items()
+        if name in _METADATA or name.startswith("x-amz-meta-")
+    }
+    for name, value in found.items():
+        if not value.isascii() and value.encode(errors="replace").decode() != value:
+            raise ItemError(f"its {name} header is not valid UTF-8; correct it at the source")
+    if headers.get("x-amz-missing-meta", "0") != "0":
+        raise ItemError("the source cannot send all of its metadata; correct it at the source")
+    return found
+
+
+def _with_trailer(body: Stream) -> tuple[Stream, dict[str, str]]:
+    """Return a body in the aws-chunked encoding, which ends with its checksum, and the headers that announce this."""
+    name, algorithm = "x-amz-checksum-crc64nvme", ChecksumAlgorithm.CRC64NVME
+    digests = DigestSet(md5=False, algorithms=[algorithm])
+    start, end = (b"%x\r\n" % body.size, b"\r\n") if body.size else (b"", b"")
+
+    def trailer() -> bytes:
+        value = base64.b64encode(digests.digest(algorithm))
+        return b"%b0\r\n%b:%b\r\n\r\n" % (end, name.encode(), value)
+
+    async def chunks() -> AsyncIterator[bytes]:
+        yield start
+        async for chunk in body.chunks:
+            digests.update(chunk)
+            yield chunk
+        yield trailer()
+
+    return Stream(chunks(), len(start) + body.size + len(trailer())), {
+        "x-amz-content-sha256": "STREAMING-UNSIGNED-PAYLOAD-TRAILER",
+        "x-amz-decoded-content-length": str(body.size),
+        "x-amz-trailer": name,
+    }
+
+
+def _may_be_opaque(version: Version, headers: Mapping[str, str]) -> bool:
+    """Return whether an ETag under SSE-S3 need not be an MD5 digest.
+
+    On AWS it always is. MinIO and objstore, the only servers that list tags, also have others.
+    """
+    is_minio = headers.get("server", "").startswith("MinIO")
+    return _SSE in headers and (is_minio or version.tags is not None)
 
 
 def _has_md5_etag(headers: Mapping[str, str]) -> bool:

@@ -19,6 +19,7 @@ class Outcome(NamedTuple):
     failures: dict[str, str]
     """Reasons by key."""
     summary: dict
+    differences: dict[str, list[str]]
 
 
 @pytest.fixture
@@ -41,7 +42,7 @@ def run_import(server, target, tmp_path):
             standalone_mode=False,
         )
         if getattr(result.exception, "exit_code", None):
-            return Outcome(result.exception.exit_code, str(result.exception), {}, {})
+            return Outcome(result.exception.exit_code, str(result.exception), {}, {}, {})
         if result.exception:
             raise result.exception
         rows = (
@@ -50,6 +51,7 @@ def run_import(server, target, tmp_path):
             else [{}]
         )
         failures = {row["key"]: row["reason"] for row in rows if row.get("type") == "failure"}
-        return Outcome(result.return_value, result.output, failures, rows[-1])
+        differences = {row["key"]: row["differences"] for row in rows[:-1] if "differences" in row}
+        return Outcome(result.return_value, result.output, failures, rows[-1], differences)
 
     return run

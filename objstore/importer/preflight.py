@@ -1,0 +1,90 @@
+"""Checks of both endpoints before anything is copied or compared."""
+
+from __future__ import annotations
+
+import base64
+from dataclasses import replace
+from functools import partial
+
+import msgspec
+
+from objstore.importer.options import Location
+from objstore.importer.remote import RemoteBucket
+from objstore.importer.report import Report
+from objstore.importer.retry import Retry
+from objstore.model.host_id import is_same_store
+from objstore.model.instant import Clock
+from objstore.model.startup import StartupError
+from objstore.outbound.errors import OutboundError
+from objstore.outbound.s3 import Query, S3Client
+
+__all__ = ["choose_credentials", "require_objstore", "require_other_bucket"]
+
+
+async def require_objstore(client: S3Client, retry: Retry) -> None:
+    """Another server would ignore the merge headers, and so store duplicates with new IDs."""
+    body = b""
+    try:
+        body = (await retry(partial(client.request, "GET", "_", b"api/v1/openapi.json"))).body
+    except OutboundError as error:
+        if error.status not in (400, 404, 405, 501):
+            raise
+    if b'"/imports"' not in body:
+        raise StartupError(
+            f"{client.host} is not the S3 endpoint of an objstore release that supports imports",
+            next_step="correct --to, or upgrade the destination",
+        )
+
+
+async def choose_credentials(
+    client: S3Client, source: Location, report: Report, clock: Clock
+) -> Location:
+    """Return the source, without credentials if it is public and rejects those that the environment happens to have."""
+    chain = source.endpoint.chain
+    if chain is None or not chain.optional:
+        await client.credentials()
+        return source
+    error = await _listing_error(client, source)
+    if error is None or not (error.status in (400, 401, 403) or error.code == "NoCredentials"):
+        return source
+    public = replace(source, endpoint=msgspec.structs.replace(source.endpoint, chain=None))
+    async with S3Client(public.endpoint, clock) as anonymous:
+        if await _listing_error(anonymous, public) is not None:
+            await client.credentials()
+            return source
+    report.show(f"Reading the source anonymously, because the AWS credentials failed: {error}")
+    return public
+
+
+async def _listing_error(client: S3Client, source: Location) -> OutboundError | None:
+    query: Query = {"list-type": "2", "max-keys": "1", "prefix": source.prefix}
+    try:
+        await client.request("GET", source.bucket, query=query if source.bucket else None)
+    except OutboundError as error:
+        return error
+    return None
+
+
+async def require_other_bucket(
+    source: RemoteBucket, destination: RemoteBucket, retry: Retry
+) -> None:
+    """Raise `StartupError` if two addresses lead to one bucket, which would look like a complete copy of itself."""
+    if source.name != destination.name:
+        return
+    own = base64.b64decode(await retry(partial(_host_id, destination)))
+    if own and is_same_store(own, await retry(partial(_host_id, source))):
+        raise StartupError(
+            f"SOURCE and --to are the same: both addresses lead to the bucket {source.name} of one store",
+            next_step="correct one of them",
+        )
+
+
+async def _host_id(bucket: RemoteBucket) -> str:
+    """An invalid request gets the ID in the body of its error, where a proxy does not remove it."""
+    try:
+        await bucket.client.request("GET", bucket.name, query={"list-type": "2", "max-keys": "-1"})
+    except OutboundError as error:
+        if error.retryable and not error.host_id:
+            raise
+        return error.host_id
+    return ""
