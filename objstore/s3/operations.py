@@ -20,10 +20,12 @@ from objstore.s3.decode import DECODERS
 from objstore.s3.encode import ENCODERS
 from objstore.s3.inventory import with_inventory
 from objstore.s3.listen import LISTEN
+from objstore.s3.minio_replication import MINIO_REPLICATION
 from objstore.s3.operation import Access, BodyKind, Further, Operation, Scope, row
 from objstore.s3.operations_bucket import BUCKET_OPERATIONS
 from objstore.s3.operations_object import OBJECT_OPERATIONS, WITH_NEW_OBJECT
 from objstore.s3.reply import Reply
+from objstore.s3.request import S3Request
 from objstore.s3.unset import DELETES_OF_NOTHING, UNSET_SETTINGS
 
 __all__ = [
@@ -99,6 +101,7 @@ OPERATIONS_BESIDE_THE_MODEL: Final[tuple[Operation, ...]] = (
         handler="merge_versions",
     ),
     LISTEN,
+    *MINIO_REPLICATION,
     # For `/B/K` as well; whatever the query says belongs to the request that will follow.
     row(
         "PreflightRequest",
@@ -128,8 +131,15 @@ def _with_configuration(operation: Operation) -> Operation:
         operation,
         handler="get_bucket_configuration" if is_get else "set_bucket_configuration",
         decode=kind.decode,
-        encode=kind.encode if is_get else lambda _, __: Reply(operation.success_status, []),
+        encode=kind.encode if is_get else lambda _, request: _empty_reply(operation, request),
     )
+
+
+def _empty_reply(operation: Operation, request: S3Request) -> Reply:
+    """S3 responds to DeleteBucketReplication with 204, which MinIO's Go SDK reports as an error."""
+    is_minio = "minio-go" in request.headers.get("user-agent", "")
+    needs_200 = is_minio and operation.name == "DeleteBucketReplication"
+    return Reply(200 if needs_200 else operation.success_status, [])
 
 
 def _wired(operation: Operation) -> Operation:

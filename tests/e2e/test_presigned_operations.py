@@ -186,7 +186,7 @@ def test_no_operation_is_missing():
     served = {row.name for row in OPERATIONS if row.handler and row.handler not in without}
     not_of_s3 = {"GetBucketQuota", "PutBucketQuota", *(row.name for row in CONTROL_OPERATIONS)}
     not_of_s3.add("MergeVersions")
-    linked |= {name for name in served if name.endswith("Replication")}  # These need a target.
+    linked |= {name for name in served if "Replication" in name}  # These need a target.
     # Signature Version 2 does not sign their parameter `id`.
     linked |= {name for name in served if name.endswith("InventoryConfiguration")}
     of_lock = {

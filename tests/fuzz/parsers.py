@@ -20,7 +20,9 @@ from ipaddress import ip_address
 from typing import Final
 from urllib.parse import quote, urlencode
 
-from objstore.api.minio import encryption
+import msgspec
+
+from objstore.api.minio import encryption, remote_targets
 from objstore.cli.admin.lifecycle_file import read_rule_file
 from objstore.config.kms import parse_secret_keys
 from objstore.config.text import decode
@@ -589,6 +591,16 @@ def fuzz_replication(data: bytes) -> None:
         assert REPLICATION.codec.decode(REPLICATION.codec.encode(value)) == value
         rendered = xml.document(REPLICATION.root, REPLICATION.render(value))
         assert REPLICATION.parse(xml.decode(rendered, bytes_max=len(rendered))) == value
+
+
+def fuzz_minio_target(data: bytes) -> None:
+    """Targets from `mc replicate`: an accepted one has its own keys, and reaches one bucket."""
+    with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError, ObjstoreError):
+        remote = msgspec.json.decode(data, type=remote_targets.RemoteTarget)
+        target = remote_targets.target_of(remote, "box", bytes(16))
+        assert not target.uses_server_credentials
+        assert target.reaches(remote.targetbucket)
+        assert not target.reaches(f"{remote.targetbucket}x")
 
 
 def fuzz_minio_policy(data: bytes) -> None:

@@ -20,7 +20,7 @@ PARSERS = (
     "authorization", "aws_chunked", "checksums", "ciphertext", "copy_source", "dates", "document", "feed_token",
     "form", "forwarded",
     "headers", "import_source", "key_file", "lifecycle", "metadata",
-    "minio_body", "minio_policy", "notification", "object_lock", "outbound", "presigned", "ranges",
+    "minio_body", "minio_policy", "minio_target", "notification", "object_lock", "outbound", "presigned", "ranges",
     "replication", "tagging", "target", "tokens", "xml",
 )  # fmt: skip
 SEARCH_S = 1

@@ -306,6 +306,7 @@ def test_every_route_is_authorized(story, statements, is_allowed):
     assert {route.path for route in app.ROUTES.values()} - REQUESTS.keys() == {
         "set-bucket-quota",
         "datausageinfo",
+        *(route.path for route in app.remote_targets.ROUTES),  # See test_target_grants.py.
     }
 
     @story

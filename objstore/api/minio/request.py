@@ -18,7 +18,9 @@ from objstore.iam.permission import require
 from objstore.iam.records import Entity, Kind
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import ObjstoreError
+from objstore.model.instant import Clock
 from objstore.service.registry import BucketRegistry
+from objstore.service.replication_rules import ReplicationRules
 from objstore.service.targets import TargetRegistry
 
 __all__ = ["AdminError", "AdminRequest", "Backend", "Route", "is_enabled", "not_found"]
@@ -56,6 +58,9 @@ class Backend(NamedTuple):
     uptime_s: Callable[[], int]
     keys: KeyService
     targets: TargetRegistry
+    replication: ReplicationRules
+    clock: Clock
+    host_id: bytes
 
 
 @dataclass(frozen=True)

@@ -21,7 +21,7 @@ from objstore.s3.access import rights_of
 from objstore.s3.dates import iso_date
 from objstore.service.identities import ROOT
 
-__all__ = ["ROUTES", "describe_servers"]
+__all__ = ["ROUTES", "authorized_bucket", "describe_servers", "may_on_store"]
 
 _ONLINE: Final = frozenset({"self", "alive", "suspect"})
 _Bytes = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
@@ -42,9 +42,9 @@ def _is_allowed(
     return decide(question_of(request.call, action, resource), rights).is_allowed
 
 
-def _may_inspect_store(request: AdminRequest) -> bool:
+def may_on_store(request: AdminRequest, action: str) -> bool:
     rights = request.call.caller.rights(account_named(ROOT))
-    return _is_allowed(request, "objstore:GetCluster", ANY_RESOURCE, rights)
+    return _is_allowed(request, action, ANY_RESOURCE, rights)
 
 
 def _may_on_bucket(request: AdminRequest, action: str, bucket: BucketRecord) -> bool:
@@ -52,8 +52,9 @@ def _may_on_bucket(request: AdminRequest, action: str, bucket: BucketRecord) -> 
     return _is_allowed(request, action, resource, rights_of(request.call.caller, bucket))
 
 
-async def _bucket(request: AdminRequest, action: str) -> BucketRecord:
-    bucket = await request.backend.registry.find(request.required("bucket"))
+async def authorized_bucket(request: AdminRequest, action: str) -> BucketRecord:
+    """Return the bucket that the query names. `mc` leaves a trailing slash or a prefix on the name."""
+    bucket = await request.backend.registry.find(request.required("bucket").partition("/")[0])
     if bucket is None:
         raise NoSuchBucket
     if not _may_on_bucket(request, action, bucket):
@@ -62,7 +63,7 @@ async def _bucket(request: AdminRequest, action: str) -> BucketRecord:
 
 
 async def _get_quota(request: AdminRequest) -> dict[str, Any]:
-    bucket = await _bucket(request, "objstore:GetBucketQuota")
+    bucket = await authorized_bucket(request, "objstore:GetBucketQuota")
     limit = None if bucket.quota is None else bucket.quota.bytes_max
     kind = {} if limit is None else {"quotatype": "hard"}
     return {"quota": limit or 0, "size": limit or 0, "rate": 0, "requests": 0, **kind}
@@ -70,7 +71,7 @@ async def _get_quota(request: AdminRequest) -> dict[str, Any]:
 
 async def _set_quota(request: AdminRequest) -> None:
     """Set the byte limit, or remove it with 0. A limit on the number of objects stays."""
-    bucket = await _bucket(request, "objstore:PutBucketQuota")
+    bucket = await authorized_bucket(request, "objstore:PutBucketQuota")
     if not request.call.caller.identity.is_root:
         raise AdminError(403, "AccessDenied", "Access Denied. Only root can set quotas.")
     wanted = request.document(_Quota)
@@ -127,7 +128,7 @@ async def _data_usage(request: AdminRequest) -> dict[str, Any]:
 
 
 async def _info(request: AdminRequest) -> dict[str, Any]:
-    if not _may_inspect_store(request):
+    if not may_on_store(request, "objstore:GetCluster"):
         raise Denied("This request needs objstore:GetCluster.")
     cluster, nodes = await request.backend.status("cluster"), await request.backend.status("nodes")
     alone = [{"address": request.host, "state": "self", "version": __version__}]

@@ -139,6 +139,9 @@ class Gateway(Struct, frozen=True):
             lambda: int(parts.clock.monotonic_s() - started_s),
             self.keys,
             self.targets,
+            self.services.replication_rules,
+            parts.clock,
+            parts.host_id,
         )
         app = MinioAdminApi(self.edge, self.pipeline, backend, public_host=public_host)
         return self.instruments.wrap(app, "minio-admin")

@@ -43,6 +43,7 @@ from objstore.service.inventory import InventoryService
 from objstore.service.lifecycle import LifecycleService
 from objstore.service.listing import ListingService
 from objstore.service.merge import MergeService
+from objstore.service.minio_replication import MinioReplicationService
 from objstore.service.multipart import MultipartService
 from objstore.service.notifications import NotificationService
 from objstore.service.object_encryption import ObjectEncryptionService
@@ -124,6 +125,7 @@ class Services:
             ObjectEncryptionService(catalog, writes, keys, ids),
             self.lists,
             self.notifications,
+            MinioReplicationService(catalog, self.replication_rules),
             self._locks,
             self.configurations,
             CorsService(registry, default_configuration(settings.s3.default_cors_origins)),

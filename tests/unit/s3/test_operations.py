@@ -11,6 +11,7 @@ from objstore.s3 import operations as table
 from objstore.s3.configurations import KINDS
 from objstore.s3.decode import DECODERS
 from objstore.s3.encode import ENCODERS
+from objstore.s3.minio_replication import MINIO_REPLICATION
 from objstore.s3.operation import Access, BodyKind, Scope, row
 from objstore.s3.operations import (
     OPERATIONS,
@@ -107,12 +108,12 @@ def test_the_table_is_sound() -> None:
     require_sound_table()
 
 
-def test_all_operations_of_the_model_and_nine_more_have_a_row() -> None:
-    """116 in the model, plus browser upload and preflight (s3 rule 1.5), tags by ARN, listening, quotas and merges."""
+def test_all_operations_of_the_model_and_twelve_more_have_a_row() -> None:
+    """116 in the model, plus browser upload and preflight (s3 rule 1.5), tags by ARN, quotas, merges and MinIO's extensions."""
     scopes = [operation.scope for operation in OPERATIONS]
-    assert len(OPERATIONS) == len(OPERATIONS_BY_NAME) == 125
+    assert len(OPERATIONS) == len(OPERATIONS_BY_NAME) == 128
     assert scopes.count(Scope.SERVICE) == 3
-    assert scopes.count(Scope.BUCKET) == 83 + 9
+    assert scopes.count(Scope.BUCKET) == 83 + 12
     assert scopes.count(Scope.OBJECT) == 30
 
 
@@ -138,6 +139,7 @@ def test_what_is_built_has_handler_decoder_and_encoder() -> None:
     assert {row.name for row in OPERATIONS if row.handler is not None} == names | {
         *CONFIGURATIONS,
         "ListenBucketNotification",
+        *(row.name for row in MINIO_REPLICATION),
         *INVENTORY,
     }
     assert set(DECODERS) == set(ENCODERS) == names
