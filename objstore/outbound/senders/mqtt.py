@@ -41,7 +41,8 @@ class _Connection(asyncio.Protocol):
     async def exchange(self, request: bytes, expected: Kind, packet_id: bytes = b"") -> bytes:
         """Return the body of the response. Raises `ConnectionError`."""
         if not self._problem:
-            response = self._waiting[expected, packet_id] = self._loop.create_future()
+            response: asyncio.Future[bytes | None] = self._loop.create_future()
+            self._waiting[expected, packet_id] = response
             self._transport.write(request)
             if body := await response:
                 return body
