@@ -115,7 +115,7 @@ class Delivery(ChangeHandler):
         batch.is_deferred = queues.size >= queued_max
         if batch.changes and not batch.is_deferred:
             await self._send_changes(batch, queues)
-        await self._retry(queues)
+        self._retry(queues)
         if self._has_pages and queues.size < queued_max // 2:
             await self._scan_page(sender, queues)
         self._save_scan()
@@ -146,15 +146,14 @@ class Delivery(ChangeHandler):
         self._queued_changes += [work for work in works if not work.is_done and work.change]
         batch.acknowledge(batch.changes[-1])
 
-    async def _retry(self, queues: KeyQueues) -> None:
+    def _retry(self, queues: KeyQueues) -> None:
         now = self._parts.sending.clock.now()
         works = [
             Work((failure.key, failure.version_id), failure.is_delete)
             for failure in self._progress.failures
             if not 0 < failure.retry_at - now <= RETRY_MS_MAX and failure.key not in queues
         ]
-        if works:
-            await queues.dispatch(works)
+        queues.enqueue(works)
 
     # --- scans
 

@@ -1,4 +1,4 @@
-"""Queues for the work that must not delay a batch: large transfers, requests that fail, and later changes of their keys.
+"""Queues for the work that must not delay a batch: large transfers, failed requests, retries, and later changes of their keys.
 
 Each key has one queue and one task, which keeps its changes in order. Each size class has its own slots, so that a transfer
 waits only for others of a similar size. A queue holds names, and reads a version when it has a slot.
@@ -81,6 +81,13 @@ class KeyQueues:
             else:
                 batch.append(work)
         await sender.send(batch)
+        self._add(works, successes)
+
+    def enqueue(self, works: Sequence[Work]) -> None:
+        """Queue work without trying it in a batch."""
+        self._add(works, self._sender.successes)
+
+    def _add(self, works: Sequence[Work], successes: int) -> None:
         for work in works:
             if not work.is_done:
                 queue = self._queues.setdefault(work.name[0], _Queue(_size_class(work), successes))

@@ -201,10 +201,9 @@ class Sender:
             item.is_skipped = item.is_done = True
         elif change is not None and change.cause in _WRITES:
             item.is_new = change.is_current
-        elif change is not None and not has_failed:
-            # A destination without tombstones may have deleted the version. Only a lock defeats that deletion.
-            may_be_deleted = item.rule.deletes or origin.is_replica
-            item.may_create = not may_be_deleted or is_protected(version.lock, change.at)
+        elif change is not None and origin.is_replica and not has_failed:
+            # If its own site lacks it, it was deleted there. Only a lock defeats that deletion.
+            item.may_create = is_protected(version.lock, change.at)
         return item
 
     async def _prepare_deletions(self, works: Sequence[Work]) -> None:

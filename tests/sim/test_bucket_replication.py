@@ -330,3 +330,13 @@ async def test_a_removed_rule_sends_nothing_that_waited_and_keeps_no_tombstones(
         await asyncio.sleep(DAY_S)
         one.save()
         assert (view(two), one.status(name), one.tombstones) == ([], None, {})
+
+
+@in_virtual_time
+async def test_a_tag_change_sends_a_version_from_before_the_rule():
+    async with two_sites() as (one, two):
+        one.configure(rules=RULES[:1])
+        key, version_id = one.put(b"b")
+        one.configure(rules=RULES)
+        one.run(commands.UpdateAttributes, key=key, version_id=version_id, tags=(("t", "1"),))
+        await settle((one, two))
