@@ -16,6 +16,7 @@ from tests.model.rules.locks import Locks
 from tests.model.rules.merge import Merge
 from tests.model.rules.objects import Objects
 from tests.model.rules.policies import Policies
+from tests.model.rules.replication import Replication
 from tests.model.rules.restarts import Restarts
 from tests.model.rules.restore import Restore
 from tests.model.store import SHAPES
@@ -59,3 +60,8 @@ def test_requests(campaign, shape):
 
 def test_requests_and_operations(campaign, shape):
     run(campaign, OPERATIONS + REQUESTS, {"one": 24, "four": 4, "cluster": 2}[shape])
+
+
+def test_replication(campaign, shape):
+    """It runs apart from the other subjects, because each sequence waits about a second for its replicas."""
+    run(campaign, [Replication], {"one": 4, "four": 1, "cluster": 1}[shape])
