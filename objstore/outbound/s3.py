@@ -151,10 +151,11 @@ class Download:
 
     def __init__(self, response: aiohttp.ClientResponse, host: str) -> None:
         self.status = response.status
-        received = response.headers
-        self.headers = {name.lower(): value for name, value in received.items()}
-        if len(self.headers) < len(received):
-            self.headers = {name: ",".join(received.getall(name, ())) for name in self.headers}
+        headers: dict[str, str] = {}
+        for sent, value in response.headers.items():
+            name = sent.lower()
+            headers[name] = f"{headers[name]},{value}" if name in headers else value
+        self.headers = headers
         self._content = response.content
         self._host = host
         self.release = response.release
