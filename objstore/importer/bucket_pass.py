@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from objstore.importer.buckets import AFTER_OBJECTS, BEFORE_OBJECTS, BucketSetup, inspect_bucket
+from objstore.importer.buckets import BucketSetup, inspect_bucket
 from objstore.importer.context import Context
 from objstore.importer.journal import Work
 from objstore.importer.key_import import BucketPair, KeyImport
@@ -19,7 +19,7 @@ from objstore.importer.verify import Comparer
 from objstore.model.limits import MIB
 from objstore.outbound.errors import OutboundError
 
-__all__ = ["BucketPass", "Context"]
+__all__ = ["BucketPass"]
 
 _LARGE_BYTES: Final = 4 * MIB
 
@@ -49,7 +49,7 @@ class BucketPass:
         self._has_snapshot = has_snapshot
         self._is_read_only = self._options.is_read_only
         shared = self._journal, self._report, context.retry
-        self._setup = BucketSetup(self._remote, destination, *shared, self._options.overwrite)
+        self._setup = BucketSetup(self._remote, destination, *shared, self._options, context.clock)
         trusts_etags = not (self._options.ignore_etags or self._options.deep)
         comparer = Comparer(source, destination, context.throttle, trusts_etags)
         transfer = Transfer(context, source, destination)
@@ -90,10 +90,8 @@ class BucketPass:
             )
 
     async def start(self, scheduler: Scheduler) -> None:
-        if not self._is_read_only:
-            await self._setup.prepare()
-        if self._configures:
-            await self._setup.copy(BEFORE_OBJECTS)
+        if not self._options.verify:
+            await self._setup.before_objects(exists=self._pair.exists)
         large = self._journal.split_large(self.name, _LARGE_BYTES)
         scheduler.submit(
             self.name,
@@ -102,12 +100,8 @@ class BucketPass:
         )
 
     async def finish(self) -> None:
-        if self._configures and self.is_complete and not self._pair.has_outage:
-            await self._setup.copy(AFTER_OBJECTS)
-
-    @property
-    def _configures(self) -> bool:
-        return not self._is_read_only and not self._options.no_configuration
+        if not self._options.verify and self.is_complete and not self._pair.has_outage:
+            await self._setup.after_objects()
 
     def _jobs(self, queue: Iterator[Work], *, has_snapshot: bool) -> Iterator[Job]:
         async def run(work: Work) -> str:

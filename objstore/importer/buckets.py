@@ -1,175 +1,322 @@
-"""Creation of destination buckets, and the import of bucket configurations."""
+"""Creation of destination buckets, and the decision when a bucket configuration is imported."""
 
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass
+import re
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from objstore.importer.bucket_policy import denials_of
+from objstore.importer.bucket_settings import (
+    Setting,
+    read_document,
+    read_setting,
+    translated_setting,
+)
+from objstore.importer.bucket_sharing import first_expiry, first_exposed_key, first_other_key
 from objstore.importer.journal import Journal
-from objstore.importer.remote import UNSUPPORTED, RemoteBucket
+from objstore.importer.options import ImportOptions
+from objstore.importer.records import ItemError
+from objstore.importer.remote import RemoteBucket
 from objstore.importer.report import Report
 from objstore.importer.retry import Retry, is_outage
+from objstore.model.errors import ObjstoreError
+from objstore.model.instant import Clock
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import content_md5
+from objstore.policy.document import ANONYMOUS_SID
+from objstore.s3.configurations.lifecycle import MINIMUM_SIZE_HEADER
 from objstore.s3.xml import document, tag
 
-__all__ = ["AFTER_OBJECTS", "BEFORE_OBJECTS", "BucketSetup", "inspect_bucket"]
+__all__ = ["BucketSetup", "inspect_bucket"]
 
-BEFORE_OBJECTS: Final = ("encryption",)
-AFTER_OBJECTS: Final = (
+_MANUAL: Final = ("notification", "replication", "logging", "requestPayment")
+"""These refer to targets or accounts of the source's environment."""
+_AFTER_OBJECTS: Final = (
     *("object-lock", "lifecycle", "ownershipControls", "publicAccessBlock", "policy"),
-    *("cors", "tagging", "website", "notification", "replication", "logging"),
+    *("cors", "tagging", "website", *_MANUAL),
 )
 """Default retention would also lock older versions, and lifecycle rules would act on incomplete histories."""
-
-_CONTENT: Final = {
-    "encryption": b"<Rule",
-    "object-lock": b"<Rule",
-    "lifecycle": b"<Rule",
-    "ownershipControls": b"<Rule",
-    "publicAccessBlock": b"<PublicAccessBlockConfiguration",
-    "policy": b'"Statement"',
-    "cors": b"<CORSRule",
-    "tagging": b"<Tag>",
-    "website": b"<WebsiteConfiguration",
-    "notification": b"<Event>",
-    "replication": b"<Rule",
-    "logging": b"<LoggingEnabled",
-}
-"""Text that shows that a response is such a configuration, and not an empty one."""
-_MANUAL: Final = ("notification", "replication", "logging")
-"""These name targets of the source's environment."""
 _DEFAULTS: Final = ("encryption", "ownershipControls", "publicAccessBlock")
 """A new bucket can already have these."""
 _LOCK_ENABLED: Final = document("ObjectLockConfiguration", tag("ObjectLockEnabled", "Enabled"))
+_WITHDRAWN: Final = "withdrawn"
+_VERSIONING_OPTIONS: Final = {
+    r"<ExcludedPrefixes>\s*<Prefix>([^<]*)": "the excluded prefix {} is not imported, so overwrites there keep versions",
+    r"<ExcludeFolders>true": "ExcludeFolders is not imported, so folder objects keep versions",
+    r"(?i)<MfaDelete>Enabled": "MFA delete is not imported, so deleting a version needs no second factor",
+}
 
 
 async def inspect_bucket(bucket: RemoteBucket, retry: Retry) -> None:
     """Read whether a bucket has versioning and object lock. Either stays unknown if access is denied."""
-    versioning = await retry(partial(_read, bucket, "versioning"))
-    states = [
-        state for state in ("Enabled", "Suspended") if f">{state}<".encode() in (versioning or b"")
-    ]
-    bucket.versioning = None if versioning is None else "".join(states)
-    lock = await retry(partial(_read, bucket, "object-lock"))
-    bucket.is_locked = lock is None or b">Enabled</ObjectLockEnabled>" in lock
-
-
-async def _read(bucket: RemoteBucket, name: str) -> bytes | None:
-    """Return a configuration, which is empty if there is none, or None if access is denied."""
-    try:
-        response = await bucket.client.request("GET", bucket.name, query={name: ""})
-    except OutboundError as error:
-        if error.code == "AccessDenied":
-            return None
-        is_absent = error.status == 404 and error.code != "NoSuchBucket"
-        if is_absent or (
-            error.status in UNSUPPORTED and not is_outage(error) and not error.retryable
-        ):
-            return b""
-        raise
-    return response.body
+    versioning = await read_document(bucket, "versioning", retry)
+    state = (
+        re.search(rb">(Enabled|Suspended)</(?:\w+:)?Status>", versioning.body)
+        if versioning
+        else None
+    )
+    bucket.versioning = state[1].decode() if state else None if versioning is None else ""
+    lock = await read_document(bucket, "object-lock", retry)
+    bucket.is_locked = lock is None or b">Enabled</ObjectLockEnabled>" in lock.body
 
 
 @dataclass(slots=True)
 class BucketSetup:
-    """Configures one destination bucket. A configuration that was changed at the destination is kept."""
+    """Configures one destination bucket in one pass. A dry run reports the same findings, and writes nothing.
+
+    The journal's note on a configuration has the digest of what was imported, and then those that the destination may have as a
+    result. Any other configuration at the destination is its own, and is kept.
+    """
 
     source: RemoteBucket | None
     destination: RemoteBucket
     journal: Journal
     report: Report
     retry: Retry
-    overwrite: bool
+    options: ImportOptions
+    clock: Clock
+    _exists: bool = True
+    _other_key: bytes | None = None
+    _translations: dict[str, Setting | None] = field(default_factory=dict)
 
     async def create(self) -> None:
         self.journal.forget_bucket(self.destination.name)
-        self.journal.set_note(self._note("created"), "yes")
-        await self._send("PUT", "", b"")
+        self._set_note("created", "yes")
+        await self._send("PUT", "", Setting())
         self.destination.versioning, self.destination.is_locked = "", False
 
-    async def prepare(self) -> None:
-        """Enable versioning and object lock, without which the source's versions cannot be stored."""
-        source, destination = self.source, self.destination
-        if source is None:
+    async def before_objects(self, *, exists: bool) -> None:
+        """Prepare the bucket for the queued keys. Raises `ItemError` if they must not be copied."""
+        self._exists = exists
+        self._check_policy(*await self._withdraw_if_outdated("policy"))
+        self._check_lifecycle(*await self._withdraw_if_outdated("lifecycle"))
+        if self.source is not None:
+            await self._copy_versioning(self.source)
+            await self._enable_lock(self.source)
+        await self._copy_all(("encryption",))
+
+    async def after_objects(self) -> None:
+        self._other_key = self._other_key or None  # Clients may have written during the copy.
+        self._translations = {name: one for name, one in self._translations.items() if not one}
+        await self._copy_all(_AFTER_OBJECTS)
+
+    async def _withdraw_if_outdated(self, name: str) -> tuple[bytes, bytes]:
+        """Remove imported rules or grants that the source has changed, so that they do not apply to the objects of this pass.
+
+        Returns the configuration that stays in force at the destination, and that of the source.
+        """
+        present = await self._present(name)
+        if not present.body:
+            return b"", b""
+        wanted = await self._wanted(name)
+        copied, *written = self._note(name).split(" ")
+        is_own = _digest(present) in written or self.options.overwrite
+        is_current = wanted is not None and _digest(wanted) in (copied, _digest(present))
+        body = present.body
+        if self._configures and copied and is_own and not is_current:
+            body = denials_of(body) if name == "policy" else b""
+            self._set_note(name, f"{_WITHDRAWN} {_digest(present)} {_digest(Setting(body))}")
+            if body != present.body:
+                await self._write(name, Setting(body))
+        return body, wanted.body if wanted else b""
+
+    def _check_policy(self, present: bytes, wanted: bytes) -> None:
+        bucket = self.destination.name
+        key = present not in (b"", wanted) and first_exposed_key(
+            bucket, self.journal, present, wanted
+        )
+        if not key:
             return
+        if ANONYMOUS_SID.encode() in present and not (
+            self._note("policy") or self.options.force_configuration
+        ):
+            raise ItemError(
+                f"nothing is copied, because the bucket policy from another import would make {_text(key)} public; "
+                "change the policy, choose another bucket, or add --force-configuration"
+            )
+        self._warn(
+            f"the destination's own policy makes imported objects public, such as {_text(key)}"
+        )
+
+    def _check_lifecycle(self, present: bytes, wanted: bytes) -> None:
+        """Report rules that expire queued keys. A failure is repeated in later passes, until the rules change."""
+        note = f"due/{_digest(Setting(present))}"
+        failure = self._note(note)
+        if expiry := first_expiry(self.destination.name, self.journal, present, wanted):
+            time, key, rule = expiry
+            reason = f"the destination's lifecycle rule {rule} expires imported objects, such as {_text(key)}"
+            if time > self.clock.now() or self.options.force_configuration:
+                self._warn(reason)
+            else:
+                failure = f"{reason}, which is already due; keep the source, and change the rule"
+                self._set_note(note, failure)
+        if failure and not self.options.force_configuration:
+            self._fail(failure)
+
+    async def _copy_versioning(self, source: RemoteBucket) -> None:
+        destination = self.destination
+        found = await read_document(source, "versioning", self.retry) if source.versioning else None
+        for pattern, warning in _VERSIONING_OPTIONS.items():
+            for value in re.findall(pattern, _text(found.body) if found else ""):
+                self._warn(f"its versioning configuration: {warning.format(value)}")
         wanted = source.versioning or (
             "Enabled" if self.journal.has_version_ids(destination.name) else ""
         )
-        is_own = self.journal.note(self._note("versioning")) == destination.versioning
-        if wanted not in ("", destination.versioning) and (is_own or not destination.versioning):
-            await self._send(
-                "PUT", "versioning", document("VersioningConfiguration", tag("Status", wanted))
-            )
-            self.journal.set_note(self._note("versioning"), wanted)
-            destination.versioning = wanted
-        # `is_locked` is also true if it is unknown, and object lock cannot be disabled again.
-        if source.is_locked and not destination.is_locked:
-            configuration = await self.retry(partial(_read, source, "object-lock"))
-            if configuration:
-                await self._send("PUT", "object-lock", _LOCK_ENABLED)
-                destination.is_locked = True
-
-    async def copy(self, names: tuple[str, ...]) -> None:
-        for name in names if self.source else ():
-            try:
-                await self._copy(name)
-            except OutboundError as error:
-                if is_outage(error):
-                    raise
-                self.report.fail(self.destination.name, b"", f"its {name} configuration: {error}")
-
-    async def _copy(self, name: str) -> None:
-        bucket = self.destination.name
-        wanted = await self._content(self.source, name)
-        if wanted is None or (wanted and name in _MANUAL):
-            cause = (
-                "the source denies access to it"
-                if wanted is None
-                else "it names targets; set it up again"
-            )
-            self.report.warn(bucket, b"", f"its {name} configuration is not imported: {cause}")
+        if wanted in ("", destination.versioning):
             return
-        copied, _, written = (self.journal.note(self._note(name)) or "").partition(" ")
+        if destination.versioning and self._note("versioning") != destination.versioning:
+            self._warn(f"the destination keeps its own versioning state, {destination.versioning}")
+            return
+        if obstacle := await self._obstacle():
+            if destination.versioning == "Enabled":
+                self._warn(f"versioning is not suspended, because {obstacle}")
+                return
+            self._warn(
+                f"versioning becomes {wanted} also for the bucket's other objects, to store the source's versions"
+            )
+        await self._write(
+            "versioning", Setting(document("VersioningConfiguration", tag("Status", wanted)))
+        )
+        self._set_note("versioning", wanted)
+        if not self.options.dry_run:
+            destination.versioning = wanted
+
+    async def _enable_lock(self, source: RemoteBucket) -> None:
+        if not source.is_locked or self.destination.is_locked:
+            return
+        # `is_locked` is also true if it is unknown, and object lock cannot be disabled again.
+        found = await read_document(source, "object-lock", self.retry)
+        if not (found and found.body):
+            return
+        if obstacle := await self._obstacle():
+            self._fail(f"object lock is not enabled, because {obstacle}")
+            return
+        await self._write("object-lock", Setting())
+        self.destination.is_locked = not self.options.dry_run
+
+    @property
+    def _configures(self) -> bool:
+        return self.source is not None and not self.options.no_configuration
+
+    async def _copy_all(self, names: tuple[str, ...]) -> None:
+        for name in names if self._configures else ():
+            wanted = await self._wanted(name)
+            if wanted is None:
+                continue
+            for warning in wanted.warnings:
+                self._warn(f"its {name} configuration: {warning}")
+            try:
+                await self._copy(name, wanted)
+            except OutboundError as error:
+                self._reject(name, error)
+
+    async def _copy(self, name: str, wanted: Setting) -> None:
+        copied, *written = self._note(name).split(" ")
         if _digest(wanted) == copied:
             return
-        present = await self._content(self.destination, name)
-        is_default = not copied and name in _DEFAULTS and self.journal.note(self._note("created"))
-        if present != wanted:
-            if _digest(present or b"") != written and not (is_default or self.overwrite):
-                reason = (
-                    f"the destination keeps its own {name} configuration; --overwrite replaces it"
-                )
-                self.report.warn(bucket, b"", reason)
-                return
-            body = wanted or (_LOCK_ENABLED if name == "object-lock" else b"")
-            await self._send("PUT" if body else "DELETE", name, body)
-            present = await self._content(self.destination, name)
-        self.journal.set_note(self._note(name), f"{_digest(wanted)} {_digest(present or b'')}")
-
-    async def _content(self, bucket: RemoteBucket | None, name: str) -> bytes | None:
-        body = await self.retry(partial(_read, bucket, name)) if bucket else b""
-        return body and (body if _CONTENT[name] in body.partition(b"<!--")[0] else b"")
-
-    async def _send(self, method: str, name: str, body: bytes) -> None:
-        request = self.destination.client.request
-        query = {name: ""} if name else {}
-        await self.retry(
-            partial(
-                request,
-                method,
-                self.destination.name,
-                query=query,
-                headers=content_md5(body),
-                body=body,
+        if name in _MANUAL:
+            self._warn(
+                f"its {name} configuration is not imported: it refers to the source's environment; set it up again"
             )
+            return
+        present = await self._present(name)
+        if _digest(present) != _digest(wanted):
+            is_default = not copied and name in _DEFAULTS and self._note("created")
+            protects = wanted.body and (
+                name == "object-lock" or (name == "policy" and denials_of(wanted.body))
+            )
+            tell = self._fail if protects else self._warn
+            if _digest(present) not in (written or [""]) and not (
+                is_default or self.options.overwrite
+            ):
+                tell(f"the destination keeps its own {name} configuration; --overwrite replaces it")
+                return
+            if obstacle := await self._obstacle():
+                earlier = "; the earlier import of it is withdrawn" if copied == _WITHDRAWN else ""
+                tell(f"its {name} configuration is not imported, because {obstacle}{earlier}")
+                return
+            await self._write(name, wanted)
+            present = await self._present(name)
+        self._set_note(name, f"{_digest(wanted)} {_digest(present)}")
+
+    async def _wanted(self, name: str) -> Setting | None:
+        """Return the source's configuration in translation, or None if it is unavailable, which is reported once."""
+        if self.source is not None and name not in self._translations:
+            self._translations[name] = None
+            try:
+                self._translations[name] = await translated_setting(
+                    self.source, self.destination, name, self.retry
+                )
+            except (OutboundError, ItemError, ObjstoreError) as error:
+                self._reject(name, error)
+            else:
+                if self._translations[name] is None and self._configures:
+                    self._warn(
+                        f"its {name} configuration is not imported: the source denies access to it"
+                    )
+        return self._translations.get(name)
+
+    def _reject(self, name: str, error: Exception) -> None:
+        if is_outage(error):
+            raise error
+        if self._configures:
+            effect = (
+                ", so neither its Allow nor its Deny statements apply" if name == "policy" else ""
+            )
+            self._fail(f"its {name} configuration is not imported{effect}: {error}")
+
+    async def _present(self, name: str) -> Setting:
+        found = await read_setting(self.destination, name, self.retry) if self._exists else None
+        return found or Setting()
+
+    async def _obstacle(self) -> str:
+        """Return why the bucket's configuration must not change, or the empty string."""
+        if self.options.force_configuration or not self._exists:
+            return ""
+        if self._other_key is None:
+            self._other_key = await first_other_key(self.destination, self.journal, self.retry)
+        key = _text(self._other_key)
+        return (
+            key
+            and f"the destination holds other objects, such as {key}; --force-configuration applies it to them too"
         )
 
+    async def _write(self, name: str, setting: Setting) -> None:
+        if name == "object-lock" and not setting.body:
+            setting = Setting(_LOCK_ENABLED)
+        await self._send("PUT" if setting.body else "DELETE", name, setting)
+
+    async def _send(self, method: str, name: str, setting: Setting) -> None:
+        if self.options.dry_run:
+            return
+        headers = content_md5(setting.body)
+        if setting.minimum_size:
+            headers[MINIMUM_SIZE_HEADER] = setting.minimum_size
+        request = partial(self.destination.client.request, method, self.destination.name)
+        query = {name: ""} if name else {}
+        await self.retry(partial(request, query=query, headers=headers, body=setting.body))
+
     def _note(self, name: str) -> str:
-        return f"bucket/{self.destination.name}/{name}"
+        return (self._exists and self.journal.note(f"bucket/{self.destination.name}/{name}")) or ""
+
+    def _set_note(self, name: str, value: str) -> None:
+        if not self.options.dry_run:
+            self.journal.set_note(f"bucket/{self.destination.name}/{name}", value)
+
+    def _warn(self, reason: str) -> None:
+        self.report.warn(self.destination.name, b"", reason)
+
+    def _fail(self, reason: str) -> None:
+        self.report.fail(self.destination.name, b"", reason)
 
 
-def _digest(body: bytes) -> str:
-    return hashlib.sha256(body).hexdigest() if body else ""
+def _digest(setting: Setting) -> str:
+    content = setting.body + setting.minimum_size.encode()
+    return hashlib.sha256(content).hexdigest() if setting.body else ""
+
+
+def _text(data: bytes) -> str:
+    return data.decode(errors="backslashreplace")

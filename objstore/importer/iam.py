@@ -1,274 +1,310 @@
-"""The import of MinIO's policies, users, groups and service accounts through the destination's MinIO admin API."""
+"""Makes the destination's policies, groups, users and service accounts follow a MinIO export.
+
+The journal has a note for each entity that this import wrote, with a digest of its exported state. Only those entities are
+changed or deleted. An entity is written when its digest changes, so a key that was rotated at the destination stays.
+"""
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import json
-from collections.abc import Awaitable, Callable
-from functools import partial
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from typing import Any, Final
 
 import msgspec
 
-from objstore.api.minio.encryption import BodyKey, derive_key, encrypt
-from objstore.importer.bucket_pass import Context
+from objstore.importer.context import Context
+from objstore.importer.iam_admin import AdminClient, Kind
 from objstore.importer.iam_export import IamExport
+from objstore.importer.iam_policies import converted, grants, is_built_in, is_stock, warnings_for
 from objstore.importer.options import Location
 from objstore.importer.records import ItemError
 from objstore.importer.retry import is_outage
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client
-from objstore.policy.minio import buckets_without_allow, from_minio
+from objstore.s3.configurations.lifecycle_parser import parse_time
 
 __all__ = ["IamImport"]
 
-_ADMIN_POLICIES: Final = ("consoleAdmin", "diagnostics")
-"""MinIO's built-in policies whose actions vary between its releases."""
-_BUILT_IN: Final = ("readonly", "readwrite", "writeonly")
 _EXISTS: Final = (
     "the destination already has one of this name, which is kept; --overwrite replaces it"
 )
+_CLAIMED: Final = "claimed"
+"""The note of an entity that belongs to this import, but is not known to match the export."""
 
 
 class IamImport:
-    """Nothing is deleted. An identity is skipped if one of its policies is, because that policy might deny something."""
+    """An identity loses its access if one of its policies cannot be imported, because that policy might deny something."""
 
     def __init__(self, context: Context, client: S3Client, export: IamExport) -> None:
-        self._context, self._client, self._export = context, client, export
-        self._key: BodyKey | None = None
-        self._skipped: set[tuple[str, str]] = set()
+        self._options, self._journal, self._report = (
+            context.options,
+            context.journal,
+            context.report,
+        )
+        self._admin, self._export = AdminClient(context, client), export
+        self._names: dict[Kind, Collection[str]] = {
+            "policy": export.policies,
+            "group": export.groups,
+            "user": export.users,
+            "service account": export.svcaccts,
+        }
+        self._failed: set[tuple[Kind, str]] = set()
+        self._was_imported_elsewhere = False
+        """Whether the destination has exported keys that this journal does not know."""
+        counts = f"{len(export.policies)} policies, {len(export.users)} users, {len(export.groups)} groups"
+        self._report.show(
+            f"The IAM export has {counts} and {len(export.svcaccts)} service accounts."
+        )
 
     async def run(self) -> bool:
         """Return whether nothing failed."""
-        export, report = self._export, self._context.report
-        counts = f"{len(export.policies)} policies, {len(export.users)} users, {len(export.groups)} groups"
-        if self._key is None:
-            report.show(f"The IAM export has {counts} and {len(export.svcaccts)} service accounts.")
-        if self._context.options.dry_run:
-            return True
-        self._key = self._key or await asyncio.to_thread(
-            derive_key, self._client.endpoint.secret_key
-        )
-        self._skipped.clear()
-        failed = report.progress.failed
-        for kind, names, create in (
-            ("policy", export.policies, self._policy),
-            ("group", export.groups, self._group),
-            ("user", export.users, self._user),
-            ("service account", export.svcaccts, self._service_account),
-        ):
+        self._failed.clear()
+        await self._remove_missing("service account", "user")
+        writers = self._policy, self._group, self._user, self._service_account
+        for (kind, names), write in zip(self._names.items(), writers, strict=True):
             for name in names:
-                await self._import(kind, name, create)
-        external = (
-            export.user_mappings.keys() - export.users.keys()
-        ) | export.stsuser_mappings.keys()
-        for name in sorted(external | (export.group_mappings.keys() - export.groups.keys())):
-            report.warn(
+                with self._reporting(kind, name):
+                    await write(name)
+                if (kind, name) in self._failed and self._note(kind, name):
+                    with self._reporting(kind, name):
+                        await self._revoke(kind, name)
+        await self._remove_missing("group", "policy")
+        await self._list_unknown()
+        for name in self._export.external_identities():
+            self._report.warn(
                 "", b"", f"the policies of the LDAP or OIDC identity {name} are not imported"
             )
-        return report.progress.failed == failed
-
-    async def _import(self, kind: str, name: str, create: Callable[[str], Awaitable[None]]) -> None:
-        """Import an entity unless it is unchanged since its last import, so that a key rotated at the destination stays."""
-        journal, note, digest = (
-            self._context.journal,
-            f"iam/{kind}/{name}",
-            self._digest(kind, name),
-        )
-        if journal.note(note) == digest and not self._context.options.overwrite:
-            return
-        try:
-            await create(name)
-            if journal.note(note):
-                journal.set_note(note, digest)
-        except (OutboundError, ItemError) as error:
-            if is_outage(error):
-                raise
-            self._skipped.add((kind, name))
-            self._context.report.fail("", b"", f"{kind} {name}: {error}")
-
-    def _digest(self, kind: str, name: str) -> str:
-        export = self._export
-        state = {
-            "policy": sorted(_grants(export.policies.get(name, {}))),
-            "group": (
-                name in export.groups and export.groups[name].status,
-                export.group_mappings.get(name),
-            ),
-            "user": (
-                export.users.get(name),
-                export.user_mappings.get(name),
-                sorted(self._groups(name)),
-            ),
-        }
-        return hashlib.sha256(msgspec.json.encode(state.get(kind))).hexdigest()
-
-    def _groups(self, user: str) -> list[str]:
-        return [
-            name for name, group in self._export.groups.items() if user in (group.members or ())
-        ]
+        return not self._failed
 
     async def _policy(self, name: str) -> None:
-        document = self._export.policies[name]
-        text = json.dumps(document)
-        present = await self._find("info-canned-policy", name=name)
-        if name in _ADMIN_POLICIES and (present is not None or not self._is_attached(name)):
+        exported = self._export.policies[name]
+        document = converted(exported)
+        if self._is_current("policy", name, grants(document)):
             return
-        if present is not None and _grants(present) in (
-            _grants(document),
-            _grants(json.loads(from_minio(text))),
-        ):
+        present = await self._admin.find("policy", name)
+        is_free = present is None or is_built_in(name, present)
+        if is_free and is_stock(name, exported):
             return
-        if not self._may_write(
-            "policy", name, exists=present is not None and name not in _BUILT_IN
-        ):
-            raise ItemError(_EXISTS)
-        await self._call("PUT", "add-canned-policy", text.encode(), name=name)
-        if buckets := buckets_without_allow(text):
-            reason = f"policy {name}: unlike on MinIO, it does not allow listing; add {', '.join(buckets)} to Resource"
-            self._context.report.warn("", b"", reason)
+        if present is None or grants(present) != grants(document):
+            if not (is_free or self._may_replace("policy", name)):
+                raise ItemError(_EXISTS)
+            self._record("policy", name, _CLAIMED)
+            await self._admin.put("add-canned-policy", document, name=name)
+            self._warn("policy", name, *warnings_for(exported))
+        if self._may_replace("policy", name):
+            self._record("policy", name, _digest(grants(document)))
 
     async def _group(self, name: str) -> None:
-        policies = self._policies("group", name)
-        if not await self._is_writable("group", name, "group", group=name):
+        status, policies = self._export.groups[name].status, self._export.group_policies(name)
+        self._require("policy", policies)
+        if self._is_current("group", name, (status, policies)):
             return
-        change = {"group": name, "members": [], "groupStatus": self._export.groups[name].status}
-        await self._call("PUT", "update-group-members", json.dumps(change).encode())
-        await self._attach(name, policies, is_group=True)
+        present = await self._admin.find("group", name)
+        if present is not None and not self._may_replace("group", name):
+            matches = {
+                "status": present.get("status") == status,
+                "policies": _split(present.get("policy")) == policies,
+            }
+            self._keep("group", name, matches)
+            return
+        self._record("group", name, _CLAIMED)
+        await self._admin.set_members(name, [], are_members=True)
+        await self._admin.attach("group", name, policies)
+        await self._admin.put("set-group-status", group=name, status=status)
+        self._record("group", name, _digest((status, policies)))
 
     async def _user(self, name: str) -> None:
-        user, policies = self._export.users[name], self._policies("user", name)
-        groups = self._groups(name)
+        export, admin = self._export, self._admin
+        policies, groups = export.user_policies(name), export.groups_of(name)
+        self._require("policy", policies)
         self._require("group", groups)
-        if not await self._is_writable("user", name, "user-info", accessKey=name):
-            return
-        # A new user stays disabled until all of its restrictions apply.
-        is_new = await self._find("user-info", accessKey=name) is None
-        secret = {"secretKey": user.secret_key, "status": "disabled" if is_new else user.status}
-        await self._call("PUT", "add-user", self._encrypted(secret), accessKey=name)
-        for group in groups:
-            await self._call(
-                "PUT",
-                "update-group-members",
-                json.dumps({"group": group, "members": [name]}).encode(),
+        secret, status = key = export.users[name].secret_key, export.status_of(name)
+        if status != export.users[name].status:
+            self._warn(
+                "user",
+                name,
+                "it is disabled, because MinIO denies everything to a member of a disabled group",
             )
-        await self._attach(name, policies, is_group=False)
-        await self._call("PUT", "set-user-status", accessKey=name, status=user.status)
+        if self._is_current("user", name, (key, policies, groups)):
+            return
+        present = await admin.find("user", name)
+        joined = sorted((present or {}).get("memberOf", ()))
+        if present is not None and not self._may_replace("user", name):
+            matches = {
+                "policies": _split(present.get("policyName")) == policies,
+                "groups": joined == groups,
+            }
+            matches["status"] = present.get("status") == status
+            matches["secret key"] = present.get("status") != "enabled" or await self._has_key(
+                name, secret
+            )
+            self._keep("user", name, matches)
+            return
+        if self._note("user", name) == _digest(
+            (export.users[name], export.user_mappings.get(name), groups)
+        ):
+            # An earlier release wrote this note, and had none for the key.
+            self._record("key", name, _digest((secret, export.users[name].status)))
+        self._record("user", name, _CLAIMED)
+        has_new_key = present is None or not self._is_current("key", name, key)
+        if has_new_key:  # It stays disabled until all restrictions apply.
+            self._record("key", name, _CLAIMED)
+            await admin.put("add-user", {"secretKey": secret, "status": "disabled"}, accessKey=name)
+        await self._set_permissions(name, joined)
+        if has_new_key:
+            await admin.put("set-user-status", accessKey=name, status=status)
+        self._record("key", name, _digest(key))
+        self._record("user", name, _digest((key, policies, groups)))
+
+    async def _set_permissions(self, user: str, joined: list[str]) -> None:
+        groups = self._export.groups_of(user)
+        for group in sorted(set(joined) - set(groups)):
+            await self._admin.set_members(group, [user], are_members=False)
+            self._announce(f"the user {user} from the group {group}")
+        for group in groups:
+            await self._admin.set_members(group, [user], are_members=True)
+        await self._admin.attach("user", user, self._export.user_policies(user))
 
     async def _service_account(self, name: str) -> None:
-        account, source = self._export.svcaccts[name], self._context.options.source
+        kind: Kind = "service account"
+        account, source = self._export.svcaccts[name], self._options.source
         is_root = isinstance(source, Location) and account.parent == source.endpoint.access_key
-        if account.parent not in self._export.users and not is_root:
+        user = account.parent if account.parent in self._export.users else None
+        if user is None and not is_root:
             raise ItemError(
                 f"its owner {account.parent} is neither an exported user nor SOURCE_ACCESS_KEY"
             )
         self._require("user", [account.parent])
-        if await self._find("info-service-account", accessKey=name) is not None:
+        policy = converted(account.limit) if account.limit else {}
+        state = msgspec.structs.replace(account, session_policy=None), grants(policy)
+        if self._is_current(kind, name, state):
             return
-        creation = {
-            "targetUser": account.parent if account.parent in self._export.users else None,
-            "accessKey": name,
-            "secretKey": account.secret_key,
-            "name": account.name,
-            "description": account.description,
-            "expiration": account.expiration,
-            "status": account.status,
-            **(
-                {"policy": account.session_policy}
-                if (account.session_policy or {}).get("Statement")
-                else {}
-            ),
+        has_changed = self._note(kind, name) not in (None, _digest(state))
+        present = None if has_changed else await self._admin.find(kind, name)
+        matches = await self._compare(name, present, user, policy) if present else {}
+        if present and not self._may_replace(kind, name):
+            self._keep(kind, name, matches)
+            return
+        self._record(kind, name, _CLAIMED)
+        if not (present and all(matches.values()) and present.get("accountStatus") == "on"):
+            await self._admin.delete(kind, name)  # An update could not change its owner.
+            creation = msgspec.to_builtins(state[0]) | {"accessKey": name, "targetUser": user}
+            await self._admin.put(
+                "add-service-account", creation | ({"policy": policy} if policy else {})
+            )
+            self._warn(kind, name, *(warnings_for(account.limit) if account.limit else ()))
+        self._record(kind, name, _digest(state))
+
+    async def _compare(
+        self, name: str, present: dict[str, Any], user: str | None, policy: dict[str, Any]
+    ) -> dict[str, bool]:
+        """Return which properties of the destination's service account match the export."""
+        account, is_on = self._export.svcaccts[name], present.get("accountStatus") == "on"
+        limit = {} if present.get("impliedPolicy") else json.loads(present["policy"])
+        expirations = {
+            (parse_time(one or "") or 0) // 1000
+            for one in (present.get("expiration"), account.expiration)
         }
-        self._may_write("service account", name, exists=False)
-        await self._call("PUT", "add-service-account", self._encrypted(creation))
+        return {
+            "owner": present.get("parentUser") == (user or self._admin.root),
+            "policy": grants(limit) == grants(policy),
+            "expiration": len(expirations) == 1,
+            "status": is_on == (account.status in ("", "on", "enabled")),
+            "secret key": not is_on or await self._has_key(name, account.secret_key),
+        }
 
-    def _is_attached(self, policy: str) -> bool:
-        mappings = (*self._export.user_mappings.values(), *self._export.group_mappings.values())
-        return any(policy in mapping.names for mapping in mappings)
+    async def _has_key(self, name: str, secret: str) -> bool:
+        is_accepted = await self._admin.accepts(name, secret)
+        is_known = self._may_replace("user", name) or self._may_replace("service account", name)
+        self._was_imported_elsewhere |= is_accepted and not is_known
+        return is_accepted
 
-    def _policies(self, kind: str, name: str) -> list[str]:
-        mapping = (
-            self._export.user_mappings if kind == "user" else self._export.group_mappings
-        ).get(name)
-        # MinIO keeps mappings to deleted policies, which have no effect.
-        names = [one for one in mapping.names if one in self._export.policies] if mapping else []
-        self._require("policy", names)
-        return names
+    async def _revoke(self, kind: Kind, name: str) -> None:
+        """Take access from an identity that cannot follow the export. A later successful import restores it."""
+        if kind not in ("user", "service account") or await self._admin.find(kind, name) is None:
+            return
+        self._record(kind, name, _CLAIMED)
+        if kind == "user":
+            self._record("key", name, _CLAIMED)
+            await self._admin.put("set-user-status", accessKey=name, status="disabled")
+        else:
+            await self._admin.delete(kind, name)
+        self._warn(kind, name, "it loses its access until it can be imported")
 
-    def _require(self, kind: str, names: list[str]) -> None:
+    async def _remove_missing(self, *kinds: Kind) -> None:
+        for kind in kinds:
+            for name in sorted(self._journal.notes(f"iam/{kind}/").keys() - self._names[kind]):
+                with self._reporting(kind, name):
+                    if await self._admin.find(kind, name) is not None:
+                        if self._options.no_delete:
+                            raise ItemError("the export no longer has it, but --no-delete keeps it")
+                        await self._admin.delete(kind, name)
+                        self._announce(f"the {kind} {name}, which the export no longer has")
+                    if not self._options.dry_run:
+                        self._journal.remove_note(f"iam/{kind}/{name}")
+
+    async def _list_unknown(self) -> None:
+        """Name the identities that MinIO may have deleted after an import with another journal."""
+        reason = "the destination has it, but the export does not; remove it if MinIO deleted it"
+        for kind, name in await self._admin.key_holders():
+            if name not in self._names[kind] and not self._note(kind, name):
+                if self._was_imported_elsewhere:
+                    self._fail(
+                        kind, name, f"{reason}, or else run with --overwrite, which keeps it"
+                    )
+                else:
+                    self._warn(kind, name, reason)
+
+    def _keep(self, kind: Kind, name: str, matches: dict[str, bool]) -> None:
+        """Leave an entity of the destination alone. That is a failure unless it matches the export."""
+        if differences := [subject for subject, is_same in matches.items() if not is_same]:
+            raise ItemError(f"{_EXISTS} (it differs in its {', '.join(differences)})")
+        self._warn(kind, name, _EXISTS)
+
+    def _require(self, kind: Kind, names: list[str]) -> None:
         for name in names:
-            if (kind, name) in self._skipped:
+            if (kind, name) in self._failed:
                 raise ItemError(f"it is skipped because the {kind} {name} was not imported")
 
-    def _may_write(self, kind: str, name: str, *, exists: bool) -> bool:
-        journal, note = self._context.journal, f"iam/{kind}/{name}"
-        if exists and not self._context.options.overwrite and not journal.note(note):
-            return False
-        journal.set_note(note, "claimed")
-        return True
+    def _may_replace(self, kind: Kind, name: str) -> bool:
+        return self._options.overwrite or bool(self._note(kind, name))
 
-    async def _is_writable(self, kind: str, name: str, route: str, **query: str) -> bool:
-        """An existing user or group is kept. It is a failure unless it has the exported policies."""
-        present = await self._find(route, **query)
-        if self._may_write(kind, name, exists=present is not None):
-            return True
-        attached = (present or {}).get("policyName" if kind == "user" else "policy", "")
-        if set(attached.split(",")) - {""} != set(self._policies(kind, name)):
-            raise ItemError(_EXISTS)
-        self._context.report.warn("", b"", f"{kind} {name}: {_EXISTS}")
-        return False
+    def _is_current(self, kind: str, name: str, state: object) -> bool:
+        return self._note(kind, name) == _digest(state) and not self._options.overwrite
 
-    async def _attach(self, name: str, policies: list[str], *, is_group: bool) -> None:
-        query = {
-            "policyName": ",".join(policies),
-            "userOrGroup": name,
-            "isGroup": str(is_group).lower(),
-        }
-        await self._call("PUT", "set-user-or-group-policy", b"", **query)
+    def _note(self, kind: str, name: str) -> str | None:
+        return self._journal.note(f"iam/{kind}/{name}")
 
-    def _encrypted(self, document: dict[str, Any]) -> bytes:
-        return encrypt(
-            self._key or derive_key(self._client.endpoint.secret_key), json.dumps(document).encode()
-        )
+    def _record(self, kind: str, name: str, value: str) -> None:
+        if not self._options.dry_run:
+            self._journal.set_note(f"iam/{kind}/{name}", value)
 
-    async def _find(self, route: str, /, **query: str) -> dict[str, Any] | None:
+    @contextmanager
+    def _reporting(self, kind: Kind, name: str) -> Iterator[None]:
         try:
-            body = await self._call("GET", route, b"", **query)
-        except OutboundError as error:
-            if error.status == 404:
-                return None
-            raise
-        if route == "info-service-account":  # Its response is encrypted.
-            return {}
-        try:
-            return msgspec.json.decode(body, type=dict[str, Any])
-        except (msgspec.DecodeError, UnicodeError) as error:
-            cause = f"{self._client.host} sent an invalid response to {route}"
-            raise OutboundError(cause, retryable=False, status=200) from error
+            yield
+        except (OutboundError, ItemError) as error:
+            if is_outage(error):
+                raise
+            self._fail(kind, name, str(error))
 
-    async def _call(self, method: str, route: str, body: bytes = b"", /, **query: str) -> bytes:
-        path = f"admin/v3/{route}".encode()
-        request = partial(self._client.request, method, "minio", path, query=query, body=body)
-        return (await self._context.retry(request)).body
+    def _fail(self, kind: Kind, name: str, reason: str) -> None:
+        self._failed.add((kind, name))
+        self._report.fail("", b"", f"{kind} {name}: {reason}")
 
+    def _warn(self, kind: Kind, name: str, *reasons: str) -> None:
+        for reason in reasons:
+            self._report.warn("", b"", f"{kind} {name}: {reason}")
 
-def _grants(document: Any) -> set[str]:
-    """Return the statements of a policy in a form that ignores their order and the order of their lists."""
-    statements = document.get("Statement") or []
-    return {
-        json.dumps(
-            {name: _sorted(value) for name, value in statement.items() if name != "Sid"},
-            sort_keys=True,
-        )
-        for statement in (statements if isinstance(statements, list) else [statements])
-        if isinstance(statement, dict)
-    }
+    def _announce(self, removal: str) -> None:
+        self._report.show(f"{'Would remove' if self._options.dry_run else 'Removed'} {removal}.")
 
 
-def _sorted(value: Any) -> Any:
-    return (
-        sorted(map(str, value if isinstance(value, list) else [value]))
-        if not isinstance(value, dict)
-        else value
-    )
+def _digest(state: object) -> str:
+    return hashlib.sha256(msgspec.json.encode(state)).hexdigest()
+
+
+def _split(names: str | None) -> list[str]:
+    return sorted(names.split(",")) if names else []

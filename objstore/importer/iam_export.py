@@ -45,6 +45,11 @@ class ServiceAccount(msgspec.Struct, rename="camel"):
     description: str = ""
     expiration: str | None = None
 
+    @property
+    def limit(self) -> dict[str, Any] | None:
+        """The account's own policy. A blank document means that it has none, but one with only a version allows nothing."""
+        return self.session_policy if any((self.session_policy or {}).values()) else None
+
 
 class IamExport(msgspec.Struct):
     """Each field is the JSON file of that name."""
@@ -56,6 +61,29 @@ class IamExport(msgspec.Struct):
     user_mappings: dict[str, _Mapping] = {}
     group_mappings: dict[str, _Mapping] = {}
     stsuser_mappings: dict[str, _Mapping] = {}
+
+    def user_policies(self, name: str) -> list[str]:
+        return self._existing(self.user_mappings.get(name))
+
+    def group_policies(self, name: str) -> list[str]:
+        return self._existing(self.group_mappings.get(name))
+
+    def groups_of(self, user: str) -> list[str]:
+        return sorted(name for name, group in self.groups.items() if user in (group.members or ()))
+
+    def status_of(self, user: str) -> str:
+        """Return a user's effective status. On MinIO, one disabled group cancels all policies of its members."""
+        is_blocked = any(self.groups[name].status == "disabled" for name in self.groups_of(user))
+        return "disabled" if is_blocked else self.users[user].status
+
+    def external_identities(self) -> list[str]:
+        """Return the LDAP and OIDC users and groups that have policies."""
+        users = (self.user_mappings.keys() - self.users.keys()) | self.stsuser_mappings.keys()
+        return sorted(users | (self.group_mappings.keys() - self.groups.keys()))
+
+    def _existing(self, mapping: _Mapping | None) -> list[str]:
+        """MinIO keeps mappings to deleted policies, which have no effect."""
+        return sorted(self.policies.keys() & mapping.names) if mapping else []
 
 
 def read_export(file: Path | BinaryIO) -> IamExport:

@@ -14,6 +14,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, NoReturn
 
+from msgspec import structs
+
 from objstore.model.errors import MalformedPolicy
 from objstore.model.limits import BUCKET_POLICY_BYTES_MAX
 from objstore.policy.conditions import Condition, UnknownOperator, compile_condition
@@ -25,6 +27,7 @@ from objstore.policy.statement import EVERYONE, Policy, Statement
 from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS
 
 __all__ = [
+    "ANONYMOUS_SID",
     "BUCKET_ARN",
     "compile_bucket_policy",
     "compile_identity_policy",
@@ -33,6 +36,12 @@ __all__ = [
 ]
 
 BUCKET_ARN: Final = "arn:aws:s3:::"
+ANONYMOUS_SID: Final = "ImportedFromMinioForAnonymous"
+"""A bucket policy statement whose `Sid` starts with this applies only to unsigned requests, as every statement does on MinIO.
+
+A condition could say the same, but `mc anonymous set none` does not remove statements that have one.
+"""
+_IS_ANONYMOUS: Final = Condition("aws:principaltype", lambda found, _: found == ("Anonymous",))
 
 _VERSION_WITH_VARIABLES: Final = "2012-10-17"
 _VERSIONS: Final = (_VERSION_WITH_VARIABLES, "2008-10-17")
@@ -67,7 +76,15 @@ def compile_bucket_policy(text: bytes, bucket: str, *, is_list: bool = False) ->
     if not text.startswith(b"{"):
         _fail(_NOT_JSON, "Policy: line 1, column 1: white space before the first '{'")
     policy = _compile(document, partial(_BucketStatement, bucket=bucket))
-    return replace(policy, is_public=is_public(listed(document["Statement"])))
+    statements = tuple(
+        structs.replace(one, conditions=(_IS_ANONYMOUS, *one.conditions))
+        if one.sid.startswith(ANONYMOUS_SID)
+        else one
+        for one in policy.statements
+    )
+    return replace(
+        policy, statements=statements, is_public=is_public(listed(document["Statement"]))
+    )
 
 
 def compile_identity_policy(text: bytes) -> Policy:

@@ -1,7 +1,6 @@
 """MinIO's dialect of the policy language.
 
-`admin:` actions are written without a resource. An object action also stands for the action on versions, and `BUCKET/*` also for
-the bucket. The conversion keeps that wider meaning only where it restricts: it never extends S3 permissions.
+`admin:` actions are written without a resource, and `minio_statements` covers the S3 statements that MinIO reads differently.
 
 A policy is converted when it is saved, so the stored text is valid AWS syntax that older releases can load.
 """
@@ -9,29 +8,28 @@ A policy is converted when it is saved, so the stored text is valid AWS syntax t
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from objstore.policy.enforceability import actions_matching, listed
-from objstore.policy.vocabulary import BUCKET_ACTIONS
+from objstore.model.limits import BUCKET_POLICY_BYTES_MAX
+from objstore.policy.enforceability import listed
+from objstore.policy.minio_actions import covered
+from objstore.policy.minio_statements import missing_buckets, restricted_statements
 
-__all__ = ["buckets_without_allow", "from_minio", "is_admin_action", "with_admin_resources"]
+__all__ = [
+    "ALLOWS_NOTHING",
+    "buckets_without_allow",
+    "from_minio",
+    "is_admin_action",
+    "lost_permissions",
+    "with_admin_resources",
+]
 
+ALLOWS_NOTHING: Final = {"Effect": "Allow", "Action": ["s3:GetObject"], "NotResource": ["*"]}
+"""A placeholder, because a policy must have a statement."""
 _WITHOUT_RESOURCE: Final = ("admin:", "kms:")
 _ALL_BUCKETS: Final = "arn:aws:s3:::*"
-_ON_BUCKETS: Final = BUCKET_ACTIONS | {"s3:createbucket"}
-_WHOLE_BUCKET: Final = re.compile(r"(arn:aws:s3:::(?:[^/$]|\$\{[^}]*\})+)/\**")
-_VERSION_ACTIONS: Final = {
-    f"s3:{verb}Object{part}".lower(): f"s3:{verb}ObjectVersion{part}"
-    for verb, parts in (
-        ("Get", ("", "Acl", "Attributes", "Tagging")),
-        ("Put", ("Acl", "Tagging")),
-        ("Delete", ("", "Tagging")),
-    )
-    for part in parts
-}
 
 
 def is_admin_action(action: object) -> bool:
@@ -45,14 +43,27 @@ def with_admin_resources(text: str) -> str:
 
 def from_minio(text: str) -> str:
     """Convert a policy from MinIO's dialect to valid AWS syntax. Text that needs no conversion is returned unchanged."""
-    with_unique_sid = partial(_with_unique_sid, set())
-    for convert in (with_unique_sid, _without_principal, _with_resource, _with_wider_restrictions):
+    for convert in (partial(_with_unique_sid, set()), _without_principal, _with_resource):
         text = _rewritten(text, convert)
     document = _parsed(text)
-    if document is None or "ID" not in document or "Id" in document:
+    # No API accepts a policy of this size, so its conversion would only take time.
+    if document is None or len("".join(text.split())) > BUCKET_POLICY_BYTES_MAX:
         return text
-    renamed = {"Id" if name == "ID" else name: value for name, value in document.items()}
-    return json.dumps(renamed, indent=2)
+    converted = dict(document)
+    written = listed(document["Statement"])
+    if (statements := restricted_statements(written)[0]) != written:
+        converted["Statement"] = statements or [ALLOWS_NOTHING]
+    if "ID" in document and "Id" not in document:
+        converted["Id"] = converted.pop("ID")
+    if document.get("Version") == "":
+        converted["Version"] = "2012-10-17"
+    return text if converted == document else json.dumps(converted, indent=2)
+
+
+def lost_permissions(text: str) -> list[str]:
+    """Describe each statement whose conversion by `from_minio` can deny requests that its author meant to allow."""
+    document = _parsed(text)
+    return restricted_statements(listed(document["Statement"]))[1] if document else []
 
 
 def buckets_without_allow(text: str) -> list[str]:
@@ -60,10 +71,11 @@ def buckets_without_allow(text: str) -> list[str]:
     resources = [
         resource
         for statement in listed(json.loads(text)["Statement"])
-        if statement["Effect"] == "Allow" and "s3:listbucket" in _actions(statement, "Action")
+        if statement["Effect"] == "Allow"
+        and "s3:listbucket" in covered(_texts(statement, "Action"))
         for resource in _texts(statement, "Resource")
     ]
-    return [] if {"*", _ALL_BUCKETS} & set(resources) else _missing_buckets(resources)
+    return [] if {"*", _ALL_BUCKETS} & set(resources) else missing_buckets(resources)
 
 
 def _parsed(text: str) -> dict[str, Any] | None:
@@ -103,38 +115,6 @@ def _without_principal(statement: dict[str, Any]) -> list[Any]:
     if statement.get("Principal") not in ("*", {"AWS": "*"}, {"AWS": ["*"]}):
         return [statement]
     return [{name: value for name, value in statement.items() if name != "Principal"}]
-
-
-def _with_wider_restrictions(statement: dict[str, Any]) -> list[Any]:
-    """Make a Deny, or an Allow's `NotAction` and `NotResource`, restrict as much as it does in MinIO.
-
-    There, an object action also covers the action on versions, and `BUCKET/*` also covers the bucket, so both are added.
-    """
-    negation = "" if statement.get("Effect") == "Deny" else "Not"
-    action, resource = f"{negation}Action", f"{negation}Resource"
-    named = _actions(statement, action)
-    added = {
-        action: [
-            on_version
-            for on_object, on_version in _VERSION_ACTIONS.items()
-            if on_object in named and on_version.lower() not in named
-        ]
-    }
-    if "NotAction" in statement or _actions(statement, "Action") & _ON_BUCKETS:
-        added[resource] = _missing_buckets(_texts(statement, resource))
-    changes = {name: [*listed(statement[name]), *more] for name, more in added.items() if more}
-    return [statement | changes]
-
-
-def _missing_buckets(resources: list[str]) -> list[str]:
-    """For each resource `BUCKET/*` in the list, return the ARN of the bucket itself, unless the list already has it."""
-    buckets = (found[1] for found in map(_WHOLE_BUCKET.fullmatch, resources) if found)
-    present = set(resources)
-    return [bucket for bucket in dict.fromkeys(buckets) if bucket not in present]
-
-
-def _actions(statement: dict[str, Any], name: str) -> frozenset[str]:
-    return frozenset().union(*map(actions_matching, _texts(statement, name)))
 
 
 def _texts(statement: dict[str, Any], name: str) -> list[str]:

@@ -29,8 +29,11 @@ from objstore.config.text import decode
 from objstore.encryption.cipher import DataKey
 from objstore.encryption.streams import RangeDecryptor
 from objstore.iam.errors import ValidationError
+from objstore.importer.bucket_lifecycle import rules_of, translate_lifecycle
+from objstore.importer.bucket_policy import translate_policy
 from objstore.importer.iam_export import read_export
 from objstore.importer.listing import parse_page
+from objstore.importer.records import ItemError
 from objstore.model.checksum import ChecksumAlgorithm
 from objstore.model.encryption import (
     CHUNK_BYTES,
@@ -534,6 +537,17 @@ def fuzz_import_source(data: bytes) -> None:
     for export in (archive, io.BytesIO(data)):
         with suppress(StartupError):
             read_export(export)
+
+
+def fuzz_import_settings(data: bytes) -> None:
+    """A source's bucket policy or lifecycle rules: they are translated, or rejected with a cause."""
+    for is_minio in (False, True):
+        with suppress(ItemError):
+            translate_policy(data, "box", "new", is_minio=is_minio, may_be_public=is_minio)
+        rules = b""
+        with suppress(ObjstoreError):
+            rules, _ = translate_lifecycle(data, is_minio=is_minio)
+        assert bool(rules_of(rules)) == bool(rules)
 
 
 def fuzz_minio_body(data: bytes) -> None:

@@ -22,7 +22,7 @@ from objstore.iam.errors import (
 )
 from objstore.iam.managed import VERSIONS_MAX, managed_policy_text
 from objstore.iam.records import Entity, Kind, ManagedPolicy
-from objstore.policy.minio import buckets_without_allow, from_minio
+from objstore.policy.minio import buckets_without_allow, from_minio, lost_permissions
 from objstore.s3.dates import iso_date
 
 __all__ = ["ROUTES", "policy_names"]
@@ -76,10 +76,14 @@ async def _put(request: AdminRequest) -> None:
     """Create a policy, or add a default version to an existing one."""
     name = request.required("name")
     try:
-        text = from_minio(request.body.decode(json.detect_encoding(request.body)))
+        written = request.body.decode(json.detect_encoding(request.body))
     except UnicodeDecodeError as error:
         raise MalformedPolicyDocument("The policy must be UTF-8 or UTF-16 text.") from error
+    text = from_minio(written)
     await _store(request, name, text)
+    for cause in lost_permissions(written):
+        next_step = "check the result with `mc admin policy info`"
+        _log.warning("policy_made_stricter", policy=name, cause=cause, next_step=next_step)
     if buckets := buckets_without_allow(text):
         _log.warning(
             "policy_omits_bucket",

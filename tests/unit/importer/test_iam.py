@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import copy
 import json
+import re
 import shutil
 import zipfile
+from contextlib import suppress
 
 import pytest
 from botocore.config import Config
@@ -55,12 +58,16 @@ EXPORT = {
 }
 
 
+def write_export(path, documents):
+    with zipfile.ZipFile(path, "w") as archive:
+        for name, document in documents.items():
+            archive.writestr(f"iam-assets/{name}.json", json.dumps(document))
+
+
 def test_keys_keep_their_permissions_and_never_gain_any(server, run_import, tmp_path):
     export, empty = tmp_path / "iam.zip", tmp_path / "empty"
     empty.mkdir()
-    with zipfile.ZipFile(export, "w") as archive:
-        for name, document in EXPORT.items():
-            archive.writestr(f"iam-assets/{name}.json", json.dumps(document))
+    write_export(export, EXPORT)
     server.client("iam").create_user(UserName="taken")
 
     def result(name):
@@ -89,3 +96,68 @@ def test_keys_keep_their_permissions_and_never_gain_any(server, run_import, tmp_
     iam.update_access_key(UserName="bob", AccessKeyId="bob", Status="Inactive")
     run_import(empty, "--iam", export)
     assert result("bob") == "rejected"
+
+
+def test_a_later_export_takes_access_away(server, run_import, tmp_path):
+    users = (
+        "stays",
+        "deleted",
+        "leaves",
+        "detached",
+        "disabled",
+        "rekeyed",
+        "restricted",
+        "locked",
+    )
+    first = {
+        "policies": {name: policy("Allow", "s3:*") for name in ("all", "changed", "unused")},
+        "users": {name: {"secretKey": "first-secret"} for name in users},
+        "groups": {"staff": {"members": ["leaves", "locked"]}},
+        "group_mappings": {"staff": {"policy": "all"}},
+        "user_mappings": {name: {"policy": "all"} for name in users if name != "leaves"},
+        "svcaccts": {
+            name: {"parent": "stays", "secretKey": "first-secret"} for name in ("gone", "emptied")
+        },
+    }
+    first["user_mappings"]["restricted"] = {"policy": "changed"}
+    second = copy.deepcopy(first) | {"groups": {}, "group_mappings": {}}
+    del second["users"]["deleted"], second["svcaccts"]["gone"], second["policies"]["unused"]
+    del second["user_mappings"]["detached"]
+    second["users"]["disabled"]["status"] = "disabled"
+    second["users"]["rekeyed"]["secretKey"] = "second-secret"
+    second["policies"]["changed"] = EXPORT["policies"]["ldap-only"]
+    second["svcaccts"]["emptied"]["sessionPolicy"] = {"Version": "2012-10-17", "Statement": []}
+    clients = {
+        name: server.client(aws_access_key_id=name, aws_secret_access_key="first-secret")
+        for name in (*users, *first["svcaccts"])
+    }
+    (tmp_path / "empty").mkdir()
+
+    def run(documents, *options):
+        write_export(tmp_path / "iam.zip", documents)
+        return run_import(tmp_path / "empty", "--iam", tmp_path / "iam.zip", *options)
+
+    def with_access():
+        for name, s3 in clients.items():
+            with suppress(s3.exceptions.ClientError):
+                s3.list_buckets()
+                yield name
+
+    assert run(first).code == 0
+    assert "Would remove the user deleted" in run(second, "--dry-run").output
+    without_journal = run(second, "--journal", tmp_path / "another").output
+    for name in clients.keys() - {"stays"}:
+        assert re.search(f"failure: (user|service account) {name}:", without_journal)
+    assert set(with_access()) == set(clients)
+
+    iam = server.client("iam", config=Config(parameter_validation=False))
+    iam.update_access_key(UserName="locked", AccessKeyId="locked", Status="Inactive")
+    iam.create_user(UserName="local")
+    assert "failure: user deleted: the export no longer" in run(second, "--no-delete").output
+    assert set(with_access()) == {"stays", "deleted", "gone"}
+    second["policies"]["changed"] = first["policies"]["changed"]
+    assert run(second).code == 0
+    assert set(with_access()) == {"stays", "restricted"}
+    assert iam.list_groups()["Groups"] == []
+    assert len(iam.list_policies(Scope="Local")["Policies"]) == 2
+    assert iam.get_user(UserName="local")

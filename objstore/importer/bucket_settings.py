@@ -1,0 +1,142 @@
+"""Reads bucket configurations, and translates those of the source for the destination."""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+from typing import Final, NamedTuple
+
+from objstore.importer.bucket_lifecycle import translate_lifecycle
+from objstore.importer.bucket_policy import translate_policy
+from objstore.importer.remote import UNSUPPORTED, RemoteBucket
+from objstore.importer.retry import Retry, is_outage
+from objstore.model.key_ids import key_name, names_default_key
+from objstore.model.lifecycle import MinimumSize
+from objstore.outbound.errors import OutboundError
+from objstore.policy.document import compile_bucket_policy
+from objstore.s3.configurations.lifecycle import MINIMUM_SIZE_HEADER
+
+__all__ = ["Setting", "read_document", "read_setting", "translated_setting"]
+
+_CONTENT: Final = {
+    "encryption": b"<Rule",
+    "object-lock": b"<Rule",
+    "lifecycle": b"<Rule",
+    "ownershipControls": b"<Rule",
+    "publicAccessBlock": b"<PublicAccessBlockConfiguration",
+    "policy": b'"Statement"',
+    "cors": b"<CORSRule",
+    "tagging": b"<Tag>",
+    "website": b"<WebsiteConfiguration",
+    "notification": b"<Event>",
+    "replication": b"<Rule",
+    "logging": b"<LoggingEnabled",
+    "requestPayment": b">Requester</Payer>",
+}
+"""Text that shows that a response is such a configuration, and not an empty one."""
+_MINIO_HOST_ID: Final = re.compile(r"[0-9a-f]{64}")
+"""Identifies MinIO behind a proxy that replaces the `Server` header."""
+_KEY_ID: Final = re.compile(rb"<KMSMasterKeyID>([^<]*)</KMSMasterKeyID>")
+
+
+class Setting(NamedTuple):
+    """One configuration of a bucket. Its body is empty if the bucket has none."""
+
+    body: bytes = b""
+    minimum_size: str = ""
+    """The header of a lifecycle configuration, unless it has the default value."""
+    server: str = ""
+    warnings: tuple[str, ...] = ()
+    """What the translation changed."""
+
+
+async def read_document(bucket: RemoteBucket, name: str, retry: Retry) -> Setting | None:
+    """Return a subresource as the server sends it, or None if access is denied."""
+
+    async def read() -> Setting | None:
+        try:
+            response = await bucket.client.request("GET", bucket.name, query={name: ""})
+        except OutboundError as error:
+            if error.code == "AccessDenied":
+                return None
+            is_absent = error.status == 404 and error.code != "NoSuchBucket"
+            if is_absent or (
+                error.status in UNSUPPORTED and not is_outage(error) and not error.retryable
+            ):
+                return Setting()
+            raise
+        size, server = (response.headers.get(one, "") for one in (MINIMUM_SIZE_HEADER, "server"))
+        if _MINIO_HOST_ID.fullmatch(response.headers.get("x-amz-id-2", "")):
+            server = "MinIO"
+        return Setting(response.body, "" if size == MinimumSize.ALL_CLASSES.value else size, server)
+
+    return await retry(read)
+
+
+async def read_setting(bucket: RemoteBucket, name: str, retry: Retry) -> Setting | None:
+    """Like `read_document`, but a document that configures nothing counts as absent."""
+    found = await read_document(bucket, name, retry)
+    return found and (found if _CONTENT[name] in found.body.partition(b"<!--")[0] else Setting())
+
+
+async def translated_setting(
+    source: RemoteBucket, destination: RemoteBucket, name: str, retry: Retry
+) -> Setting | None:
+    """Read a configuration of the source for the destination. Raises `ItemError` or `ObjstoreError` if it has no equivalent."""
+    found = await read_setting(source, name, retry)
+    if found is None or not found.body:
+        return found
+    is_minio = found.server.startswith("MinIO")
+    if name == "lifecycle":
+        body, warnings = translate_lifecycle(found.body, is_minio=is_minio)
+    elif name == "encryption":
+        body, warnings = await _with_usable_key(found.body, destination, retry)
+    elif name == "policy":
+        may_be_public = is_minio or await _may_be_public(source, retry)
+        body, warnings = translate_policy(
+            found.body,
+            source.name,
+            destination.name,
+            is_minio=is_minio,
+            may_be_public=may_be_public,
+        )
+        if (
+            body
+            and found.server == "AmazonS3"
+            and compile_bucket_policy(body, destination.name).is_public
+        ):
+            warnings.append(
+                "it is public, and the public access block of the AWS account is not imported"
+            )
+    else:
+        return found
+    return found._replace(body=body, warnings=tuple(warnings))
+
+
+async def _may_be_public(bucket: RemoteBucket, retry: Retry) -> bool:
+    block = await read_setting(bucket, "publicAccessBlock", retry)
+    if block is None or b">true</restrictpublicbuckets>" in block.body.lower():
+        return False
+    payment = await read_setting(bucket, "requestPayment", retry)
+    return not (payment and payment.body)
+
+
+async def _with_usable_key(
+    body: bytes, destination: RemoteBucket, retry: Retry
+) -> tuple[bytes, list[str]]:
+    """Replace a default key that the destination lacks, because it would make every upload fail."""
+    found = _KEY_ID.search(body)
+    key_id = found[1].decode(errors="replace") if found else ""
+    if names_default_key(key_id):
+        return body, []
+    name = key_name(key_id) or key_id
+    request = partial(
+        destination.client.request, "GET", "minio", b"kms/v1/key/list", query={"pattern": name}
+    )
+    if f'"name":"{name}"'.encode() in (await retry(request)).body:
+        return body, []
+    warning = (
+        f"the destination has no KMS key {name}, so SSE-S3 takes its place; "
+        "to keep SSE-KMS, create the key with `mc admin kms key create` and run again"
+    )
+    return re.sub(rb">aws:kms(?::dsse)?<", b">AES256<", _KEY_ID.sub(b"", body)), [warning]

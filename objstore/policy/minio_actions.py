@@ -1,0 +1,82 @@
+"""The actions that MinIO checks in place of this server's. Sets of actions are in lower case."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from collections.abc import Set as AbstractSet
+from typing import Final
+
+from objstore.policy.enforceability import actions_matching
+
+__all__ = ["covered", "narrowed_actions", "spelled", "widened_actions", "without_actions"]
+
+_CHECKED_FOR: Final = {
+    "GetObject": "GetObjectVersion",
+    "DeleteObject": "DeleteObjectVersion",
+    "GetObjectTagging": "GetObjectVersionTagging",
+    "PutObjectTagging": "PutObjectVersionTagging",
+    "DeleteObjectTagging": "DeleteObjectVersionTagging",
+    "GetObjectAcl": "GetObjectVersionAcl",
+    "PutObjectAcl": "PutObjectVersionAcl",
+    "GetObjectAttributes": "GetObjectVersionAttributes",
+    "GetBucketPolicy": "GetBucketAcl GetBucketLogging GetBucketRequestPayment GetBucketWebsite GetAccelerateConfiguration",
+    "PutBucketPolicy": "PutBucketAcl PutBucketOwnershipControls",
+    "GetBucketTagging": "ListTagsForResource",
+    "PutBucketTagging": "TagResource UntagResource",
+}
+"""Maps an action to the others whose requests or effects it controls on MinIO."""
+_CONTROLLED_BY: Final = {
+    f"s3:{other}".lower(): f"s3:{action}".lower()
+    for action, others in _CHECKED_FOR.items()
+    for other in others.split()
+}
+_NO_EFFECT_ALONE: Final = {
+    "s3:deleteobjectversion",
+    *(f"s3:{verb}objectversiontagging" for verb in ("get", "put", "delete")),
+}
+"""MinIO accepts these names in an Allow, but never looks for them."""
+_OTHERS: Final = """
+    AbortMultipartUpload BypassGovernanceRetention CreateBucket DeleteBucket DeleteBucketPolicy GetBucketCORS GetBucketLocation
+    GetBucketNotification GetBucketObjectLockConfiguration GetBucketPolicyStatus GetBucketVersioning GetEncryptionConfiguration
+    GetLifecycleConfiguration GetObjectLegalHold GetObjectRetention GetReplicationConfiguration ListAllMyBuckets ListBucket
+    ListBucketMultipartUploads ListBucketVersions ListenBucketNotification ListMultipartUploadParts PutBucketCORS
+    PutBucketNotification PutBucketObjectLockConfiguration PutBucketVersioning PutEncryptionConfiguration
+    PutLifecycleConfiguration PutObject PutObjectLegalHold PutObjectRetention PutReplicationConfiguration ReplicateDelete
+    ReplicateObject ReplicateTags RestoreObject
+"""
+_SPELLING: Final = {
+    f"s3:{name}".lower(): f"s3:{name}"
+    for name in " ".join((_OTHERS, *_CHECKED_FOR, *_CHECKED_FOR.values())).split()
+}
+
+
+def covered(patterns: Iterable[str]) -> frozenset[str]:
+    return frozenset().union(*map(actions_matching, patterns))
+
+
+def spelled(actions: AbstractSet[str]) -> list[str]:
+    """Return the usual spelling of those actions that have a counterpart on MinIO."""
+    return [_SPELLING[action] for action in sorted(actions) if action in _SPELLING]
+
+
+def widened_actions(patterns: list[str]) -> list[str]:
+    """Add the actions that the patterns cover only on MinIO."""
+    named = covered(patterns)
+    more = {action for action, checked in _CONTROLLED_BY.items() if checked in named}
+    if "s3:GetObjectVersion" in patterns:  # MinIO treats this exact name as an alias.
+        more.add("s3:getobject")
+    return patterns + spelled(more - named)
+
+
+def narrowed_actions(patterns: list[str], also_allowed: AbstractSet[str]) -> list[str]:
+    """Remove the actions that the patterns cover only here. `also_allowed` come from statements with the same scope."""
+    named = covered(patterns) | also_allowed
+    explicit = {pattern.lower() for pattern in patterns} - _NO_EFFECT_ALONE
+    unchecked = {action for action, checked in _CONTROLLED_BY.items() if checked not in named}
+    return without_actions(patterns, unchecked - explicit)
+
+
+def without_actions(patterns: list[str], actions: AbstractSet[str]) -> list[str]:
+    """Remove actions from a list. A wildcard that covers one of them is replaced by the remaining names."""
+    kept = [pattern for pattern in patterns if actions.isdisjoint(actions_matching(pattern))]
+    return kept + spelled(covered(patterns) - covered(kept) - actions)
