@@ -25,7 +25,7 @@ from objstore.bucket_replication.failures import (
 )
 from objstore.bucket_replication.transfer import Item
 from objstore.metadata.catalog import Catalog
-from objstore.metadata.state_machine.commands import Command, MarkDeletions, MarkReplication
+from objstore.metadata.state_machine.commands import MarkDeletions, MarkReplication
 from objstore.model.bucket_replication import Progress, Replication, Scan, bare_version
 from objstore.model.changes import Cause, Change
 from objstore.model.errors import Corrupt, ObjstoreError, UpgradeIncomplete
@@ -289,7 +289,7 @@ class Sender:
         if work.change is not None:
             self.progress.unfinished.discard(work.change.number)
 
-    async def _submit(self, kind: type[Command], **fields: Any) -> None:
+    async def _submit(self, kind: type[MarkReplication | MarkDeletions], **fields: Any) -> None:
         parts = self.parts
         fields["destination"] = self.destination
         command = kind(

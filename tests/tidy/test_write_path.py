@@ -33,6 +33,7 @@ SERVER_COMMANDS = {
         "RaiseFence",
         "AdvanceLog",
         "MarkReplication",
+        "MarkDeletions",
     ),
 }
 SERVER_USES = {

@@ -1,4 +1,4 @@
-"""Catalog formats 2 and 3: when a file gets them, and that all code which lists tables covers their tables."""
+"""Catalog formats 2 to 4: when a file gets them, and that all code which lists tables covers their tables."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from objstore.metadata.sqlite.schema import METADATA
 from objstore.metadata.sqlite.state import InlineIds, SqlState
 from objstore.metadata.state_machine.apply import apply
 from objstore.metadata.state_machine.commands import (
+    AdvanceLog,
     ApplySettings,
     CloseShard,
     DropShard,
@@ -28,7 +29,9 @@ from objstore.metadata.state_machine.commands import (
     SetVersioning,
 )
 from objstore.metadata.state_machine.records import DueEntry
+from objstore.metadata.state_machine.tombstones import GRACE_MS
 from objstore.metadata.unreplicated.transaction import Transactor
+from objstore.model.bucket_replication import Replication
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.changes import FeedSettings
 from objstore.model.objects import Versioning
@@ -36,6 +39,7 @@ from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.format import format_of
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.fakes.memory_state import MemoryState
+from tests.kit.replication_sites import prefix_rule
 
 PARTITION = 7
 BUCKET = bucket_record().bucket_id
@@ -81,8 +85,12 @@ def fill_format_1(connection, kit):
 
 def fill(connection, kit):
     fill_format_1(connection, kit)
-    settings = BucketSettings(1, feed=FeedSettings(60))
-    submit(connection, kit.make(ApplySettings, settings=settings), kit.put(b"logged", b"x"))
+    replication, put = Replication("", (prefix_rule(""),)), kit.put(b"logged", b"x")
+    settings = BucketSettings(
+        1, feed=FeedSettings(60), replication=replication, tracks_replication=True
+    )
+    deletion = kit.delete_version(b"logged", put.version.version_id)
+    submit(connection, kit.make(ApplySettings, settings=settings), put, deletion)
     schedule(connection, [entry(1)])
     assert filled_tables(connection) == TABLES.keys(), "add a row of the new table here"
 
@@ -139,7 +147,7 @@ def test_snapshot_copies_every_table_and_replaces_all_rows_of_the_target_partiti
 ):
     fill(connection, kit)
     copy_partition(connection, other)
-    assert (format_of(other), filled_tables(other)) == (3, TABLES.keys())
+    assert (format_of(other), filled_tables(other)) == (4, TABLES.keys())
     with closing(open_catalog_writer(tmp_path / "empty.sqlite")) as empty:
         submit(empty, kit.make(DropShard))
         copy_partition(empty, other)
@@ -178,6 +186,15 @@ def test_row_scan_finds_a_damaged_record_in_every_table(connection, kit, name):
     assert damage()
 
 
+def test_tombstone_that_no_cursor_needs_is_removed_after_the_grace_period(connection, kit):
+    fill(connection, kit)
+    for age_ms in (GRACE_MS - 1, GRACE_MS):
+        submit(
+            connection, kit.make(AdvanceLog, cursors={}, now=kit.at + age_ms, age_s=1, bytes_max=0)
+        )
+        assert ("tombstones" in filled_tables(connection)) == (age_ms < GRACE_MS)
+
+
 def test_tables_that_the_orphan_sweep_does_not_scan_hold_no_extent_references():
     """The sweep deletes data that the walk does not find. Extend the walk before you add a table with extents."""
     without_extents = {
@@ -191,6 +208,7 @@ def test_tables_that_the_orphan_sweep_does_not_scan_hold_no_extent_references():
         "due",
         "change_logs",
         "changes",
+        "tombstones",
     }
     walked = {"objects", "versions", "parts", "gc"}
     # An extent in `repair` is always also in the row that owns it.
