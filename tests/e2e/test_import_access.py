@@ -86,7 +86,8 @@ class Side:
     async def allows(self, caller, probe):
         """Any answer but a denial counts, because both servers authorize a request before they carry it out."""
         target = probe.method, probe.bucket, probe.key.encode()
-        headers = probe.headers | content_md5(probe.body)
+        # MinIO occasionally resets a connection that is reused.
+        headers = probe.headers | content_md5(probe.body) | {"connection": "close"}
         try:
             response = await self._clients[caller].request(
                 *target, query=probe.query, headers=headers, body=probe.body
