@@ -55,6 +55,8 @@ from objstore.model.versioned import ENVELOPE_BYTES, is_sealed, verified_payload
 __all__ = ["detach_inline", "is_superseded", "read_row", "read_slice", "write_row"]
 
 _ROWS_MAX: Final = 200
+_COUNTED_TABLES: Final = [table.name for table in TABLES].index("tombstones")
+"""Older releases lack the tables from here on. Their replicas must end each slice at the same row."""
 _INLINE_BYTES_MAX: Final = 4 * MIB
 _FAULTS_MAX: Final = 500
 """After this many faults, a slice ends even at a damaged row."""
@@ -121,7 +123,7 @@ class _SliceScan:
             if key is not None:
                 result.end = position._replace(key=key)
                 break
-            self._rows += 1  # Empty tables have a cost too.
+            self._rows += position.table < _COUNTED_TABLES  # Empty tables have a cost too.
             if self._rows >= _ROWS_MAX:
                 result.end = RowPosition(position.bucket_id, position.table + 1)
                 break

@@ -8,6 +8,7 @@ from contextlib import closing
 import apsw.ext
 import pytest
 
+from objstore.integrity.scrub import rows as scrub_rows
 from objstore.metadata import CatalogStore, SqlCatalog
 from objstore.metadata.sqlite import row_scan, statements
 from objstore.metadata.sqlite.file import open_catalog_reader, open_catalog_writer
@@ -193,6 +194,21 @@ def test_tombstone_that_no_cursor_needs_is_removed_after_the_grace_period(connec
             connection, kit.make(AdvanceLog, cursors={}, now=kit.at + age_ms, age_s=1, bytes_max=0)
         )
         assert ("tombstones" in filled_tables(connection)) == (age_ms < GRACE_MS)
+
+
+def test_scrub_slices_end_where_those_of_a_release_without_tombstones_do(
+    connection, path, monkeypatch
+):
+    """The scrub compares the slices of replicas, also during a rolling upgrade."""
+    submit(connection, *(CommandKit(bucket_record(n).bucket_id).make(OpenShard) for n in range(40)))
+    request = scrub_rows.SliceRequest("drive", PARTITION, scrub_rows.RowPosition(b"", 0))
+    slices = []
+    for tables in (scrub_rows.TABLES, [t for t in scrub_rows.TABLES if t.name != "tombstones"]):
+        monkeypatch.setattr(scrub_rows, "TABLES", tables)
+        with closing(open_catalog_reader(path)) as reader:
+            slices.append(scrub_rows.read_slice(reader, request))
+    assert slices[0].end is not None
+    assert slices[0] == slices[1]
 
 
 def test_tables_that_the_orphan_sweep_does_not_scan_hold_no_extent_references():
