@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Final, NamedTuple
 
+from objstore.bucket_replication.comparison import Comparison, StoreKind
+from objstore.bucket_replication.replicas import Replicas
 from objstore.bucket_replication.s3_writer import MinioWriter, S3Writer
 from objstore.bucket_replication.site_writer import SiteWriter
 from objstore.bucket_replication.transfer import Source, Uploader
@@ -22,6 +24,11 @@ __all__ = ["Destinations"]
 
 _TRANSFERS_MAX: Final = 16
 """For each target on each node."""
+_STORE_KINDS: Final[dict[type[Writer], StoreKind]] = {
+    SiteWriter: "objstore",
+    MinioWriter: "minio",
+    S3Writer: "s3",
+}
 _RECHECK_S: Final = 60.0
 _TIMEOUT_S: Final = 30.0
 
@@ -65,6 +72,16 @@ class Destinations:
                 del writers[stale]
             writers[bucket.bucket_id, remote] = now + _RECHECK_S, writer
         return writer
+
+    async def comparison(self, bucket: BucketRecord, destination: str, *, deep: bool) -> Comparison:
+        """Raises `OutboundError` like `writer`."""
+        name, _, remote = destination.partition("/")
+        connection = await self._connect(name, bucket)
+        store = _STORE_KINDS[type(await self._detect(connection, bucket, remote))]
+        uploader = Uploader(
+            self._source, bucket, connection.client, remote, takes_checksums=store == "objstore"
+        )
+        return Comparison(Replicas(uploader), store, self._clock.now(), deep=deep)
 
     async def _connect(self, name: str, bucket: BucketRecord) -> _Connection:
         target = await self._targets.find(name)

@@ -8,7 +8,8 @@ import re
 import uuid
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final, Literal, TypeAlias
+from urllib.parse import unquote_to_bytes
 
 from objstore.bucket_replication.transfer import (
     SMALL_BYTES_MAX,
@@ -27,22 +28,26 @@ from objstore.s3.dates import parse_http_date
 from objstore.s3.encryption import SSE_HEADER
 from objstore.s3.metadata import decode_words
 from objstore.s3.object_lock import LEGAL_HOLD_HEADER, MODE_HEADER, UNTIL_HEADER, parse_date
+from objstore.s3.xml import Element
 from objstore.service.encryption import shown_checksum
 
 __all__ = [
-    "VERSION_HEADER",
     "Headers",
+    "Markers",
     "Replicas",
     "has_tags",
     "lock_differences",
     "metadata_differences",
     "minio_version_id",
+    "parse_listing",
 ]
 
 Headers: TypeAlias = Mapping[str, str]
+Markers: TypeAlias = dict[Literal["key-marker", "version-id-marker", "continuation-token"], bytes]
+"""The parameters of the next page of a listing; empty after the last page."""
 
-VERSION_HEADER: Final = "x-amz-version-id"
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", re.ASCII)
+_ENTRIES: Final = ("Version", "DeleteMarker", "Contents")
 _METADATA: Final = frozenset({"content-type", *SYSTEM_HEADERS})
 
 
@@ -76,11 +81,9 @@ class Replicas:
             if error.status not in {405, 501}:
                 raise
             return []
-        tags = [
-            tag for tag_set in response.document("Tagging").children for tag in tag_set.children
-        ]
-        fields = [{child.name: child.text for child in tag.children} for tag in tags]
-        return sorted((tag.get("Key", ""), tag.get("Value", "")) for tag in fields)
+        tag_sets = response.document("Tagging").children
+        tags = [_fields(tag) for tag_set in tag_sets for tag in tag_set.children]
+        return sorted((tag.get("Key", ""), tag.get("Value", "")) for tag in tags)
 
     async def has_same_digest(self, version: ObjectVersion, headers: Headers) -> bool:
         """Return whether a digest that the destination computed matches. False proves nothing, because it may have none.
@@ -95,21 +98,63 @@ class Replicas:
         theirs = headers.get(f"x-amz-checksum-{checksum.algorithm.name.lower()}", "")
         return theirs.partition("-")[0] == encode_digest(checksum.digest)
 
-    async def has_same_bytes(
+    async def read(
         self, version: ObjectVersion, query: Query, span: range | None = None
-    ) -> bool:
-        """Read a version, or a span of it, from both sides."""
+    ) -> tuple[Headers, bool]:
+        """Read a version, or a span of it, from both sides. Return the replica's headers, and whether the bytes are equal."""
         uploader, whole = self.uploader, range(version.size)
         span = span or whole
-        key = await uploader.source.key_of(version)
         headers = {} if span == whole else {"range": f"bytes={span.start}-{span.stop - 1}"}
         async with uploader.client.download(
             uploader.remote, version.key, query=query, headers=headers, size=len(span)
         ) as download:
-            span = span if download.status == 206 else whole
+            span = span if "content-range" in download.headers else whole
+            if download.headers.get("content-length", str(len(span))) != str(len(span)):
+                return download.headers, False
             theirs = await _digest(download.chunks())
+        key = await uploader.source.key_of(version)
         ours = uploader.source.chunks(uploader.bucket, version, span.start, len(span), key)
-        return theirs == await _digest(ours)
+        return download.headers, theirs == await _digest(ours)
+
+    async def page(
+        self, prefix: bytes, after: Query, *, versions: bool
+    ) -> tuple[list[tuple[bytes, str]], Markers]:
+        """List keys with their version IDs. Without `versions`, list current objects, with empty IDs."""
+        kind = {"versions": ""} if versions else {"list-type": "2"}
+        query: Query = {**kind, "prefix": prefix, "encoding-type": "url", **after}
+        response = await self.uploader.client.request("GET", self.uploader.remote, query=query)
+        root = "ListVersionsResult" if versions else "ListBucketResult"
+        rows, markers = parse_listing(response.document(root))
+        if markers and markers.items() == after.items():
+            raise OutboundError("the listing repeats the same page", retryable=True)
+        return rows, markers
+
+
+def parse_listing(document: Element) -> tuple[list[tuple[bytes, str]], Markers]:
+    fields = _fields(document)
+
+    def decoded(key: str) -> bytes:
+        is_encoded = fields.get("EncodingType") == "url"
+        return unquote_to_bytes(key.replace("+", " ")) if is_encoded else key.encode()
+
+    entries = [_fields(child) for child in document.children if child.name in _ENTRIES]
+    rows = [(decoded(entry.get("Key", "")), entry.get("VersionId", "")) for entry in entries]
+    if not all(key for key, _ in rows):
+        raise OutboundError("the listing has an entry without a key", retryable=True)
+    if fields.get("IsTruncated", "").lower() == "false":
+        return rows, {}
+    markers: Markers = {
+        "key-marker": decoded(fields.get("NextKeyMarker", "")),
+        "version-id-marker": fields.get("NextVersionIdMarker", "").encode(),
+        "continuation-token": fields.get("NextContinuationToken", "").encode(),
+    }
+    if not any(markers.values()):
+        raise OutboundError("the listing is truncated and has no marker", retryable=True)
+    return rows, {name: value for name, value in markers.items() if value}
+
+
+def _fields(element: Element) -> dict[str, str]:
+    return {child.name: child.text for child in element.children}
 
 
 async def _digest(chunks: AsyncIterator[bytes]) -> bytes:

@@ -113,7 +113,7 @@ class S3Writer(Writer):
     async def _read_back(self, version: ObjectVersion, query: Query) -> bool | None:
         """Return whether the destination has the content, or None if it is archived or may not be read."""
         try:
-            return await self._replicas.has_same_bytes(version, query)
+            return (await self._replicas.read(version, query))[1]
         except OutboundError as error:
             if error.status != 403:
                 raise

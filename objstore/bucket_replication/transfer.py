@@ -35,6 +35,7 @@ from objstore.service.reading import ObjectReader
 __all__ = [
     "SMALL_BYTES_MAX",
     "SYSTEM_HEADERS",
+    "VERSION_HEADER",
     "Item",
     "Receipt",
     "Source",
@@ -43,6 +44,7 @@ __all__ = [
     "object_headers",
 ]
 
+VERSION_HEADER: Final = "x-amz-version-id"
 _ABORT_S: Final = 3.0
 SYSTEM_HEADERS: Final = (
     "cache-control",
@@ -283,4 +285,4 @@ def _is_md5(etag: str, digest: Mapping[str, str]) -> bool:
 def _receipt(headers: Mapping[str, str], *, is_md5: bool) -> Receipt:
     """The ETag of an SSE-KMS object is never a digest of its content."""
     is_kms = headers.get(SSE_HEADER, "").startswith("aws:kms")
-    return Receipt(headers.get("x-amz-version-id", ""), is_md5 or is_kms)
+    return Receipt(headers.get(VERSION_HEADER, ""), is_md5 or is_kms)

@@ -125,6 +125,7 @@ _LAZY_COMMANDS = {
     "lifecycle": "objstore.cli.admin.lifecycle",
     "master-keys": "objstore.cli.master_keys",
     "pitr": "objstore.cli.admin.pitr",
+    "replication": "objstore.cli.admin.replication",
     "reports": "objstore.cli.admin.reports",
     "resume": "objstore.cli.resume",
     "scrub": "objstore.cli.scrub",

@@ -100,7 +100,7 @@ _OWN_ACTIONS: Final = actions_named(
     "objstore",
     """
     ChangeCluster CreateMasterKey ExplainObject GetActivity GetBucketQuota GetCluster GetMetrics ListImports
-    ListMasterKeys ListTargets ManageChangeFeed ManageTargets PutBucketQuota ReportImport RotateMasterKey
+    ListMasterKeys ListTargets ManageChangeFeed ManageTargets PutBucketQuota ReportImport RotateMasterKey VerifyReplication
     """,
 ) | actions_named(
     "iam",

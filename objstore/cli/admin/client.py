@@ -43,6 +43,8 @@ from objstore.tasks import background
 
 __all__ = ["AdminClient", "RequestError", "administration", "signed_headers"]
 
+_TIMEOUT_S: Final = 30.0
+
 _Send = Callable[["Message"], Awaitable[tuple[int, bytes]]]
 """Sends a signed request to the store, and returns the status and body of the response."""
 
@@ -55,12 +57,12 @@ class Message(NamedTuple):
     query: str
     headers: Mapping[str, str]
     body: bytes
+    timeout_s: float = _TIMEOUT_S
 
 
 _REGION: Final = "us-east-1"
 _TYPE: Final = "application/x-www-form-urlencoded"
 _HOST: Final = "localhost"
-_TIMEOUT_S: Final = 30.0
 _PAGE_ITEMS: Final = 1000
 _UNKNOWN_KEY: Final = "InvalidClientTokenId"
 _BUCKET_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
@@ -213,7 +215,7 @@ class AdminClient:
     async def __call__(self, service: str, action: str, **parameters: str) -> ET.Element:
         """Call an IAM or STS action and return the response document."""
         body = urlencode({"Action": action, **parameters}).encode()
-        return _document(await self._signed(service, "POST", "/", "", body))
+        return _document(await self._signed(service, Message("POST", "/", "", {}, body)))
 
     async def members(self, action: str, element: str, **parameters: str) -> list[ET.Element]:
         """Return the members of a list element of an IAM action, from all pages."""
@@ -230,7 +232,7 @@ class AdminClient:
         names: list[str] = []
         query = first = f"max-buckets={_PAGE_ITEMS}"
         while True:
-            page = _document(await self._signed("s3", "GET", "/", query, b""))
+            page = _document(await self._signed("s3", Message("GET", "/", query, {}, b"")))
             names += [one.text or "" for one in page.iterfind("Buckets/Bucket/Name")]
             token = page.findtext("ContinuationToken")
             if not token:
@@ -241,7 +243,7 @@ class AdminClient:
         """Send an S3 request for a bucket. A name such as `photos/cat.jpg` must not become a request for an object."""
         if _BUCKET_NAME.fullmatch(name) is None:
             raise RequestError("InvalidBucketName", f"'{name}' is not a valid bucket name.")
-        status, response = await self._signed("s3", method, f"/{name}", query, body)
+        status, response = await self._signed("s3", Message(method, f"/{name}", query, {}, body))
         if status >= http.client.BAD_REQUEST:
             _document((status, response))
         return response
@@ -253,6 +255,7 @@ class AdminClient:
         document: Mapping[str, object] | None = None,
         *,
         query: Mapping[str, str] | None = None,
+        timeout_s: float = _TIMEOUT_S,
     ) -> Any:
         """Call an admin API operation and return the decoded response."""
         pairs = [
@@ -261,9 +264,8 @@ class AdminClient:
         ]
         body = b"" if document is None else json.dumps(document).encode()
         query_string = canonical_query(pairs).decode("ascii")
-        status, text = await self._signed(
-            "s3", method, f"/_/api/v1/{path}", query_string, body, host=self._host
-        )
+        message = Message(method, f"/_/api/v1/{path}", query_string, {}, body, timeout_s)
+        status, text = await self._signed("s3", message, host=self._host)
         try:
             response = json.loads(text)
         except ValueError as error:
@@ -273,9 +275,8 @@ class AdminClient:
         return response
 
     async def _signed(
-        self, service: str, method: str, path: str, query: str, body: bytes, *, host: str = _HOST
+        self, service: str, message: Message, *, host: str = _HOST
     ) -> tuple[int, bytes]:
-        message = Message(method, path, query, {}, body)
         headers = signed_headers(self._keys, service, message, now=SystemClock().now(), host=host)
         return await self._send(message._replace(headers=headers))
 
@@ -324,6 +325,7 @@ def _over_http(url: str, *, is_verified: bool) -> _Send:
 
     async def send(message: Message) -> tuple[int, bytes]:
         connection = _connection(server.scheme, server.netloc, is_verified=is_verified)
+        connection.timeout = message.timeout_s
         try:
             target = f"{message.path}?{message.query}" if message.query else message.path
             connection.request(message.method, target, message.body, dict(message.headers))
@@ -338,12 +340,12 @@ def _over_http(url: str, *, is_verified: bool) -> _Send:
 def _connection(scheme: str, netloc: str, *, is_verified: bool) -> http.client.HTTPConnection:
     """Open a connection. The local server's certificate is not verified, because it names another host."""
     if scheme != "https":
-        return http.client.HTTPConnection(netloc, timeout=_TIMEOUT_S)
+        return http.client.HTTPConnection(netloc)
     context = client_context()
     if not is_verified:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
-    return http.client.HTTPSConnection(netloc, timeout=_TIMEOUT_S, context=context)
+    return http.client.HTTPSConnection(netloc, context=context)
 
 
 def _in_process(app: NodeApp) -> _Send:

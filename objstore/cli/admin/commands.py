@@ -32,6 +32,7 @@ _READING: Final = frozenset(
         *("access denied", "access explain", "account list", "bucket list", "key list"),
         *("lifecycle preview", "locate", "master-keys list", "master-keys status", "pitr status"),
         *("policy list", "reports status", "scrub list", "scrub status", "search", "share list"),
+        *("replication status", "replication verify"),
         *("status", "target list", "target test", "user list", "watch"),
     }
 )

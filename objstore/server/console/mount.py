@@ -30,6 +30,7 @@ from objstore.admin.lifecycle import LifecyclePreviews
 from objstore.admin.operation import Operation
 from objstore.admin.policies import PolicyViews
 from objstore.admin.principal import AdminPrincipal
+from objstore.admin.replication_verify import ReplicationVerifyApi
 from objstore.admin.reports import ReportsApi
 from objstore.admin.responses import JsonResponse
 from objstore.admin.shares import (
@@ -42,6 +43,8 @@ from objstore.admin.shares import (
 from objstore.api.app import NodeApp
 from objstore.api.edge import Edge
 from objstore.api.pipeline import CALLER
+from objstore.bucket_replication.destinations import Destinations
+from objstore.bucket_replication.transfer import Source
 from objstore.config.addresses import Address, parse_address
 from objstore.config.settings import Settings
 from objstore.console import API_PATH
@@ -63,6 +66,7 @@ from objstore.server.gateway.build import Gateway, GatewayParts
 from objstore.server.gateway.issuer_documents import fetch_document
 from objstore.server.gateway.issuer_secrets import secret_for
 from objstore.service.identities import ROOT
+from objstore.service.reading import ObjectReader
 
 __all__ = ["mount_console"]
 
@@ -182,6 +186,11 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     yield from BucketReplicationApi(
         registry, parts.catalog, services.replication_rules, gateway.targets
     ).operations()
+    source = Source(parts.catalog, ObjectReader(parts.catalog, parts.data), services.data_keys)
+    destinations = partial(Destinations, gateway.targets, source, parts.clock, parts.host_id)
+    yield ReplicationVerifyApi(
+        registry, services.configurations, destinations, parts.clock
+    ).operation()
     yield from PolicyViews(parts.control, registry, gateway.directory).operations()
     yield from _share_operations(parts, gateway)
     yield from iam_operations(gateway.actions, gateway.directory)

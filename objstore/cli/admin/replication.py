@@ -1,0 +1,234 @@
+"""The command group `replication`: status, resync and verification of bucket replication."""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from http.client import HTTPException
+from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import quote
+
+import click
+
+from objstore.cli.admin.commands import admin_command
+from objstore.cli.options import json_option
+from objstore.cli.output import echo, echo_json, format_size
+from objstore.model.plural import counted
+
+if TYPE_CHECKING:
+    from objstore.cli.admin.client import AdminClient
+
+__all__ = ["replication"]
+
+_STEP_TIMEOUT_S: Final = 900.0
+_RETRY_PAUSES_S: Final = (0.1, 0.5, 2, 4, 8)
+_TRANSIENT: Final = ("DestinationUnavailable", "ServiceUnavailable", "SlowDown", "InternalError")
+_LOG_EVERY_S: Final = 10.0
+_COUNTS: Final = ("verified", "verified_bytes", "not_covered")
+_REMEDIES: Final = {
+    ("missing",): "run `objstore-node replication resync {bucket}`.",
+    ("content", "metadata", "date"): "delete the replica by its version ID, then resync. If the destination "
+    "replicates version deletions back, first copy the version to a new one at the source.",
+    ("tags", "lock"): "set them again on the version at the source.",
+    ("extra", "order"): "delete the versions that only the destination has.",
+    ("unverified",): "correct the cause. For a store with its own version IDs, add --current-only.",
+}  # fmt: skip
+
+_destination_option: Final = click.option(
+    "--destination",
+    default="",
+    metavar="TARGET/BUCKET",
+    help="Only this destination.  [default: all]",
+)
+
+
+@click.group(short_help="Check, resync and verify bucket replication.")
+def replication() -> None:
+    """Check, resync and verify bucket replication. To set it up, use `target add` and S3's PutBucketReplication.
+
+    \b
+    Examples:
+      objstore-node replication status photos
+      objstore-node replication verify photos
+    """  # noqa: D301 - what click reads
+
+
+def _path(bucket: str) -> str:
+    return f"buckets/{quote(bucket, safe='')}/replication"
+
+
+@admin_command(
+    replication,
+    "status",
+    "Show the backlog and the failures of each destination.\n\nExit code: 0 nothing is failing; 1 otherwise.",
+    "  objstore-node replication status photos",
+)
+@click.argument("bucket")
+@json_option
+async def status(client: AdminClient, bucket: str, *, is_json: bool) -> int:
+    report = await client.api("GET", _path(bucket))
+    destinations = report["destinations"]
+    if is_json:
+        echo_json(json.dumps(report, indent=2, ensure_ascii=False))
+    else:
+        lines = [line for one in destinations for line in _status_lines(one)]
+        for line in lines or ["The bucket has no replication rules."]:
+            echo(line)
+    return int(any(one["error"] or one["failed"] for one in destinations))
+
+
+def _status_lines(one: Mapping[str, Any]) -> Iterator[str]:
+    name = f"{one['name']} (paused)" if one.get("is_paused") else one["name"]
+    yield f"{name}: {counted(one['backlog'], 'change')} waiting, {one['lag_seconds']:.0f} s behind, {one['failed']:,} failed"
+    if one["is_scanning"]:
+        yield f"  Scanning: {counted(one['scanned'], 'version')} so far"
+    if one["error"]:
+        yield f"  Error: {one['error']}"
+    if one["lost_deletes"]:
+        yield f"  Up to {counted(one['lost_deletes'], 'version deletion')} will not be sent. `replication verify` lists them."
+    for failure in one["failures"]:
+        yield f"  {failure['operation']} {failure['key']} ({failure['version_id']}): {failure['cause']}"
+
+
+@admin_command(
+    replication,
+    "resync",
+    "Send every version that the rules cover and a destination lacks.\n\nThe server does this in the background.",
+    "  objstore-node replication resync photos --destination site-b/photos",
+)
+@click.argument("bucket")
+@_destination_option
+async def resync(client: AdminClient, bucket: str, destination: str) -> None:
+    await client.api("POST", f"{_path(bucket)}/resync", {"destination": destination})
+    echo(f"Requested a resync. `objstore-node replication status {bucket}` shows its progress.")
+
+
+@admin_command(
+    replication,
+    "verify",
+    "Compare a bucket with its replicas, and list each difference.\n\n"
+    "It compares versions, delete markers, content, metadata, tags and locks, and changes nothing. "
+    "Exit code: 0 no difference; 1 differences or unverified versions; 2 the comparison did not finish.",
+    "  objstore-node replication verify photos\n"
+    "  objstore-node replication verify photos --prefix 2026/ --deep --json",
+)
+@click.argument("bucket")
+@_destination_option
+@click.option("--prefix", default="", metavar="PREFIX", help="Only keys with this prefix.")
+@click.option("--deep", is_flag=True, help="Read every body, even if the stored digests match.")
+@click.option("--current-only", is_flag=True, help="Ignore noncurrent versions.")
+@click.option(
+    "--json", "is_json", is_flag=True, help="Print differences and summaries as JSON lines."
+)
+async def verify(
+    client: AdminClient, /, *, bucket: str, destination: str, is_json: bool, **request: Any
+) -> int:
+    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - `--help` does not need it
+
+    try:
+        found = (await _call(client, "GET", _path(bucket)))["destinations"]
+    except RequestError as error:
+        echo(f"{error.code}: {error}", err=True)
+        return 2
+    codes = []
+    for one in found:
+        if destination not in {"", one["name"]}:
+            continue
+        if one["backlog"] or one["is_scanning"]:
+            echo(f"{one['name']}: changes that are not sent yet count as differences.", err=True)
+        run = _Run(bucket, one["name"], is_json=is_json)
+        try:
+            await run.compare(client, request)
+        except RequestError as error:
+            run.error = f"{error.code}: {error}"
+        codes.append(run.summarize())
+    if not codes:
+        names = ", ".join(one["name"] for one in found) or "none"
+        echo(f"Nothing was verified. The bucket's replication destinations are: {names}.", err=True)
+    return max(codes, default=2)
+
+
+async def _call(client: AdminClient, method: str, path: str, document: Any = None) -> Any:
+    """Call the admin API, and outlast a short outage of either side."""
+    import asyncio  # noqa: PLC0415 - `--help` needs neither import
+
+    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - see above
+
+    for pause_s in (0, *_RETRY_PAUSES_S):
+        await asyncio.sleep(pause_s)
+        try:
+            return await client.api(method, path, document, timeout_s=_STEP_TIMEOUT_S)
+        except (OSError, HTTPException) as error:
+            last = RequestError("ServerUnavailable", f"The server does not respond: {error}")
+        except RequestError as error:
+            if error.code not in _TRANSIENT:
+                raise
+            last = error
+    raise last
+
+
+class _Run:
+    """The verification of one destination. It prints differences as they arrive, and progress on standard error."""
+
+    def __init__(self, bucket: str, destination: str, *, is_json: bool) -> None:
+        self._bucket = bucket
+        self._destination = destination
+        self._is_json = is_json
+        self._counts = Counter(dict.fromkeys((*_COUNTS, "failed"), 0))
+        self._kinds: Counter[str] = Counter()
+        self._listed: Counter[str] = Counter()
+        self._clear = "\r\x1b[K" if sys.stderr.isatty() else ""
+        self._logged_s = time.monotonic()
+        self.error = ""
+
+    async def compare(self, client: AdminClient, request: Mapping[str, Any]) -> None:
+        document = {**request, "destination": self._destination, "after": ""}
+        while document["after"] is not None:
+            step = await _call(client, "POST", f"{_path(self._bucket)}/verify", document)
+            document["after"] = step["next"]
+            self._counts.update(
+                {name: step[name] for name in _COUNTS}, failed=len(step["failures"])
+            )
+            self._listed[step["phase"]] += step["listed"]
+            click.echo(self._clear, nl=False, err=True)
+            for one in step["failures"]:
+                self._kinds.update(one["differences"])
+                name = f"{one['key']} ({one['version_id']})" if one["version_id"] else one["key"]
+                self._print(
+                    "failure", one, f"{','.join(one['differences']):<10} {name}: {one['reason']}"
+                )
+            self._show_progress(step["phase"])
+
+    def summarize(self) -> int:
+        """Return the exit code."""
+        click.echo(self._clear, nl=False, err=True)
+        counts, name = self._counts, self._destination
+        line = f"{name}: verified {counted(counts['verified'], 'version')} ({format_size(counts['verified_bytes'])})."
+        if self._kinds or not self.error:
+            kinds = ", ".join(f"{count:,} {kind}" for kind, count in sorted(self._kinds.items()))
+            line += f" Differences: {kinds or 'none'}."
+        if counts["not_covered"]:
+            line += f" No rule covers {counted(counts['not_covered'], 'other version')}."
+        self._print("summary", {**counts, "differences": self._kinds, "error": self.error}, line)
+        for group, remedy in _REMEDIES.items():
+            if seen := [kind for kind in group if kind in self._kinds]:
+                echo(f"For {', '.join(seen)}: {remedy.format(bucket=self._bucket)}", err=True)
+        if self.error:
+            echo(f"{name}: the comparison did not finish. {self.error}", err=True)
+        return 2 if self.error else int(bool(self._kinds))
+
+    def _print(self, kind: str, fields: Mapping[str, Any], line: str) -> None:
+        if self._is_json:
+            row = {"type": kind, "bucket": self._bucket, "destination": self._destination, **fields}
+            echo_json(json.dumps(row, ensure_ascii=False))
+        else:
+            echo(line)
+
+    def _show_progress(self, phase: str) -> None:
+        if self._clear or time.monotonic() > self._logged_s + _LOG_EVERY_S:
+            self._logged_s, size = time.monotonic(), format_size(self._counts["verified_bytes"])
+            line = f"{self._listed[phase]:,} {phase} versions, {size} verified, {self._counts['failed']:,} differ"
+            click.echo(line, nl=not self._clear, err=True)
