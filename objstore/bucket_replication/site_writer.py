@@ -35,7 +35,7 @@ class SiteWriter(Writer):
         """First offer the tags and lock of what the destination may have, then send the data that it lacks."""
         await self._release_locks([item for item in items if item.is_delete])
         offered = [item for item in items if _is_offered(item)]
-        await self._post([(item, _entry(item, EntryKind.UPDATE)) for item in offered])
+        await self._offer(offered)
         left = [item for item in items if not item.is_done]
         group: list[Item] = []
         size = 0
@@ -69,6 +69,20 @@ class SiteWriter(Writer):
                     item.finish(f"the source cannot be read: {error}")
             await self._post(entries)
 
+    async def _offer(self, items: Sequence[Item]) -> None:
+        """The checksum lets the destination check that its version with this ID is a copy."""
+        entries = []
+        for item in items:
+            version, key = item.version, None
+            try:
+                if version.encryption is not None:
+                    key = await self._uploader.source.key_of(version)
+                checksum = shown_checksum(version.checksum, key)
+                entries.append((item, _entry(item, EntryKind.UPDATE, checksum=checksum)))
+            except ObjstoreError as error:
+                item.finish(f"the source cannot be read: {error}")
+        await self._post(entries)
+
     async def _read_entry(self, item: Item) -> MergeEntry:
         source, version = self._uploader.source, item.version
         key = await source.key_of(version)
@@ -95,6 +109,8 @@ class SiteWriter(Writer):
         for (item, _), error in zip(entries, errors, strict=True):
             if error is None:
                 item.finish()
+            elif error.status == 200:  # The destination has a later null version.
+                item.is_done = item.is_skipped = True
             elif error.code == "NoSuchVersion":
                 item.is_done = not item.may_create
             elif is_outage(error):

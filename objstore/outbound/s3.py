@@ -578,7 +578,7 @@ def _parse(body: bytes) -> xml.Element | None:
 
 def _entry_error(outcome: MergeOutcome, host: str) -> OutboundError | None:
     status, code = outcome.status, outcome.code
-    if status == 200 and not code:
+    if outcome == MergeOutcome():
         return None
     cause = f"{host} responded with {status} {code}: {outcome.message}"
     return OutboundError(cause, retryable=status >= 500 and status != 501, status=status, code=code)

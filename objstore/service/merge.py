@@ -22,7 +22,7 @@ from objstore.model.errors import (
     ObjstoreError,
 )
 from objstore.model.merge import REPLICA_ORIGIN, Provenance
-from objstore.model.names import ObjectKey
+from objstore.model.names import NULL_VERSION, ObjectKey
 from objstore.model.objects import ObjectVersion, with_provenance
 from objstore.s3.decode import unsupported
 from objstore.s3.decode.new_object import new_object
@@ -37,6 +37,7 @@ from objstore.service.ingest import Ingest
 from objstore.service.ports import BodyDigests, BodySource, Call, Ids
 from objstore.service.quota import judge_room
 from objstore.service.reading import one_piece
+from objstore.service.replica_check import require_same_version
 from objstore.service.versions import shown_id
 from objstore.service.writes.objects import Merge, ObjectWriter
 from objstore.service.writes.path import WritePath
@@ -46,6 +47,7 @@ __all__ = ["MergeService"]
 _Handler: TypeAlias = Callable[[Call, Any], Awaitable[Any]]
 
 _MERGED: Final = MergeOutcome()
+_SUPERSEDED: Final = MergeOutcome(message="The destination has a later null version.")
 _LARGE_AT_ONCE: Final = 16
 """The number of bodies of one batch that are written to the drives concurrently."""
 _SMALL_BYTES_MAX: Final = 16 * 1024
@@ -90,6 +92,7 @@ class MergeService:
         self._catalog = catalog
         self._ingest = ingest
         self._ids = ids
+        self._keys = keys
         self._writes = writes
         self._writer = ObjectWriter(writes, ingest, ids, keys)
         self._hash_pool = hash_pool
@@ -144,10 +147,10 @@ class MergeService:
                 entry = request.entries[index]
                 try:
                     if len(entry.body) <= self._ingest.inline_bytes_max:
-                        await self._apply(call, entry)
+                        outcomes[index] = await self._apply(call, entry)
                         continue
                     async with drives:
-                        await self._apply(call, entry)
+                        outcomes[index] = await self._apply(call, entry)
                 except ObjstoreError as error:
                     row = error_code(error)
                     message = row.message if row.is_internal else error.message or row.message
@@ -158,7 +161,7 @@ class MergeService:
                 group.create_task(run(indexes))
         return outcomes
 
-    async def _apply(self, call: Call, entry: MergeEntry) -> None:
+    async def _apply(self, call: Call, entry: MergeEntry) -> MergeOutcome:
         key, kind = ObjectKey(entry.key.encode()), entry.kind
         check_headers(entry)
         provenance = provenance_of(entry.headers)
@@ -172,6 +175,9 @@ class MergeService:
             entry.headers,
         )
         call = replace(call, permission=permission)
+        is_replica = provenance.is_replica and kind is not EntryKind.DELETE
+        if is_replica and not await self._admits_replica(call, key, entry, provenance):
+            return _SUPERSEDED
         if kind is EntryKind.MARKER:
             await self._put_marker(call, key, provenance)
         elif kind is EntryKind.DELETE:
@@ -188,6 +194,21 @@ class MergeService:
             await self._writes.commit(call, command)
         else:
             await self._apply_object(call, entry, provenance)
+        return _MERGED
+
+    async def _admits_replica(
+        self, call: Call, key: ObjectKey, entry: MergeEntry, provenance: Provenance
+    ) -> bool:
+        """Return False if a later null version is stored. Raise if the ID belongs to other content."""
+        found = await self._catalog.find(call.bucket, key, provenance.version_id, with_data=False)
+        if (stored := found.version) is None:
+            return True
+        theirs = provenance.last_modified, provenance.etag or stored.etag
+        ours = stored.last_modified, stored.etag
+        if provenance.version_id == NULL_VERSION and theirs != ours:
+            return theirs > ours
+        await require_same_version(stored, entry, provenance.etag, self._keys)
+        return True
 
     async def _apply_object(self, call: Call, entry: MergeEntry, provenance: Provenance) -> None:
         key = ObjectKey(entry.key.encode())
