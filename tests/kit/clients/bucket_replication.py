@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import json
+import os
 import uuid
+from types import SimpleNamespace
 from typing import Any
 
+from click.testing import CliRunner
+
+from objstore.cli.admin.replication import replication
 from objstore.testing import S3Server
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
-from tests.kit.waiting import wait_until
+from tests.kit.waiting import TIMEOUT_S, wait_until
 
 ON, OFF = {"Status": "Enabled"}, {"Status": "Disabled"}
 
@@ -84,6 +89,50 @@ def status(s3: Any, bucket: str, key: str, **options: Any) -> Any:
     return s3.head_object(Bucket=bucket, Key=key, **options).get("ReplicationStatus")
 
 
+def wait_for_delivery(
+    server: Any, bucket: str, timeout_s: float = TIMEOUT_S, *, failed: int = 0
+) -> Any:
+    """Wait until the bucket's only destination has nothing left but `failed` failures. Return its status."""
+    return wait_until(
+        lambda: admin(server, f"buckets/{bucket}/replication")["destinations"][0],
+        "delivery",
+        timeout_s,
+        accept=lambda one: (
+            (one["backlog"], one["is_scanning"], one["failed"]) == (0, False, failed)
+        ),
+    )
+
+
+def run_command(server: Any, *arguments: str) -> tuple[int, str]:
+    """Run `objstore-node replication` in this process. Return its exit code and its standard output."""
+    keys = {
+        "OBJSTORE_ROOT_ACCESS_KEY": server.access_key,
+        "OBJSTORE_ROOT_SECRET_KEY": server.secret_key,
+    }
+    others = {name: None for name in os.environ if name.startswith("OBJSTORE_")}
+    result = CliRunner(env=others | keys).invoke(
+        replication,
+        [*arguments, "--url", server.endpoint_url],
+        standalone_mode=False,
+        catch_exceptions=False,
+    )
+    return result.return_value, result.stdout
+
+
+def verify(server: Any, bucket: str, *options: str) -> tuple[int, list[Any]]:
+    code, output = run_command(server, "verify", bucket, "--json", *options)
+    return code, [json.loads(line) for line in output.splitlines()]
+
+
+def differences(rows: list[Any]) -> dict[str, set[str]]:
+    """Return the kinds of difference of each key in the report of a verification."""
+    found: dict[str, set[str]] = {}
+    for row in rows:
+        if row["type"] == "failure":
+            found.setdefault(row["key"], set()).update(row["differences"])
+    return found
+
+
 def check_bucket_replication(store: MixedCluster) -> None:
     """Existing and new objects reach another bucket through the last node, and any node reports their status."""
     first, last = store.nodes[0], store.nodes[-1]
@@ -106,4 +155,10 @@ def check_bucket_replication(store: MixedCluster) -> None:
     assert status(other, copy, "k6") == "REPLICA"
     (destination,) = store.admin(last, f"buckets/{source}/replication")["destinations"]
     assert destination["failed"] == 0
+    server = SimpleNamespace(endpoint_url=store.url(first), **options)
+    code, (summary,) = verify(server, source, "--deep")
+    assert (code, summary["verified"]) == (0, 11)
+    replicate(s3, source, "self")
+    code, (summary,) = verify(server, source)
+    assert (code, "source bucket itself" in summary["error"]) == (2, True)
     s3.delete_bucket_replication(Bucket=source)

@@ -1,0 +1,266 @@
+"""A replica counts as copied only with proof, and `replication verify` finds every difference."""
+
+from __future__ import annotations
+
+import json
+import posixpath
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from objstore.testing import S3Server
+from tests.e2e.test_bucket_replication import plain_s3, wait_for_status, write_samples
+from tests.kit.clients.bucket_replication import (
+    ON,
+    admin,
+    differences,
+    history,
+    new_bucket,
+    replicate,
+    rule,
+    run_command,
+    set_target,
+    status,
+    verify,
+    wait_for_delivery,
+)
+from tests.kit.clients.planted_differences import PLANTED, forge, plant_differences, write_originals
+from tests.kit.fakes.plain_store import PlainStore
+from tests.kit.machines.minio_server import MinioServer
+from tests.kit.waiting import wait_until
+from tests.needs import program, require
+
+
+@pytest.fixture(scope="module")
+def sites():
+    with S3Server(syncs=False) as a, S3Server(syncs=False) as b:
+        set_target(a, "peer", b)
+        yield SimpleNamespace(a=a, b=b, one=a.client(), two=b.client())
+
+
+@pytest.fixture
+def plain(sites):
+    """A plain store, and a bucket that replicates to it."""
+    with PlainStore() as store:
+        bucket = new_bucket(sites.one)
+        set_target(sites.a, "plain", store)
+        replicate(sites.one, bucket, "plain", deletes=True)
+        yield store, bucket
+        sites.one.delete_bucket_replication(Bucket=bucket)
+
+
+def found_in(server, bucket, *options):
+    code, rows = verify(server, bucket, *options)
+    assert code == bool(differences(rows)), rows
+    return differences(rows)
+
+
+def resync(server, bucket, failed=0):
+    assert run_command(server, "resync", bucket)[0] == 0
+    return wait_for_delivery(server, bucket, failed=failed)
+
+
+def delete_current(s3, bucket, key):
+    version_id = s3.head_object(Bucket=bucket, Key=key)["VersionId"]
+    s3.delete_object(Bucket=bucket, Key=key, VersionId=version_id)
+
+
+def test_each_difference_at_a_site_is_found_and_has_a_remedy(sites):
+    one, two = sites.one, sites.two
+    bucket = new_bucket(one, two, ObjectLockEnabledForBucket=True)
+    replicate(one, bucket, "peer", deletes=True)
+    write_originals(one, bucket)
+    write_samples(one, bucket)
+    wait_for_delivery(sites.a, bucket)
+    assert found_in(sites.a, bucket, "--deep") == {}
+    plant_differences(sites.b, bucket)
+    two.delete_object(Bucket=bucket, Key="empty")
+    wanted = {key: {kind} for key, kind in PLANTED.items()} | {"empty": {"order", "extra"}}
+    assert found_in(sites.a, bucket) == wanted
+    assert found_in(sites.a, bucket, "--prefix", "s").keys() == {"stray", "small-content"}
+
+    forged = {key for key, kind in PLANTED.items() if kind in {"content", "metadata"}}
+    assert {one["key"] for one in resync(sites.a, bucket, failed=4)["failures"]} == forged
+    code, output = run_command(sites.a, "status", bucket)
+    assert (code, output.count("other content or metadata")) == (1, 4)
+    for row in verify(sites.a, bucket)[1][:-1]:
+        if {"content", "metadata", "extra"} & set(row["differences"]):
+            two.delete_object(Bucket=bucket, Key=row["key"], VersionId=row["version_id"])
+    one.put_object_tagging(
+        Bucket=bucket, Key="tags", Tagging={"TagSet": [{"Key": "t", "Value": "1"}]}
+    )
+    one.put_object_legal_hold(Bucket=bucket, Key="hold", LegalHold={"Status": "ON"})
+    retention = one.get_object_retention(Bucket=bucket, Key="retention")["Retention"]
+    one.put_object_retention(Bucket=bucket, Key="retention", Retention=retention)
+    resync(sites.a, bucket)
+    assert found_in(sites.a, bucket) == {}
+
+
+def test_verification_spans_pages_and_ranges(sites):
+    one, two = sites.one, sites.two
+    bucket = new_bucket(one, two)
+    replicate(one, bucket, "peer", rule(bucket, Filter={"Prefix": "k"}), deletes=True)
+    for _ in range(3):
+        markers = [{"Key": f"k+ {n}"} for n in range(340)]
+        one.delete_objects(Bucket=bucket, Delete={"Objects": markers, "Quiet": True})
+    for key, size in {"k": 9 << 20, "other": 1, **{f"k{n}": 270_000 for n in range(35)}}.items():
+        one.put_object(Bucket=bucket, Key=key, Body=bytes(size))
+    wait_for_delivery(sites.a, bucket)
+    forge(two, bucket, "k", Body=bytes((9 << 20) - 1) + b"x")
+    for key in ("kz\x1b", "not-covered"):
+        two.put_object(Bucket=bucket, Key=key)
+    _, rows = verify(sites.a, bucket, "--deep")
+    assert differences(rows) == {"k": {"content", "metadata"}, "kz\x1b": {"extra"}}
+    assert (rows[-1]["verified"], rows[-1]["not_covered"]) == (1055, 1)
+    assert "\x1b" not in run_command(sites.a, "verify", bucket, "--prefix", "kz")[1]
+
+
+def test_a_null_version_that_loses_is_not_completed(sites):
+    bucket = "null-versions"
+    for s3, body in ((sites.one, b"earlier"), (sites.two, b"later")):
+        s3.create_bucket(Bucket=bucket)
+        s3.put_object(Bucket=bucket, Key="k", Body=body)
+        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=ON)
+    replicate(sites.one, bucket, "peer", rule(bucket, ExistingObjectReplication=ON))
+    wait_for_delivery(sites.a, bucket)
+    assert status(sites.one, bucket, "k") is None
+    assert "content" in found_in(sites.a, bucket)["k"]
+
+
+def test_the_default_retention_of_the_destination_is_no_difference(sites):
+    bucket = new_bucket(sites.one, sites.two, ObjectLockEnabledForBucket=True)
+    default = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}
+    sites.two.put_object_lock_configuration(
+        Bucket=bucket, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": default}
+    )
+    replicate(sites.one, bucket, "peer")
+    sites.one.put_object(Bucket=bucket, Key="k")
+    wait_for_delivery(sites.a, bucket)
+    assert found_in(sites.a, bucket) == {}
+
+
+def test_verification_needs_a_destination_and_its_own_permission(sites):
+    bucket = new_bucket(sites.one, sites.two)
+    assert verify(sites.a, bucket) == verify(sites.a, "no-such-bucket") == (2, [])
+    replicate(sites.one, bucket, "peer")
+    assert verify(sites.a, bucket, "--destination", "peer/other") == (2, [])
+    path, request = f"buckets/{bucket}/replication/verify", {"destination": f"peer/{bucket}"}
+    admin(sites.a, path, request | {"after": "AAAA"}, status=400)
+    iam = sites.a.client("iam")
+    iam.create_user(UserName="auditor")
+    key = iam.create_access_key(UserName="auditor")["AccessKey"]
+    user = SimpleNamespace(
+        port=sites.a.port, access_key=key["AccessKeyId"], secret_key=key["SecretAccessKey"]
+    )
+    both = ["s3:*", "objstore:VerifyReplication"]
+    for actions, wanted in ((both[:1], 403), (both[1:], 403), (both, 200)):
+        statement = {"Effect": "Allow", "Action": actions, "Resource": "*"}
+        policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+        iam.put_user_policy(UserName="auditor", PolicyName="p", PolicyDocument=policy)
+        admin(user, path, request, status=wanted)
+
+
+def test_a_bucket_does_not_replicate_to_itself_through_a_proxy(sites):
+    bucket = new_bucket(sites.one, sites.two)
+    with plain_s3(sites.a, {"x-amz-id-2"}) as url:
+        set_target(sites.a, "alias", sites.a, url=url)
+        replicate(sites.one, bucket, "alias")
+        sites.one.put_object(Bucket=bucket, Key="k")
+        wait_until(lambda: "source bucket itself" in run_command(sites.a, "status", bucket)[1])
+        assert status(sites.one, bucket, "k") == "PENDING"
+        assert verify(sites.a, bucket)[0] == 2
+    set_target(sites.a, "alias", sites.b)
+    wait_for_status(sites.one, bucket, "k", "COMPLETED")
+    assert history(sites.two, bucket) == history(sites.one, bucket)
+
+
+@pytest.mark.parametrize("encryption", ["AES256", "aws:kms"])
+def test_a_retry_replaces_a_similar_object(sites, plain, encryption):
+    store, bucket = plain
+    store.encryption = encryption
+    for key in ("content", "metadata", "same"):
+        sites.one.put_object(Bucket=bucket, Key=key, Body=b"1")
+    wait_for_delivery(sites.a, bucket)
+    store.error = lambda method, _: 500 * (method == "PUT")
+    sites.one.put_object(Bucket=bucket, Key="content", Body=b"2")
+    sites.one.put_object(Bucket=bucket, Key="metadata", Body=b"1", Metadata={"a": "b"})
+    wait_for_delivery(sites.a, bucket, failed=2)
+    assert found_in(sites.a, bucket) == {
+        key: {key, "unverified"} for key in ("content", "metadata")
+    }
+    store.error = lambda *_: 0
+    resync(sites.a, bucket)
+    assert (found_in(sites.a, bucket, "--current-only"), store.writes) == ({}, 5)
+
+
+def test_damaged_unreadable_and_extra_objects_are_named(sites, plain):
+    store, bucket = plain
+    store.stored_body = bytes.upper
+    for key, body in (("damaged", b"abc"), ("denied", b"1"), ("no-ranges", bytes(9 << 20))):
+        sites.one.put_object(Bucket=bucket, Key=key, Body=body)
+    (failure,) = wait_for_delivery(sites.a, bucket, failed=1)["failures"]
+    assert "other content" in failure["cause"]
+    store.objects["stray"] = store.objects["denied"]
+    store.error = lambda _, key: 403 * (key == "denied")
+    wanted = {"damaged": {"content"}, "denied": {"unverified"}, "stray": {"extra"}}
+    assert found_in(sites.a, bucket, "--deep") == wanted
+
+
+def test_a_store_that_cleans_keys_keeps_the_other_replica(sites, plain):
+    store, bucket = plain
+    store.stored_key = lambda key: posixpath.normpath(key.replace("\\", "/")).strip("/ ")
+    aliases = ("/a/b", "a//b", "a/./b", "a/c/../b", "a/b/", "a\\b", "a/b ")
+    for key in ("a/b", *aliases):
+        sites.one.put_object(Bucket=bucket, Key=key, Body=b"same")
+    sites.one.delete_object(Bucket=bucket, Key="./a/b")
+    wait_for_delivery(sites.a, bucket, failed=len(aliases) + 1)
+    assert (store.bodies(), store.writes) == ({"a/b": b"same"}, 1)
+    assert found_in(sites.a, bucket) == {key: {"missing"} for key in aliases}
+    store.stored_key = str
+    resync(sites.a, bucket)
+    assert found_in(sites.a, bucket) == {}
+
+
+@pytest.mark.system
+def test_minio_replicas_are_verified_and_repaired(sites, tmp_path):
+    require("minio")
+    one = sites.one
+    with MinioServer(Path(program("minio")).parent, tmp_path) as minio:
+        two = minio.client()
+        bucket = new_bucket(two, ObjectLockEnabledForBucket=True)
+        one.create_bucket(Bucket=bucket)
+        one.put_object(Bucket=bucket, Key="null", Body=b"0", Expires="2090-01-01")
+        one.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=ON)
+        one.put_object_lock_configuration(
+            Bucket=bucket, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"}
+        )
+        set_target(sites.a, "minio", minio)
+        replicate(one, bucket, "minio", rule(bucket, ExistingObjectReplication=ON), deletes=True)
+        write_originals(one, bucket)
+        write_samples(one, bucket, first="ü/a b+c")
+        for key in ("folder/", "folder/", "folder/a", "gone/", "a\\b ", "null/below"):
+            one.put_object(Bucket=bucket, Key=key, Metadata={"a": "=?UTF-8?Q?=C3=BC?=", "b": ""})
+        one.delete_object(Bucket=bucket, Key="gone/")
+        aliases = ("/", "/tags", "folder//a", "folder__XLDIR__")
+        for key in aliases:
+            one.put_object(Bucket=bucket, Key=key, Body=b"other")
+        wait_for_delivery(sites.a, bucket, failed=len(aliases))
+        assert found_in(sites.a, bucket, "--deep") == {key: {"missing"} for key in aliases}
+        for key in aliases:
+            delete_current(one, bucket, key)
+        delete_current(two, bucket, "large")
+        two.delete_object_tagging(Bucket=bucket, Key="tags")
+        two.put_object_legal_hold(Bucket=bucket, Key="hold", LegalHold={"Status": "OFF"})
+        two.put_object(Bucket=bucket, Key="null")
+        wanted = {
+            "large": {"missing"},
+            "tags": {"tags"},
+            "hold": {"lock"},
+            "null": {"order", "extra"},
+        }
+        assert found_in(sites.a, bucket) == wanted
+        delete_current(two, bucket, "null")
+        resync(sites.a, bucket)
+        assert found_in(sites.a, bucket) == {}
+        one.delete_bucket_replication(Bucket=bucket)
