@@ -79,7 +79,12 @@ class Comparison:
 
     async def _is_listed(self, key: bytes) -> bool:
         """A read cannot tell, because it may return the object of another key."""
-        rows, _ = await self.replicas.page(key, {"max-keys": "1"}, versions=self.store != "s3")
+        try:
+            rows, _ = await self.replicas.page(key, {"max-keys": "1"}, versions=self.store != "s3")
+        except OutboundError as error:
+            if not error.code.startswith("XMinioInvalid"):
+                raise
+            return False
         return any(listed == key for listed, _ in rows)
 
     async def _compare_marker(self, key: bytes, query: Query, *, is_latest: bool) -> Differences:

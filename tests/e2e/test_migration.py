@@ -60,7 +60,7 @@ HEADERS = (
 def phase(name):
     started = time.monotonic()
     yield
-    print(f"{name}: {time.monotonic() - started:.1f} s", flush=True)
+    print(f"{name}: {time.monotonic() - started:.1f} s", flush=True)  # noqa: T201 - for long runs
 
 
 async def write_key(client, bucket, number):
@@ -174,7 +174,7 @@ def test_objects_reach_a_second_site_and_differences_are_found(stores):
     with phase("Rest of the replication"):
         wait_for_delivery(first, bucket, PHASE_TIMEOUT_S)
     faults = [proxy.faults for proxy in stores.proxies]
-    print(f"Errors injected at MinIO and the two sites: {faults}")
+    print(f"Errors injected at MinIO and the two sites: {faults}")  # noqa: T201 - for long runs
     assert all(faults)
     for proxy in stores.proxies:
         proxy.every = 0

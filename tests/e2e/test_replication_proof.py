@@ -87,12 +87,12 @@ def test_each_difference_at_a_site_is_found_and_has_a_remedy(sites):
     for row in verify(sites.a, bucket)[1][:-1]:
         if {"content", "metadata", "extra"} & set(row["differences"]):
             two.delete_object(Bucket=bucket, Key=row["key"], VersionId=row["version_id"])
-    one.put_object_tagging(
+    two.put_object_tagging(
         Bucket=bucket, Key="tags", Tagging={"TagSet": [{"Key": "t", "Value": "1"}]}
     )
-    one.put_object_legal_hold(Bucket=bucket, Key="hold", LegalHold={"Status": "ON"})
+    two.put_object_legal_hold(Bucket=bucket, Key="hold", LegalHold={"Status": "ON"})
     retention = one.get_object_retention(Bucket=bucket, Key="retention")["Retention"]
-    one.put_object_retention(Bucket=bucket, Key="retention", Retention=retention)
+    two.put_object_retention(Bucket=bucket, Key="retention", Retention=retention)
     resync(sites.a, bucket)
     assert found_in(sites.a, bucket) == {}
 

@@ -22,7 +22,10 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
+from objstore.admin.errors import ConsoleError
+from objstore.admin.replication_verify import decode_position
 from objstore.api.minio import encryption, remote_targets
+from objstore.bucket_replication.replicas import parse_listing
 from objstore.cli.admin.lifecycle_file import read_rule_file
 from objstore.config.kms import parse_secret_keys
 from objstore.config.text import decode
@@ -548,6 +551,16 @@ def fuzz_import_settings(data: bytes) -> None:
         with suppress(ObjstoreError):
             rules, _ = translate_lifecycle(data, is_minio=is_minio)
         assert bool(rules_of(rules)) == bool(rules)
+
+
+def fuzz_replication_verify(data: bytes) -> None:
+    """Listings of a destination and positions from a client: they are parsed, or rejected with a cause."""
+    with suppress(OutboundError):
+        rows, _ = parse_listing(Response(200, {}, data).document("ListVersionsResult"))
+        assert all(key for key, _ in rows)
+    for text in (data.decode("latin-1"), base64.b64encode(data).decode()):
+        with suppress(ConsoleError):
+            decode_position(text)
 
 
 def fuzz_minio_body(data: bytes) -> None:

@@ -32,7 +32,7 @@ _REMEDIES: Final = {
     ("missing",): "run `objstore-node replication resync {bucket}`.",
     ("content", "metadata", "date"): "delete the replica by its version ID, then resync. If the destination "
     "replicates version deletions back, first copy the version to a new one at the source.",
-    ("tags", "lock"): "set them again on the version at the source.",
+    ("tags", "lock"): "set the source's values on the replica.",
     ("extra", "order"): "delete the versions that only the destination has.",
     ("unverified",): "correct the cause. For a store with its own version IDs, add --current-only.",
 }  # fmt: skip
