@@ -40,7 +40,11 @@ from tests.needs import program, require
 
 OBJECTS = int(os.environ.get("OBJSTORE_MIGRATION_OBJECTS", "200"))
 PHASE_TIMEOUT_S = TIMEOUT_S + OBJECTS / 20
-pytestmark = [pytest.mark.system, pytest.mark.timeout(4 * PHASE_TIMEOUT_S)]
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.filterwarnings("ignore:Sending a large body"),
+    pytest.mark.timeout(4 * PHASE_TIMEOUT_S),
+]
 VICTIMS = ("importer", "first", "second") * (1 if OBJECTS < 2000 else 2)
 HEADERS = (
     {"content-type": "text/plain", "cache-control": "no-cache", "x-amz-meta-owner": "a b"},

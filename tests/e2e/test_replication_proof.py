@@ -253,13 +253,21 @@ def test_minio_replicas_are_verified_and_repaired(sites, tmp_path):
         two.delete_object_tagging(Bucket=bucket, Key="tags")
         two.put_object_legal_hold(Bucket=bucket, Key="hold", LegalHold={"Status": "OFF"})
         two.put_object(Bucket=bucket, Key="null")
+        edited, forger = {"Bucket": bucket, "Key": "user-metadata"}, minio.client()
+        same_id = f"?versionId={two.head_object(**edited)['VersionId']}"
+        forger.meta.events.register(
+            "before-call", lambda params, **_: params.update(url=params["url"] + same_id)
+        )
+        forger.put_object(**edited, Body=b"0riginal")
         wanted = {
             "large": {"missing"},
             "tags": {"tags"},
             "hold": {"lock"},
             "null": {"order", "extra"},
         }
-        assert found_in(sites.a, bucket) == wanted
+        found = found_in(sites.a, bucket)
+        assert {"content", "metadata"} <= found.pop("user-metadata")
+        assert found == wanted
         delete_current(two, bucket, "null")
         resync(sites.a, bucket)
         assert found_in(sites.a, bucket) == {}

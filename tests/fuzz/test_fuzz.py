@@ -21,7 +21,7 @@ PARSERS = (
     "form", "forwarded",
     "headers", "import_source", "key_file", "lifecycle", "metadata",
     "minio_body", "minio_policy", "minio_target", "notification", "object_lock", "outbound", "presigned", "ranges",
-    "replication", "tagging", "target", "tokens", "xml",
+    "replication", "replication_verify", "tagging", "target", "tokens", "xml",
 )  # fmt: skip
 SEARCH_S = 1
 PUMPED_BYTES = 256 * 1024
