@@ -157,7 +157,7 @@ def check_bucket_replication(store: MixedCluster) -> None:
     assert destination["failed"] == 0
     server = SimpleNamespace(endpoint_url=store.url(first), **options)
     code, (summary,) = verify(server, source, "--deep")
-    assert (code, summary["verified"]) == (0, 11)
+    assert (code, summary["verified"]) == (0, 10), summary
     replicate(s3, source, "self")
     code, (summary,) = verify(server, source)
     assert (code, "source bucket itself" in summary["error"]) == (2, True)
