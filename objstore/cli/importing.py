@@ -136,7 +136,7 @@ def import_(
     \b
       objstore-node import http://minio:9000 --to http://new:9000 --watch
       objstore-node import http://minio:9000 --to http://new:9000 --verify
-      objstore-node import https://s3.amazonaws.com --source-profile old --to http://new:9000
+      objstore-node import https://s3.amazonaws.com --to http://new:9000
       objstore-node import ./files --to http://new:9000/files
     """  # noqa: D301 - what click reads
     options = _options(source, to, given)

@@ -34,15 +34,17 @@ READING = [
     *("pitr status box", "pitr window box", f"pitr restore kept --at {AT} --dry-run"),
     *("policy list", "reports status box", "scrub list", "scrub status", "search box"),
     *("share list", "target list", "target test hook", "user list", "watch kept", "watch box"),
+    *("replication status kept", "replication verify kept"),
 ]
 """Every form of a command that must leave a store as it is."""
+EXIT_CODES = {"access explain": 1, "target test": 1, "watch box": 1, "replication verify": 2}
 CHANGING = {
     *("account add", "account add-key", "account remove", "account remove-key", "bucket add"),
     *("bucket remove", "key add", "key remove", "master-keys create", "master-keys protect"),
     *("master-keys rewrap", "master-keys rotate", "pitr cancel", "policy add", "policy attach"),
     *("policy detach", "reports run", "scrub cancel", "scrub pause", "scrub resume"),
     *("scrub start", "share add", "share remove", "target add", "target remove", "target skip"),
-    *("user add", "user remove", "resume", "scrub dismiss"),
+    *("user add", "user remove", "resume", "scrub dismiss", "replication resync"),
 }
 """Commands that have no reading form."""
 LIFECYCLE = (
@@ -181,9 +183,7 @@ def test_reading_commands_change_nothing(
     before = content(directories)
     for line in READING:
         result = offline(line, directories)
-        assert result.return_value == line.startswith(
-            ("access explain", "target test", "watch box")
-        ), result.output
+        assert result.return_value == EXIT_CODES.get(" ".join(line.split()[:2]), 0), result.output
         assert not sorted(map(str, content(directories) ^ before)), line
     assert "due" in offline("lifecycle preview box", directories).stdout.split()
     assert "initial" not in offline("bucket list", directories).stdout
