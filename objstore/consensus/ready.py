@@ -74,10 +74,10 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class HardState(msgspec.Struct, frozen=True, array_like=True):
-    """The state that must be durable before a message is sent, as in Raft: the epoch, the vote in it, and the commit index.
+    """The state that must be durable before a message is sent, as in Raft.
 
-    It is written only when the epoch or leader has changed. A new commit index alone needs no write, because a restart can
-    begin from the applied index, which is stored with the state.
+    `leader` is this replica's vote in `epoch`. The record is written only when one of those two has changed. A new commit index
+    alone needs no write, because a restart can begin from the applied index, which the state machine stores with its data.
     """
 
     epoch: Epoch = Epoch(0)

@@ -58,8 +58,8 @@ class Submitted(msgspec.Struct, frozen=True, array_like=True):
 class GatherRequest(msgspec.Struct, frozen=True, array_like=True):
     """An RPC request to read several partitions of a bucket from the node that leads them.
 
-    `claims` lists the leader that the caller expects for each partition. The node also reports which of those leaders its own
-    replicas last voted for, which saves a separate round trip to confirm leadership.
+    `claims` lists the leaders that the caller expects, also for the partitions that it reads from other nodes. The response says
+    which of them this node's replicas still follow. From all responses, the caller confirms each leader without another round trip.
     """
 
     read: PartitionRequest

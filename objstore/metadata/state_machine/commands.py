@@ -4,9 +4,9 @@ A command carries every value that `apply` must not choose itself: the time, new
 has an operation ID, and a duplicate returns the first result. All commands of one bucket partition go through one
 partition log, so their order is the commit order.
 
-A *bucket partition* (`Shard` in command names, which are a stored format) is the part of a bucket that one partition holds.
-Its record has the state that writes are validated against: whether the bucket exists (the fence of DeleteBucket), and its
-versioning state.
+A *bucket partition* is the part of a bucket that one partition holds. Command names call it `Shard`, and cannot change because
+they are stored. Its record has the versioning state, and says whether the partition accepts writes to the bucket. DeleteBucket
+turns that off, so that no write can commit to a deleted bucket.
 
 A command returns `Done` unless its docstring names another result.
 """
