@@ -20,6 +20,7 @@ from objstore.model.objects import ObjectVersion
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import Query
 from objstore.s3.dates import parse_http_date
+from objstore.s3.encryption import SSE_HEADER
 
 __all__ = ["OTHER_CONTENT", "Comparison", "Differences", "Kind", "StoreKind"]
 
@@ -119,7 +120,10 @@ class Comparison:
         self, version: ObjectVersion, headers: Headers, query: Query
     ) -> Differences:
         found: Differences = {}
-        if names := metadata_differences(version, headers):
+        names = metadata_differences(version, headers)
+        if SSE_HEADER in names and version.origin is not None and version.origin.is_replica:
+            names.remove(SSE_HEADER)  # This site's default encryption may have added it.
+        if names:
             found["metadata"] = f"the metadata differs in {', '.join(names)[:300]}"
         # Not every S3 store announces tags in a header.
         may_have_tags = version.tags or has_tags(headers) or not query

@@ -140,6 +140,20 @@ def test_the_default_retention_of_the_destination_is_no_difference(sites):
     assert found_in(sites.a, bucket) == {}
 
 
+def test_the_default_encryption_of_one_site_is_no_difference(sites):
+    bucket = new_bucket(sites.one, sites.two)
+    default = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
+    sites.two.put_bucket_encryption(
+        Bucket=bucket, ServerSideEncryptionConfiguration={"Rules": [default]}
+    )
+    set_target(sites.b, "peer", sites.a)
+    for s3 in (sites.one, sites.two):
+        replicate(s3, bucket, "peer")
+    sites.one.put_object(Bucket=bucket, Key="k")
+    wait_for_delivery(sites.a, bucket)
+    assert found_in(sites.a, bucket) == found_in(sites.b, bucket) == {}
+
+
 def test_verification_needs_a_destination_and_its_own_permission(sites):
     bucket = new_bucket(sites.one, sites.two)
     assert verify(sites.a, bucket) == verify(sites.a, "no-such-bucket") == (2, [])
