@@ -15,11 +15,14 @@ from objstore.admin.principal import AdminPrincipal
 from objstore.admin.redaction import delivery_error
 from objstore.bucket_replication.destinations import Destinations
 from objstore.bucket_replication.verify import Position, Selection, Verification, VerificationStep
+from objstore.metadata.catalog import Catalog
+from objstore.model.bucket_replication import Replication
 from objstore.model.errors import NoSuchReplicationConfiguration
 from objstore.model.instant import Clock
 from objstore.model.objects import BucketRecord
 from objstore.outbound.errors import OutboundError
 from objstore.s3.configurations.bucket_replication import REPLICATION
+from objstore.service.change_log import log_ends
 from objstore.service.configurations import ConfigurationService
 from objstore.service.registry import BucketRegistry
 
@@ -45,6 +48,7 @@ class ReplicationVerifyApi:
     """Needs a store-wide permission, because it reads the destination with the target's credentials and names its keys."""
 
     registry: BucketRegistry
+    catalog: Catalog
     configurations: ConfigurationService
     new_destinations: Callable[[], Destinations]
     clock: Clock
@@ -83,11 +87,12 @@ class ReplicationVerifyApi:
         return step
 
     async def _step(self, bucket: BucketRecord, request: VerifyRequest) -> VerificationStep:
-        replication = await self.configurations.read(bucket, REPLICATION)
-        if replication is None:
+        saved = await self.configurations.read(bucket, REPLICATION)
+        if saved is None:
             raise NoSuchReplicationConfiguration(bucket_name=bucket.name)
+        replication = await self._with_paused_rules(bucket, saved)
         if request.destination not in replication.by_destination:
-            message = "No enabled rule has this destination. Name one as TARGET/BUCKET."
+            message = "No enabled or paused rule has this destination. Name one as TARGET/BUCKET."
             raise ConsoleError(400, "InvalidArgument", message)
         position = decode_position(request.after)
         selection = Selection(
@@ -104,6 +109,21 @@ class ReplicationVerifyApi:
         finally:
             await destinations.close()
         return verification.results
+
+    async def _with_paused_rules(self, bucket: BucketRecord, saved: Replication) -> Replication:
+        """Enable the paused rules below all others, because the destination is still owed their versions."""
+        if not saved.disabled_rules:
+            return saved
+        logs = await log_ends(self.catalog, bucket)
+        paused = {index for log in logs for index in log.state.paused_rules}
+        offset = 1 + max(rule.priority or 0 for rule in saved.rules)
+        rules = (
+            replace(rule, is_enabled=True, priority=(rule.priority or 0) - offset)
+            if index in paused and not rule.is_enabled
+            else rule
+            for index, rule in enumerate(saved.rules)
+        )
+        return Replication(saved.role, tuple(rules))
 
 
 def decode_position(text: str) -> Position:

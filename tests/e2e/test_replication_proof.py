@@ -154,6 +154,26 @@ def test_the_default_encryption_of_one_site_is_no_difference(sites):
     assert found_in(sites.a, bucket) == found_in(sites.b, bucket) == {}
 
 
+def test_verification_covers_paused_rules(sites):
+    one, bucket = sites.one, new_bucket(sites.one, sites.two)
+
+    def save(*states):
+        rules = [
+            rule(bucket, Priority=number, Filter={"Prefix": str(number)}, Status=state)
+            for number, state in enumerate(states)
+        ]
+        replicate(one, bucket, "peer", *rules, deletes=True)
+
+    save("Enabled", "Enabled", "Disabled")
+    one.put_object(Bucket=bucket, Key="1-deleted")
+    wait_for_delivery(sites.a, bucket)
+    save("Enabled", "Disabled", "Disabled")
+    delete_current(one, bucket, "1-deleted")
+    for key in ("1-waiting", "2-never-enabled"):
+        one.put_object(Bucket=bucket, Key=key)
+    assert found_in(sites.a, bucket) == {"1-deleted": {"extra"}, "1-waiting": {"missing"}}
+
+
 def test_verification_needs_a_destination_and_its_own_permission(sites):
     bucket = new_bucket(sites.one, sites.two)
     assert verify(sites.a, bucket) == verify(sites.a, "no-such-bucket") == (2, [])

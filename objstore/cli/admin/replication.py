@@ -29,7 +29,7 @@ _TRANSIENT: Final = ("DestinationUnavailable", "ServiceUnavailable", "SlowDown",
 _LOG_EVERY_S: Final = 10.0
 _COUNTS: Final = ("verified", "verified_bytes", "not_covered")
 _REMEDIES: Final = {
-    ("missing",): "run `objstore-node replication resync {bucket}`.",
+    ("missing",): "enable paused rules, and run `objstore-node replication resync {bucket}`.",
     ("content", "metadata", "date"): "delete the replica by its version ID, then resync. If the destination "
     "replicates version deletions back, first copy the version to a new one at the source.",
     ("tags", "lock"): "set the source's values on the replica.",

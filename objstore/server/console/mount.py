@@ -189,7 +189,7 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     source = Source(parts.catalog, ObjectReader(parts.catalog, parts.data), services.data_keys)
     destinations = partial(Destinations, gateway.targets, source, parts.clock, parts.host_id)
     yield ReplicationVerifyApi(
-        registry, services.configurations, destinations, parts.clock
+        registry, parts.catalog, services.configurations, destinations, parts.clock
     ).operation()
     yield from PolicyViews(parts.control, registry, gateway.directory).operations()
     yield from _share_operations(parts, gateway)
