@@ -175,8 +175,7 @@ class MergeService:
             entry.headers,
         )
         call = replace(call, permission=permission)
-        is_replica = provenance.is_replica and kind is not EntryKind.DELETE
-        if is_replica and not await self._admits_replica(call, key, entry, provenance):
+        if provenance.is_replica and not await self._admits_replica(call, key, entry, provenance):
             return _SUPERSEDED
         if kind is EntryKind.MARKER:
             await self._put_marker(call, key, provenance)
@@ -200,13 +199,16 @@ class MergeService:
         self, call: Call, key: ObjectKey, entry: MergeEntry, provenance: Provenance
     ) -> bool:
         """Return False if a later null version is stored. Raise if the ID belongs to other content."""
+        is_delete, is_null = entry.kind is EntryKind.DELETE, provenance.version_id == NULL_VERSION
+        if is_delete and not (is_null and provenance.last_modified):
+            return True
         found = await self._catalog.find(call.bucket, key, provenance.version_id, with_data=False)
         if (stored := found.version) is None:
             return True
         theirs = provenance.last_modified, provenance.etag or stored.etag
         ours = stored.last_modified, stored.etag
-        if provenance.version_id == NULL_VERSION and theirs != ours:
-            return theirs > ours
+        if is_delete or (is_null and theirs != ours):
+            return theirs >= ours
         await require_same_version(stored, entry, provenance.etag, self._keys)
         return True
 

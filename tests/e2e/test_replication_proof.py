@@ -116,16 +116,21 @@ def test_verification_spans_pages_and_ranges(sites):
     assert "\x1b" not in run_command(sites.a, "verify", bucket, "--prefix", "kz")[1]
 
 
-def test_a_null_version_that_loses_is_not_completed(sites):
+def test_a_null_version_that_loses_is_not_completed_and_deletes_nothing(sites):
     bucket = "null-versions"
     for s3, body in ((sites.one, b"earlier"), (sites.two, b"later")):
         s3.create_bucket(Bucket=bucket)
         s3.put_object(Bucket=bucket, Key="k", Body=body)
+        s3.put_object(Bucket=bucket, Key=body.decode())
         s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=ON)
-    replicate(sites.one, bucket, "peer", rule(bucket, ExistingObjectReplication=ON))
+    replicate(sites.one, bucket, "peer", rule(bucket, ExistingObjectReplication=ON), deletes=True)
     wait_for_delivery(sites.a, bucket)
     assert status(sites.one, bucket, "k") is None
     assert "content" in found_in(sites.a, bucket)["k"]
+    for key in ("k", "earlier"):
+        sites.one.delete_object(Bucket=bucket, Key=key, VersionId="null")
+    wait_for_delivery(sites.a, bucket)
+    assert [row[0] for row in history(sites.two, bucket)["Versions"]] == ["k", "later"]
 
 
 def test_the_default_retention_of_the_destination_is_no_difference(sites):

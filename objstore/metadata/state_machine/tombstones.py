@@ -21,7 +21,7 @@ from objstore.model.changes import Actor, Cause
 from objstore.model.errors import CorruptRecord
 from objstore.model.instant import MS_PER_DAY, Instant
 from objstore.model.merge import NO_ORIGIN
-from objstore.model.names import ObjectKey, VersionId
+from objstore.model.names import NULL_VERSION, ObjectKey, VersionId
 from objstore.model.object_lock import is_protected
 from objstore.model.objects import ObjectVersion
 
@@ -73,6 +73,9 @@ def tombstone_for(
         known := find_tombstone(state, bucket, command.key, command.version_id)
     ):
         return known
+    if removed is not None and removed.version_id == NULL_VERSION:
+        # A destination may have another version with this ID.
+        tombstone = replace(tombstone, last_modified=removed.last_modified, etag=removed.etag)
     if removed is not None and has_object_lock(bucket):
         tombstone = _with_last_attributes(bucket, tombstone, removed, command)
     return pending_for(bucket, tombstone, () if actor.origin else destinations)
