@@ -215,7 +215,7 @@ class BucketSetup:
 
     async def _copy(self, name: str, wanted: Setting) -> None:
         copied, *written = self._note(name).split(" ")
-        if _digest(wanted) == copied:
+        if _digest(wanted) == copied and not (copied and await self._is_undone(name, written)):
             return
         if name in _MANUAL:
             self._warn(
@@ -232,7 +232,11 @@ class BucketSetup:
             if _digest(present) not in (written or [""]) and not (
                 is_default or self.options.overwrite
             ):
-                tell(f"the destination keeps its own {name} configuration; --overwrite replaces it")
+                tell(
+                    f"the destination keeps its own {name} configuration; --overwrite replaces it"
+                    if present.body
+                    else f"its imported {name} configuration is gone from the destination; --overwrite restores it"
+                )
                 return
             if obstacle := await self._obstacle():
                 earlier = "; the earlier import of it is withdrawn" if copied == _WITHDRAWN else ""
@@ -241,6 +245,11 @@ class BucketSetup:
             await self._write(name, wanted)
             present = await self._present(name)
         self._set_note(name, f"{_digest(wanted)} {_digest(present)}")
+
+    async def _is_undone(self, name: str, written: list[str]) -> bool:
+        """Return whether the destination has lost an imported configuration. An edited one counts only with --overwrite."""
+        present = _digest(await self._present(name))
+        return present not in written and (not present or self.options.overwrite)
 
     async def _wanted(self, name: str) -> Setting | None:
         """Return the source's configuration in translation, or None if it is unavailable, which is reported once."""

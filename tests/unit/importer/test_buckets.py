@@ -73,6 +73,19 @@ def test_changes_follow_and_outdated_settings_never_stay(
     assert_unconfigured(s3, target)
 
 
+def test_settings_that_the_destination_has_lost_are_named_and_restored(
+    s3, bucket, source, target, run_import
+):
+    publish(s3, bucket, "/*", {"Effect": "Deny", "Action": "s3:DeleteObjectTagging"})
+    assert run_import(source).code == 0
+    imported = s3.get_bucket_policy(Bucket=target)["Policy"]
+    s3.delete_bucket_policy(Bucket=target)
+    assert "policy configuration is gone" in run_import(source).failures[""]
+    publish(s3, target, "/edited")
+    assert run_import(source).code == run_import(source, "--overwrite").code == 0
+    assert s3.get_bucket_policy(Bucket=target)["Policy"] == imported
+
+
 def test_a_policy_that_the_source_overrides_does_not_become_public(
     server, s3, bucket, source, target, run_import
 ):
