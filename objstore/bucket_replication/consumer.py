@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
+from objstore.cluster.feature_level import FeatureGate
 from objstore.jobs.change_consumer import ChangeConsumer, ChangeHandler
 from objstore.metadata.catalog import Catalog
 from objstore.model.bucket_replication import CONSUMER_KIND
@@ -39,6 +40,7 @@ class ReplicationParts(NamedTuple):
     clock: Clock
     host_id: bytes
     grants: Grants
+    features: FeatureGate
 
 
 class BucketReplicationConsumer(ChangeConsumer):
@@ -91,7 +93,13 @@ class BucketReplicationConsumer(ChangeConsumer):
         source = transfer.Source(parts.catalog, ObjectReader(parts.catalog, parts.data), parts.keys)
         opened = destinations.Destinations(parts.targets, source, parts.clock, parts.host_id)
         sending = sender.SenderParts(
-            parts.catalog, opened, parts.ids, parts.clock, parts.grants, self._results
+            parts.catalog,
+            opened,
+            parts.ids,
+            parts.clock,
+            parts.grants,
+            parts.features,
+            self._results,
         )
         self._opened = delivery.DeliveryParts(
             sending, parts.configurations, defaultdict(key_queues.new_slots)

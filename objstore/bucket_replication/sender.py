@@ -24,11 +24,13 @@ from objstore.bucket_replication.failures import (
     note_failure,
 )
 from objstore.bucket_replication.transfer import Item
+from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import MarkDeletions, MarkReplication
 from objstore.model.bucket_replication import Progress, Replication, Scan, bare_version
 from objstore.model.changes import Cause, Change
-from objstore.model.errors import Corrupt, ObjstoreError, UpgradeIncomplete
+from objstore.model.errors import Corrupt, ObjstoreError
+from objstore.model.features import REPLICATION_TRACKING
 from objstore.model.instant import Clock
 from objstore.model.merge import NO_ORIGIN
 from objstore.model.names import PartitionId
@@ -59,6 +61,7 @@ class SenderParts(NamedTuple):
     ids: Ids
     clock: Clock
     grants: Grants
+    features: FeatureGate
     results: Counter[str]
 
 
@@ -207,7 +210,7 @@ class Sender:
         return item
 
     async def _prepare_deletions(self, works: Sequence[Work]) -> None:
-        """The version of an item is its tombstone. It has none while a node of the cluster runs an older release."""
+        """The version of an item is its tombstone. It has none below the feature level of tombstones."""
         rules = {}
         for work in works:
             version = bare_version(*work.name)
@@ -215,10 +218,11 @@ class Sender:
             if not self._is_withheld(version) and rule is not None and rule.deletes:
                 rules[work] = rule
         found = await self._pending_tombstones(list(rules))
-        if missing := [work for work in rules if work.change and work not in found]:
-            with suppress(UpgradeIncomplete):
-                await self._submit(MarkDeletions, pending=tuple(work.name for work in missing))
-                found |= await self._pending_tombstones(missing)
+        missing = [work for work in rules if work.change and work not in found]
+        # Raising the level here would end the rollback of an upgrade without any request.
+        if missing and await self.parts.features.level() >= REPLICATION_TRACKING.level:
+            await self._submit(MarkDeletions, pending=tuple(work.name for work in missing))
+            found |= await self._pending_tombstones(missing)
         for work, rule in rules.items():
             if work in found or not work.scan:
                 work.item = Item(found.get(work) or bare_version(*work.name), rule, is_delete=True)

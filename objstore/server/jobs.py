@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING, cast
 
 from objstore.bucket_replication.consumer import BucketReplicationConsumer, ReplicationParts
+from objstore.cluster.feature_level import FeatureGate
 from objstore.drives.capacity import CapacityJob
 from objstore.integrity.scrub.parts import ScrubParts
 from objstore.integrity.scrub.service import Scrub
@@ -155,6 +156,7 @@ def _change_log_job(
         parts.clock,
         path.parts.host_id,
         services.grants,
+        FeatureGate(backend.control),
     )
     notifications = NotificationConsumer(
         services.configurations, path.gateway.targets, backend.job_catalog

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.model.bucket_settings import BucketSettings
-from objstore.model.errors import OperationAborted, Unavailable, UpgradeIncomplete
+from objstore.model.errors import OperationAborted, Unavailable
 from objstore.model.features import REPLICATION_TRACKING
 from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
@@ -71,9 +71,9 @@ class SettingsPropagation:
         names = {name for kind, value in found if kind.consumers for name in kind.consumers(value)}
         replication = fields.get("replication")
         if replication is not None and (replication.has_deletes or replication.disabled_rules):
-            with suppress(UpgradeIncomplete):  # Until then, the rules work as in the older release.
-                await self._features.require(REPLICATION_TRACKING)
-                fields["tracks_replication"] = True
+            # Saving the rules raises the level. Until then, they work as in the older release.
+            level = await self._features.level()
+            fields["tracks_replication"] = level >= REPLICATION_TRACKING.level
         return BucketSettings(record.settings_revision, consumers=tuple(sorted(names)), **fields)
 
     async def _record_success(self, bucket: BucketRecord, revision: int) -> None:

@@ -11,6 +11,7 @@ import pytest
 
 from objstore.api.minio import app
 from objstore.clock import SystemClock
+from objstore.cluster.feature_level import FeatureGate
 from objstore.testing import S3Server
 from tests.http.test_access_properties import KEYS, says
 from tests.http.test_status_redaction import NOTIFICATION, REPLICATION, VERSIONING
@@ -54,9 +55,9 @@ class Link:
             await actor.s3("PUT", f"/{self.bucket}", [(name, "")], headers, document.encode())
         ).status
 
-    async def save(self, actor, *prefixes):
+    async def save(self, actor, *prefixes, more=""):
         rules = "".join(
-            f"<Rule><ID>r{one}</ID><Status>Enabled</Status><Prefix>{one}</Prefix>"
+            f"<Rule><ID>r{one}</ID><Status>Enabled</Status><Prefix>{one}</Prefix>{more}"
             f"<Destination><Bucket>{S3}far/{self.bucket}</Bucket></Destination></Rule>"
             for one in prefixes or [""]
         )
@@ -148,6 +149,24 @@ def test_a_rule_without_an_author_keeps_working_but_cannot_be_extended(story, mo
         assert await link.save(tenant, "a/") == 200
         assert await link.save(tenant, "a/", "b/") == 403
         assert await link.copies(*KEYS) == {"a/1", "a/2"}
+
+
+def test_rules_of_an_older_release_keep_its_feature_level_until_they_are_saved(story, monkeypatch):
+    @story
+    async def _(link, root):
+        deletes = "<DeleteReplication><Status>Enabled</Status></DeleteReplication>"
+        with monkeypatch.context() as older_release:
+            older_release.setattr("objstore.service.replication_rules._stored", lambda *_: ())
+            assert await link.save(root, more=deletes) == 200
+        assert await link.copies("k") == {"k"}
+        version_id = link.far.s3.head_object(Bucket=link.bucket, Key="k")["VersionId"]
+        await root.s3("DELETE", f"/{link.bucket}/k", [("versionId", version_id)])
+        assert await link.resync(root) == 200
+        assert await link.copies() == set()
+        gate = FeatureGate(root.web.node.targets._control)
+        assert await gate.level() == 2
+        await link.save(root, more=deletes)
+        assert await gate.level() == 3
 
 
 def test_a_user_needs_pass_role_and_copies_only_what_it_may_read(story):

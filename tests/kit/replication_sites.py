@@ -40,7 +40,8 @@ from objstore.model.bucket_replication import (
 )
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.changes import Actor, LogPage
-from objstore.model.errors import ObjstoreError, UpgradeIncomplete
+from objstore.model.errors import ObjstoreError
+from objstore.model.features import REPLICATION_TRACKING
 from objstore.model.instant import Instant
 from objstore.model.lifecycle import Filter, FilterForm
 from objstore.model.merge import REPLICA_ORIGIN
@@ -212,7 +213,7 @@ class Site:
         site: Any = self
         self._writer = SiteWriter(site.link, asyncio.Semaphore(16))
         consumer = BucketReplicationConsumer(site)
-        sending = SenderParts(site, site, site, site, site, Counter())
+        sending = SenderParts(site, site, site, site, site, site, Counter())
         consumer._opened = DeliveryParts(sending, site, defaultdict(new_slots))
         context = TaskContext(site, self._find_bucket, lambda: None, lambda *_: None)
         self.task = ConsumerTask(consumer, _CURSOR, await self.local_changes(0, 0, 0, 0), context)
@@ -260,9 +261,10 @@ class Site:
     async def writer(self, *_: object) -> SiteWriter:
         return self._writer
 
+    async def level(self) -> int:
+        return REPLICATION_TRACKING.level - self.has_old_node
+
     async def submit_to(self, _: object, command: commands.Command) -> None:
-        if self.has_old_node and isinstance(command, commands.MarkDeletions):
-            raise UpgradeIncomplete
         await asyncio.sleep(0.01)
         apply(self.state, command)
 
