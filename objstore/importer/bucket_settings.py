@@ -16,7 +16,13 @@ from objstore.outbound.errors import OutboundError
 from objstore.policy.document import compile_bucket_policy
 from objstore.s3.configurations.lifecycle import MINIMUM_SIZE_HEADER
 
-__all__ = ["Setting", "read_document", "read_setting", "translated_setting"]
+__all__ = [
+    "Setting",
+    "may_replicate_deletions",
+    "read_document",
+    "read_setting",
+    "translated_setting",
+]
 
 _CONTENT: Final = {
     "encryption": b"<Rule",
@@ -77,6 +83,12 @@ async def read_setting(bucket: RemoteBucket, name: str, retry: Retry) -> Setting
     """Like `read_document`, but a document that configures nothing counts as absent."""
     found = await read_document(bucket, name, retry)
     return found and (found if _CONTENT[name] in found.body.partition(b"<!--")[0] else Setting())
+
+
+async def may_replicate_deletions(destination: RemoteBucket, retry: Retry) -> bool:
+    """A disabled rule counts, because it collects deletions while it is paused."""
+    found = await read_document(destination, "replication", retry)
+    return found is None or b"<DeleteReplication><Status>Enabled<" in found.body
 
 
 async def translated_setting(

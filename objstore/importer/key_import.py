@@ -8,6 +8,7 @@ from functools import partial
 from typing import Final
 
 from objstore.importer.attributes import update_attributes
+from objstore.importer.bucket_settings import may_replicate_deletions
 from objstore.importer.context import Context
 from objstore.importer.history import KeyView, history_id, view_of
 from objstore.importer.listing import INVALID_ENTRY
@@ -256,12 +257,23 @@ class KeyImport:
             )
             if not copy.is_latest and not self._options.overwrite:
                 raise ItemError(explain(["content"]) + OVERWRITE_HINT, ["content"])
-        elif not self._options.dry_run:
-            if not version.is_marker:  # The copy stays if the original cannot be read.
-                await self._context.retry(partial(self._buckets.source.require_readable, version))
-            await self._context.retry(partial(self._buckets.destination.delete, copy))
+        else:
+            await self._delete_for_repair(version, copy)
         await self._claim([claim])
         await self._copy(claim)
+
+    async def _delete_for_repair(self, version: Version, copy: Version) -> None:
+        buckets, retry = self._buckets, self._context.retry
+        # A rule may lead back to the source, where the deletion would destroy the original.
+        if await may_replicate_deletions(buckets.destination, retry):
+            raise ItemError(
+                "a repair deletes the copy, and the destination may replicate that deletion; "
+                "disable its DeleteReplication until the repair is done, and allow s3:GetReplicationConfiguration"
+            )
+        if not self._options.dry_run:
+            if not version.is_marker:  # The copy stays if the original cannot be read.
+                await retry(partial(buckets.source.require_readable, version))
+            await retry(partial(buckets.destination.delete, copy))
 
     async def _delete(self, claim: Claim) -> bool:
         version, view, buckets = claim.version, self._view, self._buckets

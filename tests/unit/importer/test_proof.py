@@ -10,6 +10,7 @@ import pytest
 
 from objstore.clock import SystemClock
 from objstore.outbound.s3 import S3Client, S3Endpoint
+from tests.kit.clients.bucket_replication import new_bucket, replicate, rule, set_target
 from tests.kit.clients.importing import bucket_state, put_parts
 
 
@@ -165,3 +166,18 @@ def test_the_internal_files_of_minio_are_not_objects(s3, target, run_import, tmp
     (root.parent / ".minio.sys").mkdir()
     (root.parent / ".minio.sys/format.json").write_text('{"format":"xl-single"}')
     assert run_import(root).code == 2
+
+
+def test_a_repair_does_not_delete_the_original_through_replication(server, s3, target, run_import):
+    bucket = new_bucket(s3)
+    source = f"{server.endpoint_url}/{bucket}"
+    s3.put_object(Bucket=bucket, Key="k", Body=b"1")
+    assert run_import(source).code == 0
+    forge(server, s3, target, "k", b"2")
+    set_target(server, target, server)
+    replicate(s3, target, target, rule(bucket), deletes=True)
+    assert run_import(source, "--verify").code == 1
+    assert "disable its DeleteReplication" in run_import(source, "--overwrite").failures["k"]
+    replicate(s3, target, target, rule(bucket))
+    assert run_import(source, "--overwrite").code == run_import(source, "--verify").code == 0
+    s3.delete_bucket_replication(Bucket=target)
