@@ -21,7 +21,7 @@ from objstore.bucket_replication.site_writer import SiteWriter
 from objstore.jobs import change_consumer
 from objstore.metadata.state_machine import changes, commands, merge, objects
 from objstore.metadata.state_machine.records import version_of
-from objstore.model.errors import ObjectLocked
+from objstore.model.errors import BucketNotEmpty, ObjectLocked
 from objstore.model.object_lock import ObjectLock, Retention, RetentionMode
 from tests.kit.fakes.virtual_time import run_in_virtual_time
 from tests.kit.replication_sites import BYTES_PER_S, DESTINATION, Link, Site, prefix_rule
@@ -330,6 +330,27 @@ async def test_a_removed_rule_sends_nothing_that_waited_and_keeps_no_tombstones(
         await asyncio.sleep(DAY_S)
         one.save()
         assert (view(two), one.status(name), one.tombstones) == ([], None, {})
+
+
+@pytest.mark.parametrize("is_paused", [True, False])
+@in_virtual_time
+async def test_a_bucket_is_not_deleted_before_its_tombstones_are_sent(is_paused):
+    async with two_sites() as (one, two):
+        name = one.put(b"b")
+        await settle((one, two))
+        one.configure(rules=(RULES[0], replace(RULES[1], is_enabled=not is_paused)))
+        one.link.is_cut = not is_paused
+        one.delete(*name)
+        one.save(bytes_max=2**30 * is_paused)
+        await asyncio.sleep(60)
+        one.save()
+        with pytest.raises(BucketNotEmpty):
+            one.run(commands.CloseShard)
+        one.link.is_cut = False
+        one.configure(rules=RULES)
+        await settle((one, two))
+        one.save()
+        one.run(commands.CloseShard)
 
 
 @in_virtual_time

@@ -12,7 +12,7 @@ from objstore.metadata.state_machine.commands import AdvanceLog, Done
 from objstore.metadata.state_machine.records import CHANGE_CODEC, ChangeRow, VersionRow, version_of
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState, ChangeLog
 from objstore.metadata.state_machine.tombstones import keeps_tombstones, plan_pruning
-from objstore.model.bucket_replication import consumer_name
+from objstore.model.bucket_replication import CONSUMER_KIND, Scan, consumer_name, progress_of
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.changes import Actor, Cause, Change, Cursor, LogState
 from objstore.model.errors import BucketNotEmpty
@@ -185,8 +185,16 @@ def _trim_point(
 
 
 def check_delivered(bucket: BucketPartition) -> None:
-    """Reject the deletion of a bucket while its change log has entries that a consumer has not yet received."""
+    """Reject the deletion of a bucket while a consumer has not yet received all its changes."""
     if bucket.log is not None:
         for name, cursor in bucket.log.state.cursors.items():
-            if cursor.position < bucket.log.end:
+            if cursor.position < bucket.log.end or _owes_deletions(bucket, name, cursor):
                 raise BucketNotEmpty(consumer=name)
+
+
+def _owes_deletions(bucket: BucketPartition, name: str, cursor: Cursor) -> bool:
+    """After a gap in the log, and for a paused rule, the cursor moves on and only a scan of the tombstones finds them."""
+    if not keeps_tombstones(bucket) or name.partition(":")[0] != CONSUMER_KIND:
+        return False
+    progress = progress_of(cursor.state)
+    return bool(progress.paused_revision or progress.scan & (Scan.MISSED | Scan.FAILED))
