@@ -22,7 +22,7 @@ from objstore.bucket_replication.replicas import (
     metadata_differences,
     minio_version_id,
 )
-from objstore.bucket_replication.transfer import Item, Uploader, object_headers
+from objstore.bucket_replication.transfer import Item, Uploader, metadata_headers, object_headers
 from objstore.bucket_replication.writer import Writer, is_outage
 from objstore.model.instant import MS_PER_SECOND, Clock
 from objstore.model.merge import NO_ORIGIN
@@ -47,8 +47,10 @@ __all__ = ["MinioWriter", "S3Writer"]
 
 _OTHER_KEY: Final = (
     "the destination does not confirm that it keeps this key as sent, and could replace another object; "
-    "copy the object to a key without a leading slash, `//` or dot segments"
+    "copy the object to a key without a leading slash, `//`, dot segments or the suffix `__XLDIR__`"
 )
+_DROPPED_BY_MINIO: Final = ("expires", "x-amz-website-redirect-location")
+"""MinIO keeps an `Expires` header only if it is an HTTP date."""
 
 
 class S3Writer(Writer):
@@ -103,8 +105,13 @@ class S3Writer(Writer):
         else:
             await self._upload(item, identity, query)
 
+    def _metadata_differs(self, version: ObjectVersion, found: Headers) -> bool:
+        return bool(metadata_differences(version, found))
+
     async def _is_copy(self, version: ObjectVersion, found: Headers, query: Query) -> bool:
-        if found.get("content-length") != str(version.size) or metadata_differences(version, found):
+        if found.get("content-length") != str(version.size) or self._metadata_differs(
+            version, found
+        ):
             return False
         if await self._replicas.has_same_digest(version, found):
             return True
@@ -202,14 +209,31 @@ class MinioWriter(S3Writer):
         }
         if not version.is_delete_marker:
             await self._copy(item, identity, query)
+            await self._require_headers(version, query)
         # The same request would remove a marker that is already there.
         elif (found := await self._replicas.head(version.key, query)) is None:
             headers = identity | {"x-minio-source-deletemarker": "true"}
             await self._client.request(
                 "DELETE", self._remote, version.key, query=query, headers=headers
             )
+            await self._require_version(version.key, query)
         elif found:
             cause = "the destination has an object with the ID of this delete marker; delete that version there"
+            raise OutboundError(cause, retryable=False)
+
+    def _metadata_differs(self, version: ObjectVersion, found: Headers) -> bool:
+        """Ignore the headers that MinIO has dropped, because another upload would lose them too."""
+        return any(
+            name in found or name not in _DROPPED_BY_MINIO
+            for name in metadata_differences(version, found)
+        )
+
+    async def _require_headers(self, version: ObjectVersion, query: Query) -> None:
+        if metadata_headers(version).keys().isdisjoint(_DROPPED_BY_MINIO):
+            return
+        found = await self._replicas.head(version.key, query)
+        if names := ", ".join(metadata_differences(version, found or {})):
+            cause = f"the destination has the content, but does not keep {names}; write a version without it, and delete this one"
             raise OutboundError(cause, retryable=False)
 
     async def _delete(self, item: Item, query: Query) -> None:

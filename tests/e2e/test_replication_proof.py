@@ -311,3 +311,28 @@ def test_minio_replicas_are_verified_and_repaired(sites, tmp_path):
         resync(sites.a, bucket)
         assert found_in(sites.a, bucket) == {}
         one.delete_bucket_replication(Bucket=bucket)
+
+
+@pytest.mark.system
+def test_markers_and_headers_that_minio_drops_are_failures(sites, tmp_path):
+    require("minio")
+    one = sites.one
+    with MinioServer(Path(program("minio")).parent, tmp_path) as minio:
+        two = minio.client()
+        bucket = new_bucket(one, two)
+        set_target(sites.a, "minio", minio)
+        replicate(one, bucket, "minio")
+        one.put_object(Bucket=bucket, Key="tmp/deleted", Expires="2090-01-01")
+        one.put_object(Bucket=bucket, Key="link", Body=b"data", WebsiteRedirectLocation="/a")
+        (failure,) = wait_for_delivery(sites.a, bucket, failed=1)["failures"]
+        assert "does not keep x-amz-website-redirect-location" in failure["cause"]
+        assert status(one, bucket, "link") == "FAILED"
+        assert two.get_object(Bucket=bucket, Key="link")["Body"].read() == b"data"
+
+        minio.mc("version", "enable", f"minio/{bucket}", "--excluded-prefixes", "tmp/")
+        one.delete_object(Bucket=bucket, Key="tmp/deleted")
+        wait_for_delivery(sites.a, bucket, failed=2)
+        two.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=ON)
+        wait_for_delivery(sites.a, bucket, failed=1)
+        assert found_in(sites.a, bucket) == {"link": {"metadata"}}
+        one.delete_bucket_replication(Bucket=bucket)
