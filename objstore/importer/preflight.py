@@ -32,7 +32,7 @@ async def require_objstore(client: S3Client, retry: Retry) -> None:
     if b'"/imports"' not in body:
         raise StartupError(
             f"{client.host} is not the S3 endpoint of an objstore release that supports imports",
-            next_step="correct --to, or upgrade the destination",
+            next_step="check the scheme (http or https) and the port of --to, or upgrade the destination",
         )
 
 

@@ -14,6 +14,9 @@ _CERTIFICATE_STEPS: Final = {
     **dict.fromkeys((62, 64), "use a host name that it lists"),
 }
 """By OpenSSL's verification code."""
+_UNKNOWN_CA_STEP: Final = (
+    "supply its CA certificate with `import --ca`, a target's option `ca`, or SSL_CERT_FILE"
+)
 
 
 class OutboundError(Exception):
@@ -49,7 +52,7 @@ def transport_error(error: Exception, host: str) -> OutboundError:
     """Describe a failure to connect, send or receive."""
     inner = getattr(error, "certificate_error", None) or getattr(error, "os_error", error)
     if isinstance(inner, ssl.SSLCertVerificationError):
-        step = _CERTIFICATE_STEPS.get(inner.verify_code, "supply its CA certificate")
+        step = _CERTIFICATE_STEPS.get(inner.verify_code, _UNKNOWN_CA_STEP)
         cause = f"the TLS certificate of {host} is not trusted ({inner.verify_message}); {step}"
         return OutboundError(cause, retryable=False)
     if isinstance(inner, ProxyError):

@@ -83,7 +83,9 @@ async def status(client: AdminClient, bucket: str, *, is_json: bool) -> int:
 def _status_lines(one: Mapping[str, Any]) -> Iterator[str]:
     name = f"{one['name']} (paused)" if one.get("is_paused") else one["name"]
     yield f"{name}: {counted(one['backlog'], 'change')} waiting, {one['lag_seconds']:.0f} s behind, {one['failed']:,} failed"
-    if one["is_scanning"]:
+    if one["is_scanning"] and one.get("is_paused"):
+        yield "  More versions may be waiting. A scan will find them when a rule is enabled."
+    elif one["is_scanning"]:
         yield f"  Scanning: {counted(one['scanned'], 'version')} so far"
     if one["error"]:
         yield f"  Error: {one['error']}"
@@ -216,6 +218,8 @@ class _Run:
         for group, remedy in _REMEDIES.items():
             if seen := [kind for kind in group if kind in self._kinds]:
                 echo(f"For {', '.join(seen)}: {remedy.format(bucket=self._bucket)}", err=True)
+        if not (counts["verified"] or self._kinds or self.error):
+            echo(f"{name}: there was nothing to compare. Check --prefix and the rules.", err=True)
         if self.error:
             echo(f"{name}: the comparison did not finish. {self.error}", err=True)
         return 2 if self.error else int(bool(self._kinds))

@@ -59,7 +59,7 @@ class GatherRequest(msgspec.Struct, frozen=True, array_like=True):
     """An RPC request to read several partitions of a bucket from the node that leads them.
 
     `claims` lists the leaders that the caller expects, also for the partitions that it reads from other nodes. The response says
-    which of them this node's replicas still follow. From all responses, the caller confirms each leader without another round trip.
+    which of them this node's replicas still follow. The caller thus confirms each leader without another round trip.
     """
 
     read: PartitionRequest
