@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 import structlog
+from msgspec.structs import replace
 
 from objstore.bucket_replication.authorization import withhold
 from objstore.bucket_replication.destinations import Destinations
@@ -225,7 +226,8 @@ class Sender:
             found |= await self._pending_tombstones(missing)
         for work, rule in rules.items():
             if work in found or not work.scan:
-                work.item = Item(found.get(work) or bare_version(*work.name), rule, is_delete=True)
+                tombstone = _without_tags(found.get(work) or bare_version(*work.name))
+                work.item = Item(tombstone, rule, is_delete=True)
 
     async def _pending_tombstones(self, works: Sequence[Work]) -> dict[Work, ObjectVersion]:
         found = await self._read(self.parts.catalog.local_tombstones, works)
@@ -300,6 +302,14 @@ class Sender:
             op_id=parts.ids.op(), at=parts.clock.now(), bucket_id=self.bucket.bucket_id, **fields
         )
         await parts.catalog.submit_to(self.partition, command)
+
+
+def _without_tags(tombstone: ObjectVersion) -> ObjectVersion:
+    """A deletion needs only the lock, and is sent even if the rule's author may not read the version."""
+    origin = tombstone.origin and replace(
+        tombstone.origin, stamps=replace(tombstone.origin.stamps, tags=0)
+    )
+    return replace(tombstone, tags=(), origin=origin)
 
 
 def _scan_finds(failed: Item) -> bool:

@@ -301,6 +301,19 @@ async def test_a_stale_lock_does_not_restore_a_version():
 
 
 @in_virtual_time
+async def test_a_deletion_does_not_reveal_tags():
+    async with two_sites() as (one, two):
+        received = []
+        two.receive = lambda entry, _: received.append(entry)
+        key, version_id = one.put(b"a", tags=(("a", "secret"),), lock=ObjectLock(None, True))
+        one.run(commands.SetLegalHold, key=key, version_id=version_id, is_on=False)
+        one.delete(key, version_id)
+        await settle((one, two))
+        assert len(received) == 2
+        assert "secret" not in repr(received)
+
+
+@in_virtual_time
 async def test_rejected_deletions_survive_a_rolling_upgrade():
     async with two_sites(has_old_node=True) as (one, two):
         names = [one.put(b"a") for _ in range(30)]
