@@ -56,7 +56,7 @@ class VerificationStep(Struct):
     verified: int = 0
     verified_bytes: int = 0
     not_covered: int = 0
-    """Versions that no rule replicates to the destination."""
+    """Versions that no rule replicates or has replicated to the destination."""
     failures: list[ReplicaDifference] = []
     next: str | None = None
 
@@ -146,7 +146,7 @@ class Verification:
         version = await self._find(key, version_id)
         if version is None:
             return
-        if self._selection.replication.rule_for(self._selection.destination, version) is None:
+        if not self._is_expected(version):
             self.results.not_covered += 1
             return
         found, is_unread = await self._comparison.compare(version, is_latest=is_latest)
@@ -155,6 +155,13 @@ class Verification:
         else:
             self.results.verified_bytes += 0 if found else version.size
             self._record(key, version_id, found)
+
+    def _is_expected(self, version: ObjectVersion) -> bool:
+        """A version keeps its destination and its status after its tags or the rule's filter change."""
+        replication, destination = self._selection.replication, self._selection.destination
+        if version.origin is not None and destination in version.origin.destinations:
+            return True
+        return replication.rule_for(destination, version) is not None
 
     async def _read_body(self, body: _Body) -> _Body | None:
         """Return the body if the step ends before all of it is compared."""

@@ -116,6 +116,22 @@ def test_verification_spans_pages_and_ranges(sites):
     assert "\x1b" not in run_command(sites.a, "verify", bucket, "--prefix", "kz")[1]
 
 
+def test_a_completed_version_is_verified_after_it_leaves_the_filter(sites):
+    one, two = sites.one, sites.two
+    bucket = new_bucket(one, two)
+    tagged = {"Tag": {"Key": "copy", "Value": "yes"}}
+    off = {"Status": "Disabled"}
+    replicate(one, bucket, "peer", rule(bucket, Filter=tagged, DeleteMarkerReplication=off))
+    one.put_object(Bucket=bucket, Key="k", Tagging="copy=yes")
+    one.put_object(Bucket=bucket, Key="never-covered")
+    one.delete_object_tagging(Bucket=bucket, Key="k")
+    wait_for_delivery(sites.a, bucket)
+    assert status(one, bucket, "k") == "COMPLETED"
+    assert found_in(sites.a, bucket) == {}
+    delete_current(two, bucket, "k")
+    assert found_in(sites.a, bucket) == {"k": {"missing"}}
+
+
 def test_a_null_version_that_loses_is_not_completed_and_deletes_nothing(sites):
     bucket = "null-versions"
     for s3, body in ((sites.one, b"earlier"), (sites.two, b"later")):
