@@ -8,6 +8,7 @@ import shutil
 import pytest
 from botocore.exceptions import ClientError
 
+from objstore.model.features import SUPPORTED_LEVEL
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
 from tests.kit.waiting import wait_until
 from tests.needs import require
@@ -102,8 +103,9 @@ def test_cluster_rejects_a_feature_until_all_nodes_are_upgraded(release, tmp_pat
         assert status()["feature_level"]["level"] == 2
         tag(s3[0], s3[1], "raised")
         assert count_partitions(cluster, s3[0], "after") > 1
-        repeated = cluster.cluster_command(0, "finalize", "--json")
-        assert json.loads(repeated.stdout) == {"level": 2, "previous": 2}
+        for previous in (2, SUPPORTED_LEVEL):
+            finalized = cluster.cluster_command(0, "finalize", "--json")
+            assert json.loads(finalized.stdout) == {"level": SUPPORTED_LEVEL, "previous": previous}
         assert_refused(cluster, 2, release, "a newer version of objstore has changed the store")
         cluster.start(2, new)
         cluster.wait_ready(2)

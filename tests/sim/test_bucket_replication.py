@@ -219,6 +219,7 @@ def check_histories(seeds):
 
 
 @pytest.mark.usefixtures("small_limits")
+@pytest.mark.timeout(1200 + HISTORIES)
 def test_sites_converge():
     check_histories(range(FIRST_SEED, FIRST_SEED + HISTORIES))
 
