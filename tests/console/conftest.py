@@ -24,9 +24,9 @@ FLAGS = (
 )
 
 
-@pytest.fixture(scope="session")
-def console():
-    """Give a server with a console; its address is `console_url`."""
+@contextmanager
+def running_console():
+    """Start a server with a console; its address is `console_url`."""
     require("browser")
     require("playwright")
     port = free_port()
@@ -38,6 +38,13 @@ def console():
         server.console_url = f"http://127.0.0.1:{port}/"
         yield server
     give_back(port)
+
+
+@pytest.fixture(scope="session")
+def console():
+    """Give the server that the tests of one process share."""
+    with running_console() as server:
+        yield server
 
 
 @contextmanager
@@ -67,8 +74,12 @@ def browser():
 @pytest.fixture(scope="module")
 def cookies(browser, console):
     """Sign in as root, once for all tests that are about other things."""
+    return root_cookies(browser, console)
+
+
+def root_cookies(browser, server):
     with watched(browser) as page:
-        sign_in(page, console)
+        sign_in(page, server)
         page.get_by_role("navigation", name="Menu").wait_for()
         return page.context.storage_state()
 

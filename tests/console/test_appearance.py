@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.console.conftest import watched
+from tests.console.conftest import root_cookies, running_console, watched
 
 PLACES = (
     "overview",
@@ -104,10 +104,13 @@ def test_everybody_can_use_every_page(browser, console, cookies, places, scheme,
     assert [url for url in asked if not url.startswith(console.console_url)] == []
 
 
-def test_the_first_page_is_small(browser, console, cookies):
-    """It has to open over a slow link. benchmarks/console_bench.py measures its time."""
+def test_the_first_page_is_small(browser):
+    """It has to open over a slow link. The page lists the buckets, so the server must not hold those of other tests."""
     asked = []
-    with watched(browser, storage_state=cookies) as page:
+    with (
+        running_console() as console,
+        watched(browser, storage_state=root_cookies(browser, console)) as page,
+    ):
         page.on("requestfinished", lambda request: asked.append(request.sizes()))
         open_place(page, console.console_url)
         page.wait_for_load_state("networkidle")
