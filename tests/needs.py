@@ -37,7 +37,8 @@ CLIENTS_CACHE = (
 CLIENTS_FOLDERS = (CLIENTS_BIN, CLIENTS_CACHE / "bin", CLIENTS_CACHE / "conda/bin")
 """Directories with third-party programs, searched before PATH."""
 
-BROWSERS = ("chromium", "chromium-browser", "google-chrome")
+BROWSERS = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
+"""In order of preference. The headless shell opens no browser window for each context, and thus needs half the CPU time."""
 BROWSER_ENVIRONMENT = ROOT / ".venv-clients-browser"
 PLAYWRIGHT = BROWSER_ENVIRONMENT.joinpath(
     *("lib", "python{}.{}".format(*sys.version_info), "site-packages")

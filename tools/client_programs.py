@@ -39,7 +39,7 @@ PACKAGES = {
     "s3fs": "s3fs",
     "gdal-bin": "gdalinfo",
     "docker-registry": "docker-registry",
-    "chromium": "chromium",
+    "chromium-headless-shell": "chromium-headless-shell",
     "ruby-aws-sdk-s3": "/usr/lib/ruby/vendor_ruby/aws-sdk-s3.rb",
     "nginx-light": "/usr/sbin/nginx",
     "haproxy": "/usr/sbin/haproxy",
