@@ -1,11 +1,11 @@
 """Commit batching: decides when the queued commands of a catalog file are committed.
 
-A commit costs about as much CPU time as ten small commands, so the cost of a write depends on how many share one. Clients that
-got their responses together send their next requests at about the same time. For a short window after a commit, the next one
-therefore waits until most of them are back.
+A commit costs about as much CPU time as ten small commands, so the cost of a write depends on how many commands share its commit.
+Clients that got their responses together send their next requests at about the same time. For a short window after a commit, the
+next commit therefore waits until most of those clients have sent another command.
 
-The window is four times as long as the last commit took, and at most `WAIT_MAX_S`. One or two clients never wait, and neither
-does a command that arrives at an idle file.
+The window is four times as long as the last commit took, and at most `WAIT_MAX_S`. There is no wait if only one or two clients
+are writing, or if a command arrives while the file is idle.
 """
 
 from __future__ import annotations

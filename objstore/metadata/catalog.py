@@ -225,7 +225,10 @@ class Catalog(Protocol):
         after: tuple[bytes, int] | None,
         limit: int,
     ) -> Sequence[tuple[ObjectKey, VersionId, int]]:
-        """List (key, version ID, sequence) of a bucket's versions in a partition that this node leads, past `after`."""
+        """List a bucket's versions as (key, version ID, sequence number), in a partition that this node leads.
+
+        `after` is the (key, sequence number) of the last version already read, or None to start at the beginning.
+        """
         ...
 
     async def local_tombstones(
@@ -240,7 +243,10 @@ class Catalog(Protocol):
     async def local_tombstone_names(
         self, bucket_id: BucketId, partition: PartitionId, after: tuple[bytes, str], limit: int
     ) -> Sequence[tuple[ObjectKey, VersionId]]:
-        """List (key, version ID) of a bucket's tombstones in a partition that this node leads, past `after`."""
+        """List the tombstones of a bucket's deleted versions as (key, version ID), in a partition that this node leads.
+
+        `after` is the last pair already read.
+        """
         ...
 
     async def change_logs(self) -> Sequence[LogPage]:

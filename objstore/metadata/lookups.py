@@ -148,7 +148,11 @@ class SqlCatalog:
         limit: int,
         with_arrivals: bool = False,
     ) -> VersionsPage:
-        """List object versions. If the marker's version was deleted, restart at that key's newest version to skip none."""
+        """List object versions.
+
+        If the version named in the marker `after` was deleted, restart at that key's newest version, so that no version is
+        skipped.
+        """
 
         async def read(
             partitions: Sequence[PartitionId], after: tuple[bytes, VersionId | None], limit: int
@@ -424,7 +428,10 @@ class SqlCatalog:
             raise _no_bucket(bucket) from error
 
     def _reader(self, group: Sequence[PartitionId]) -> CatalogReader:
-        """Return the reader of the catalog file that serves these partitions. Raises `DriveUnavailable` if several do."""
+        """Return the reader of the one catalog file that serves all these partitions.
+
+        Raises `DriveUnavailable` if they are no longer served from the same file.
+        """
         reader, *others = {self._stores.at(partition).reader for partition in group}
         if others:
             raise DriveUnavailable("a partition has moved to another drive")

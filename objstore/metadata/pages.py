@@ -3,9 +3,9 @@
 Each source serves some partitions of a bucket. A key is in one partition, so pages overlap only in common prefixes. The merged
 entries are complete up to the *horizon*, the smallest key at which a source was truncated.
 
-Keys are hashed, so each source is asked for its share of the page plus three standard deviations. If the horizon comes before the
-end of the page, the sources that fell short are asked again for everything that may be missing. Two rounds are always enough
-unless the bucket changes in between.
+Hashing spreads keys randomly over the partitions, so each source is asked for its expected share of the page's entries plus three
+standard deviations. If the horizon comes before the end of the page, the sources that were truncated too early are asked again
+for everything that may be missing. Two rounds are always enough unless the bucket changes in between.
 """
 
 from __future__ import annotations

@@ -3,10 +3,12 @@
 * Nothing is decided until a majority of the electorate (the nodes of the metadata ring) reports, and the other nodes have had
   time to report.
 * A replica can lead if its node reports, its own log lists it as a voter, and it reaches a majority of the voters in that log.
-* Of these, only the replicas that the most nodes reach are eligible. So leadership leaves both ends of a broken link.
+* Of these, only the replicas that the most nodes reach are eligible. If a network link breaks, leadership therefore moves away
+  from the nodes at both of its ends.
 * An eligible leader stays. One that does not start to serve in time is replaced, and its successor gets twice the time.
 
-A wrong decision causes a pause but loses no data: a leader needs the promises of a majority, and each epoch is issued once.
+A wrong decision causes a pause but loses no data: a leader needs the votes of a majority of the replicas, and each epoch is
+issued only once.
 """
 
 from __future__ import annotations

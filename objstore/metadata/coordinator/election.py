@@ -1,8 +1,8 @@
-"""The coordinator election: the coordinator is the node that the control-store item `steward` names.
+"""The coordinator election: the coordinator is the node whose ID is stored under the control store key `steward`.
 
-It uses no lease or clock. An elected node rewrites the item, and all its writes are conditional on that revision, so a paused
-or isolated coordinator changes nothing. A node takes over if there is no coordinator, if it was the coordinator before a restart,
-or if the coordinator has failed.
+It uses no lease or clock. A node wins by rewriting that key, and makes all its later writes conditional on the resulting
+revision. A paused or isolated coordinator that has been replaced therefore cannot change anything. A node takes over if there is
+no coordinator, if it was the coordinator before a restart, or if the coordinator has failed.
 """
 
 from __future__ import annotations

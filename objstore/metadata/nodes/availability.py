@@ -1,13 +1,13 @@
-"""Catalog availability from one node, which decides its readiness.
+"""The availability of the catalog as seen from one node, which determines whether that node reports itself as ready.
 
 Every 2 seconds, a node asks the leaders which partitions they serve with a reachable majority of the voters. If some are
 unavailable, the node is not ready:
 
 * at once, if it reaches no majority of the metadata nodes;
-* after the time of a failover, if it can use no partition or another node can use more partitions.
+* after 10 seconds (the time allowed for a failover), if it can use no partition or another node can use more partitions.
 
-If the same partitions are unavailable everywhere, it stays ready and gives a notice. Otherwise a load balancer would turn a
-partial outage into a full one.
+If the same partitions are unavailable everywhere, the node stays ready and reports a warning. If it did not, a load balancer
+would remove every node and turn a partial outage into a full one.
 """
 
 from __future__ import annotations

@@ -2,8 +2,9 @@
 
 The quorum read check (`objstore.metadata.nodes.quorum_read`) needs a majority of each partition's voters to confirm its leader
 after the read began. In a small cluster the read calls those voters anyway, because they lead other partitions of the bucket. So
-the request names the leaders that the caller expects, every response says which of them the node confirms, and the caller counts.
-That takes one round trip and no further RPC. A node whose result lacks a majority is called again and does the check itself.
+the request names the leaders that the caller expects, every response says which of them the node confirms, and the caller counts
+the confirmations. That takes one round trip and no further RPC. If a leader is not confirmed by a majority, its node is called
+again and runs the check itself.
 """
 
 from __future__ import annotations

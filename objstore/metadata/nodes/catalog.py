@@ -1,7 +1,8 @@
 """The cluster catalog: sends each request to the leader of its partition, on this node or another.
 
 A call that finds no leader, or loses its connection, is retried with the same operation ID until the retry timeout, so a client
-sees only latency. A listing of a spread bucket requests a page from each node that leads some of it, and merges the pages.
+sees only latency. A listing of a bucket that spans several partitions requests a page from each node that leads some of them, and
+merges the pages.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The check that a damaged partition has an intact replica elsewhere, before its catalog file is discarded.
 
-A row can be damaged in every replica. A new file could then not be filled, because a snapshot transfer verifies each row. The
-damaged file therefore stays in service, and the scrub repairs the row or marks it as lost.
+A row can be damaged in every replica. A new file could then not be filled, because a snapshot transfer verifies each row. In that
+case the damaged file stays in service, and the scrub repairs the row or marks it as lost.
 """
 
 from __future__ import annotations

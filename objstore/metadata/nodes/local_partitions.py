@@ -1,7 +1,8 @@
 """The partitions that this node leads, as served to its own gateway and to those of other nodes.
 
-A request for any other partition fails at once, and the caller retries. Every read passes a quorum read check, here or,
-for `GATHER`, at the caller (`objstore.metadata.nodes.bucket_read`).
+A request for any other partition fails at once, and the caller retries. Every read requires a majority of the voters to confirm
+the leader. This node normally runs that check. For the multi-partition read RPC `GATHER`, the caller runs it
+(`objstore.metadata.nodes.bucket_read`).
 """
 
 from __future__ import annotations

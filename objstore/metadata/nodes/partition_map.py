@@ -1,6 +1,7 @@
 """The partition map: the leader of each partition and the node of each replica, as read from the control store.
 
-A stale map is safe. A node rejects requests for partitions that it does not lead, and a leader runs a quorum read check.
+A stale map is safe, because a node rejects requests for partitions that it does not lead, and a leader confirms its leadership
+with a quorum before it serves a read.
 """
 
 from __future__ import annotations
@@ -45,7 +46,10 @@ class FollowedAssignments:
         return self._assignments[partition] if partition < len(self._assignments) else _UNASSIGNED
 
     def take(self, value: bytes) -> dict[PartitionId, LeaderAssignment]:
-        """Merge an encoded table of leader assignments, and return the new ones. Those without a higher epoch are ignored."""
+        """Merge an encoded table of leader assignments, and return those that are new.
+
+        An assignment is ignored unless its epoch is higher than the one already known for its partition.
+        """
         before, after = self._assignments, decode_assignments(value)
         known = [*before, *[_UNASSIGNED] * (len(after) - len(before))]
         newer = {

@@ -1,15 +1,15 @@
 """The quorum read check: before a leader serves a read, it confirms with a majority that no later leader exists.
 
 A read is linearizable if no later leader acknowledged a write before the read began. A later leader serves only after a majority
-has promised it its epoch. So it is enough that, after the read began, a majority reports that its latest promise is still to this
-leader. The writes that this leader acknowledged are already in its file.
+has voted for it in its epoch; such a vote is called a *promise*. So it is enough that, after the read began, a majority of the
+voters report that their latest promise is still to this leader. The writes that this leader acknowledged are already in its file.
 
 Each node responds from memory, without disk I/O: `ReplicaLog` updates its table of promises before it sends a promise. Concurrent
 reads share a request. On a saturated link a response can take more than a second, so the check also queries other voters, and
 still counts the late response.
 
-Rejected alternatives: the log's read round, which passes through the writers on both sides and would wait for their commits; and
-a lease, which depends on clocks.
+Rejected alternatives: the consensus log's own leadership check for reads, which passes through the writer threads of the leader
+and the followers and would wait for their commits; and a lease, which depends on clocks.
 """
 
 from __future__ import annotations

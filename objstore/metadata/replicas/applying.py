@@ -1,7 +1,7 @@
 """Applying committed log entries to the catalog tables, within a transaction of `ReplicaMachine`.
 
 A command that fails because of its own content, or because it needs a record marked as lost, gets `InvariantError` on every
-replica. Any other damaged row is a fault of this file only: that replica stops, and the others continue.
+replica. Any other damaged row affects only this catalog file: that replica stops, and the others continue.
 """
 
 from __future__ import annotations

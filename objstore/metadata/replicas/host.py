@@ -149,7 +149,8 @@ class ReplicaHost:
     ) -> bool:
         """Handle a failed read of a catalog file, and return whether a retry may succeed on another replica.
 
-        A store that cannot be read at all goes out of service. A damaged one gives up the leadership of the affected partitions.
+        If the file cannot be read at all, its replica store is taken out of service. If it is only damaged, its replicas stop
+        leading those affected partitions that may have an intact replica elsewhere.
         """
         local = next((local for local in self.stores if local is store), None)
         if local is None or isinstance(error, apsw.ConnectionClosedError | apsw.BusyError):

@@ -2,11 +2,11 @@
 
 One process holds all stores and is the only one that assigns leaders. Everything here runs on its event loop.
 
-Reads need no quorum read check here, for these reasons:
+Unlike in a cluster, a leader need not confirm its leadership with a quorum before a read, for these reasons:
 
 * A partition stops serving, in the `ReplicaHost` routing table, before another leader is assigned.
-* The new leader serves only after it has applied its own opening entry, and therefore everything that any earlier leader can have
-  acknowledged.
+* The new leader serves only after it has applied the first log entry of its own epoch, and therefore everything that any earlier
+  leader can have acknowledged.
 * Every read and acknowledgement of this process goes through that table. A lookup finds the leader and reads its file in one step
   of the event loop.
 

@@ -1,11 +1,11 @@
-"""The on-disk replica log: entries, promises and compaction points, stored in the same file as the applied state.
+"""The on-disk replica log: entries, votes and compaction points, stored in the same file as the applied state.
 
-    replicas      one row per partition with a replica in this file: promised epoch and leader, commit index,
-                  compaction point, membership at the apply cursor
+    replicas      one row per partition with a replica in this file: latest vote (epoch and leader), commit index,
+                  compaction point, membership as of the last applied entry
     replica_log   the entries after the compaction point
 
 The tables are created when a file first holds replicas; an unreplicated catalog has none. A replica whose partition has no row
-has no state and makes no promises.
+has no state and has cast no vote.
 """
 
 from __future__ import annotations

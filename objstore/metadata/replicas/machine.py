@@ -1,19 +1,21 @@
 """The state machine for all replicas in one catalog file: turns events into one transaction, messages, responses and reports.
 
-It drives the partition logs by the contract of `objstore.consensus.ready`: persist, send, apply, advance. A round takes the
-pending Readies of all logs in the file, and persists and applies them in one transaction. The machine has no thread or clock of
-its own, so tests can interleave several machines freely.
+It drives the partition logs by the contract of `objstore.consensus.ready`: persist, send, apply, advance. A `Ready` is one log's
+batch of pending work, as in etcd's Raft library. A round takes the `Ready` of every log in the file, and persists and applies
+them in one transaction. The machine has no thread or clock of its own, so tests can interleave several machines freely.
 
 Three optimizations go beyond the contract and are safe:
 
-* A leader sends appends before its own COMMIT, unless the Ready carries a promise, a truncation or a snapshot. Its own copy
-  counts only after `advance`. If it crashes before the COMMIT, it lacks the entry and cannot propose in that epoch again.
+* A leader sends appends before its own COMMIT, unless the `Ready` carries a vote, a truncation or a snapshot. Its own copy counts
+  toward the quorum only after `advance`. If it crashes before the COMMIT, it lacks the entry and cannot propose in that epoch
+  again.
 * A follower acknowledges that an entry is durable, not that it is applied. Committed entries wait in `behind` until there are
   enough for one larger transaction or the file is idle, so rows that every entry changes are written once. A replica applies
   everything before it leads or provides a snapshot.
 * A transaction that only applies entries is committed without its own fsync. The entries are already durable earlier in the same
-  WAL, and the apply cursor changes with the state. After a power failure, WAL recovery keeps a prefix, so a lost transaction is
-  applied again from the log. No durable transaction can follow a lost one, because its fsync covers everything before it.
+  WAL, and the applied index is stored in the same transaction as the state. After a power failure, WAL recovery keeps a prefix,
+  so a lost transaction is applied again from the log. No durable transaction can follow a lost one, because its fsync covers
+  everything before it.
 """
 
 from __future__ import annotations

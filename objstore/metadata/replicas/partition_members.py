@@ -1,7 +1,7 @@
 """The current and the target members of each partition, as known to `ReplicaHost`.
 
-A leader's report is authoritative. Until a partition has a leader, its membership is taken from the most up-to-date log found. A
-drive that was offline may list only former members, none of which could be assigned as leader.
+A leader's report is authoritative. Until a partition has a leader, its membership is taken from the most up-to-date log found. An
+older log is not enough: on a drive that was offline, it may list only former members, none of which could be assigned as leader.
 """
 
 from __future__ import annotations

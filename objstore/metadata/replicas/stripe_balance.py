@@ -1,8 +1,8 @@
-"""Stripe balancing: gives each node its share of the leaders of every spread bucket. Does no I/O.
+"""Stripe balancing: spreads the partition leaders of each multi-partition bucket evenly over the nodes. Does no I/O.
 
-A spread bucket uses every eighth partition (`objstore.metadata.partitioning`), so there are eight *stripes* of partitions, and
-each bucket lies on one of them. Even leader counts per drive do not imply even counts per stripe: by chance, one of six nodes
-leads twice its share of some stripe.
+Such a bucket uses every eighth partition (`objstore.metadata.partitioning`), so there are eight *stripes* of partitions, and each
+bucket lies on one of them. Even leader counts per drive do not imply even counts per stripe: by chance, one of six nodes leads
+twice its share of some stripe.
 
 Two drives therefore swap the leadership of two partitions of different stripes. A swap keeps the leader count of every drive, so
 it never undoes `leader_balance`. Every swap lowers the sum of the squared counts per node and stripe, so swapping ends.

@@ -1,8 +1,8 @@
 """The command applier of one partition: updates its state and its stored results within the open transaction.
 
-The replicated and the unreplicated catalog share it. A command is looked up by operation ID, applied if it is new, and its
-result is staged. Each log entry ends with one row of results and advances the cursor and the rolling hash. A rejection is
-also a result.
+The replicated and the unreplicated catalog share it. A command is looked up by operation ID, applied if it is new, and its result
+is staged. After the last command of a log entry, the staged results are written as one row, and the applied index and the rolling
+hash of all results are updated. The error of a rejected command is stored like any other result.
 """
 
 from __future__ import annotations

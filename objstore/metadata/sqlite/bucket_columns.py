@@ -1,10 +1,11 @@
 """The encoding of the columns `is_open` and `versioning` of a bucket partition.
 
-The columns of a table are part of the snapshot format, which older nodes must read during a rolling upgrade. The extra state of
-spread buckets therefore extends the values of two columns. Other buckets never have such values.
+The columns of a table are part of the snapshot format, which older nodes must read during a rolling upgrade. The extra state of a
+multi-partition bucket is therefore encoded in two existing columns instead of new ones. Single-partition buckets never use the
+extra values.
 
-    is_open      1 open, 0 closed, -N open and fenced by deletion N
-    versioning   the state, followed by "/N" from generation 1 on
+    is_open      1 open, 0 closed, -N open, but the DeleteBucket attempt with ID N blocks writes
+    versioning   the versioning state, followed by "/N" if N, the counter that orders versioning changes, is 1 or more
 """
 
 from __future__ import annotations

@@ -114,7 +114,10 @@ class CatalogReader:
         ]
 
     def bucket_numbers(self, bucket_id: BucketId, partitions: Sequence[PartitionId]) -> list[int]:
-        """Return only the row numbers of several partitions of a bucket. Raises `NoSuchBucket` if one is missing or closed."""
+        """Return the IDs by which this catalog file's tables refer to the given partitions of a bucket.
+
+        Raises `NoSuchBucket` if one of the partitions is missing or closed.
+        """
         rows: list[Any] = self._execute(sql.READ_BUCKET_NUMBERS, (bucket_id,)).fetchall()
         return _each_of(dict(rows), partitions)
 

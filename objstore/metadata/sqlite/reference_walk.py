@@ -5,13 +5,13 @@
 
 A walk is many short reads with concurrent writers, so it would miss a reference that moved from the unvisited part to the visited
 part. That cannot happen. A version moves only between `objects` and `versions` *under the same key*, and one batch reads both
-tables over the same key range in one snapshot. Parts do not move, and a retired version moves to a later key. Anything that
-leaves these tables goes to the GC queue, which is read last. So every reference that exists during the whole walk is returned at
-least once; some are returned twice.
+tables over the same key range in one snapshot. Parts do not move, and a version that is kept for point-in-time restore moves to a
+key that sorts later. Anything that leaves these tables goes to the GC queue, which is read last. So every reference that exists
+during the whole walk is returned at least once; some are returned twice.
 
-A record that is damaged beyond repair refers to nothing readable. For the sweep, it protects the extent that its damaged
-bytes still appear to name. If it is the record of a current object, the sweep fails instead, until the operator has dealt
-with the object.
+A record that is damaged beyond repair normally yields no reference. For the orphan sweep, the walk decodes it without verifying
+its checksum and returns the extent that it appears to name, so that this data is kept. If the record is that of a current object,
+the sweep fails instead, until the operator has replaced or deleted the object.
 
 Positions hold IDs and keys but no row numbers, so they are valid in every replica's file.
 """

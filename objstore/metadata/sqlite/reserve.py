@@ -1,4 +1,7 @@
-"""The free-space check of an unreplicated catalog. It rejects small objects on a nearly full drive, so deletes still work."""
+"""The free-space check of an unreplicated catalog.
+
+On a nearly full drive it rejects small objects, whose data is stored in the catalog, to leave space for committing deletes.
+"""
 
 from __future__ import annotations
 

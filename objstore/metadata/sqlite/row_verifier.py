@@ -82,7 +82,11 @@ class Table(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def compared(self) -> list[str]:
-        """The columns to compare between replicas. The bucket's or partition's ID and the epoch are left out; they may differ."""
+        """The columns to compare between replicas.
+
+        The first primary key column (the bucket's or partition's ID) and the epoch in the table `partitions` are left out,
+        because they may differ between intact replicas.
+        """
         local = {self.primary_key[0], "epoch" if self.name == "partitions" else ""}
         return [name for name in self.columns if name not in local]
 

@@ -1,7 +1,8 @@
 """`CatalogState` on SQLite: the rows of one partition, within the writer's open transaction.
 
-Bucket partitions and cursors are cached between transactions. `flush` writes them and the changed rows of the hot tables once per
-transaction, and `load` discards them after a rollback. This module makes no decisions.
+The state of each bucket partition, the applied index and the counters are cached between transactions. `flush` writes them and
+the changed rows of the hot tables once per transaction, and `load` discards them after a rollback. This module only stores rows;
+the state machine decides what to change.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Superseded damage: a damaged version that the operator has dealt with, but that the bucket still retains.
 
-It is reported as a note, and raises no alarm. A version that is noncurrent or kept for restore is superseded if
+Such damage is reported for information only, and raises no alarm. A version that is noncurrent or kept for restore is superseded
+if
 
 * the current version has the same ETag and size;
 * the scrub found the damage first, and the version was then replaced or deleted; or

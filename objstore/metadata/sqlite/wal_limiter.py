@@ -4,8 +4,8 @@ A PASSIVE checkpoint runs above 16 MiB, and a complete one when the writer is id
 full drive are not errors; a drive failure is raised.
 
 After a complete checkpoint (`restart`) the WAL keeps its blocks, so deletes can be written even if another program fills the
-drive; `truncate` releases them. If the database file has no blocks for the pages in the WAL, `free_space` releases the
-`BallastFile`.
+drive; `truncate` releases them. If the drive is too full to checkpoint the WAL into the database file, `free_space` releases the
+space that the `BallastFile` reserves.
 
 Free pages are returned to the filesystem when the writer is idle, and under load after each complete checkpoint (`FreePages`).
 """
@@ -132,7 +132,10 @@ class WalLimiter:
         return not self.is_empty and self._reset(apsw.SQLITE_CHECKPOINT_RESTART)
 
     def free_space(self) -> bool:
-        """On a full drive, checkpoint or release the ballast file. Return whether a retry may succeed. Raises `apsw.Error`."""
+        """Make space on a full drive by checkpointing the WAL or, if that fails, by releasing the ballast file.
+
+        Return whether a retry of the failed write may succeed. Raises `apsw.Error`.
+        """
         if self.restart():
             return True
         if not self._ballast.release():

@@ -1,7 +1,8 @@
 """Commands on a bucket partition: creation, deletion and versioning. Pure.
 
-A bucket in one partition is deleted by `CloseShard` and `DropShard`. A bucket that is spread over several partitions uses fences
-with a deletion ID, because its partitions have to agree (`objstore.service.spread_deletion`).
+A bucket in one partition is deleted by `CloseShard` and `DropShard`. A bucket that is spread over several partitions must be
+deleted in all of them or in none. `FenceShard` therefore first blocks writes in each partition, under an ID that identifies the
+DeleteBucket attempt (`objstore.service.spread_deletion`).
 """
 
 from __future__ import annotations

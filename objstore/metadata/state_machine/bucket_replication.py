@@ -46,7 +46,7 @@ def mark_replication(
 
 
 def mark_deletions(state: CatalogState, bucket: BucketPartition, command: MarkDeletions) -> Done:
-    """Add a destination to tombstones, or remove it from those that it has acknowledged."""
+    """Record in tombstones which version deletions a replication destination still needs, and which it has acknowledged."""
     name, changed = command.destination, []
     for key, version_id in command.pending:
         if find_row(state, bucket, key, version_id) is None:

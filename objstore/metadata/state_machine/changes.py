@@ -1,7 +1,8 @@
 """The change log of a bucket partition: appending, cursors and trimming. Pure.
 
 A change is appended in the transaction of its command, so the log has exactly the committed changes. The log is enabled while the
-bucket's settings name a consumer or a feed. Its numbering continues when it is disabled and enabled again.
+bucket has a change feed or a log consumer, such as a replication destination. Entry numbers do not restart when the log is
+disabled and enabled again.
 """
 
 from __future__ import annotations
@@ -49,8 +50,8 @@ def record_change(  # noqa: PLR0913 - `written` is only an optimization
 ) -> None:
     """Append an entry for a version to the change log, if the log is enabled.
 
-    If the command's actor specifies a cause, it is logged instead of the argument `cause`. A caller that has already decoded
-    `row` can pass the result as `written`, so that it is not decoded again.
+    `cause` is the type of event to log; `command.actor.cause` overrides it if set. A caller that has already decoded `row` can
+    pass the result as `written`, so that it is not decoded again.
     """
     log = bucket.log
     if log is None or not log.state.epoch:
@@ -116,9 +117,10 @@ def follow_settings(
 def _paused_rules(
     bucket: BucketPartition, before: BucketSettings | None, settings: BucketSettings
 ) -> dict[int, str]:
-    """Return the index and destination of each disabled replication rule that was enabled or paused, highest priority first.
+    """Return the index and destination of each paused replication rule, highest priority first.
 
-    A rule continues an earlier one of its destination that has the same ID or the same filter.
+    A rule is paused if it is disabled now, and was enabled or paused in the previous settings. An old and a new rule count as the
+    same rule if they have the same destination, and the same ID or filter.
     """
     old, new = None if before is None else before.replication, settings.replication
     if not settings.tracks_replication or old is None or new is None or bucket.log is None:
@@ -193,7 +195,11 @@ def check_delivered(bucket: BucketPartition) -> None:
 
 
 def _owes_deletions(bucket: BucketPartition, name: str, cursor: Cursor) -> bool:
-    """After a gap in the log, and for a paused rule, the cursor moves on and only a scan of the tombstones finds them."""
+    """Return whether a replication destination may still lack deletions that its change log cursor has already passed.
+
+    The cursor skips changes after a gap in the log, after a failed delivery and while a rule is paused. Only a scan of the
+    tombstones then finds the skipped deletions.
+    """
     if not keeps_tombstones(bucket) or name.partition(":")[0] != CONSUMER_KIND:
         return False
     progress = progress_of(cursor.state)

@@ -129,8 +129,8 @@ class SetVersioning(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
 class FenceShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Block writes to an empty bucket partition during DeleteBucket. Can raise `BucketNotEmpty` or `OperationAborted`.
 
-    Reads and open uploads are unaffected. Commands that add content, and other deletions, are rejected with
-    `OperationAborted`, whose detail `deletion` names the attempt that holds this fence.
+    Reads and open uploads are unaffected. Commands that add content, and other DeleteBucket attempts, are rejected with
+    `OperationAborted`. The error's detail `deletion` holds the ID of the attempt that blocks the partition.
     """
 
     deletion: int
@@ -221,8 +221,8 @@ class DeleteVersion(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
 class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Replace the tags or the ACL of a version (None for the current one). Returns `Written`.
 
-    It is used until the cluster's feature level allows `UpdateAttributes`. An ACL change also carries the version's present tags,
-    because older releases ignore `acl` and always store `tags`.
+    Gateways send it instead of `UpdateAttributes` while the cluster feature level is too low for that command. An ACL change also
+    carries the version's present tags, because older releases ignore `acl` and always store `tags`.
     """
 
     key: ObjectKey
@@ -233,7 +233,10 @@ class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
 
     @property
     def actor(self) -> None:
-        """Always None: this command does not record who sent it. Buckets with a change log use `UpdateAttributes`."""
+        """Always None, because `SetTags` has no field for the requester that a change log entry records.
+
+        In a bucket with a change log, tag and ACL changes are sent as `UpdateAttributes`, which has that field.
+        """
 
 
 class UpdateAttributes(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -456,7 +459,10 @@ class MarkReplication(Command, frozen=True, array_like=True, tag=True, kw_only=T
 
 
 class MarkDeletions(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Update the tombstones of deleted versions for one replication destination. The partition keeps tombstones from then on."""
+    """Record in tombstones which version deletions one replication destination still needs, and which it has acknowledged.
+
+    The command also turns on tombstones for the bucket partition, which keeps them while the bucket replicates deletions.
+    """
 
     destination: str
     pending: tuple[tuple[ObjectKey, VersionId], ...] = ()

@@ -5,8 +5,8 @@ require, but it may be earlier or refer to something deleted. `objstore.metadata
 from the rules and the rows when an entry comes due.
 
 A change to one key can bring an action forward only for a few of its versions: the changed one, the current one, the newest
-noncurrent one, and those that just passed a `NewerNoncurrentVersions` count. The cost of a write does not grow with the
-number of versions.
+noncurrent one, and those that a rule's `NewerNoncurrentVersions` limit has just stopped protecting. Only these are rescheduled,
+so the cost of a write does not grow with the number of versions.
 """
 
 from __future__ import annotations
@@ -106,7 +106,10 @@ class KeySchedule:
     def __init__(
         self, state: CatalogState, bucket: BucketPartition, key: ObjectKey, now: Instant = _NO_TIME
     ) -> None:
-        """`now` is the trusted current time. Client commands omit it; the earliest lifecycle action is then scheduled."""
+        """`now` is the current time according to `objstore.model.trusted_time`.
+
+        Commands from S3 clients omit it. The earliest lifecycle action is then scheduled.
+        """
         self._state = state
         self._bucket = bucket
         self._key = key

@@ -1,8 +1,9 @@
 """Commands that execute lifecycle rules. Pure.
 
-A command only names a version or an upload, and a trusted time. The action is decided here, from the partition's current
-rules and rows. A repeated or late command therefore does only what the rules require now, whatever happened since the job
-read the due index.
+A command identifies a version or an upload, and carries the current time from a clock that ignores forward jumps of the
+system clock (`objstore.model.trusted_time`). The action is decided here, from the partition's current rules and rows. A repeated
+or late command therefore does only what the rules require now, whatever happened since the lifecycle job read the schedule of due
+checks.
 
 These commands also accept a closed or missing bucket partition, so that a deleted bucket cannot stall the job.
 """

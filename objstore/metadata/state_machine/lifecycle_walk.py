@@ -1,7 +1,8 @@
 """The walk that rebuilds a bucket partition's lifecycle schedule (the due index) after a rule change. Pure.
 
-The walk is itself an entry of the index, and holds its position there. It therefore continues after a restart or a leader change,
-and a further rule change restarts it. Writes during the walk schedule themselves under the new rules.
+The walk stores its progress in a special entry of that schedule. It therefore continues after a restart or a leader change, and a
+further rule change restarts it. A version that is written during the walk is scheduled under the new rules by its own write
+command.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
 A history is ordered by (last-modified time, version ID). Local writes fit that order, because each is dated after the newest
 version of its key. Rows are stored by sequence number, so a version that belongs in the middle needs a free number there.
 
-Renumbering only ever lowers sequence numbers. The sweep reads a key from its highest number down, and would miss a row that
-moved up past its position.
+Renumbering only ever lowers sequence numbers. The orphan sweep scans a key's versions from the highest number down, so it would
+miss a row that moved up into the range that it has already scanned.
 """
 
 from __future__ import annotations
@@ -174,7 +174,10 @@ def _with_later_attributes(stored: ObjectVersion, other: ObjectVersion) -> Objec
 
 
 def _revival(command: MergeVersion, tombstone: ObjectVersion) -> MergeVersion:
-    """Reject a replica of a deleted version, unless it has a lock that was not released before the deletion."""
+    """Handle a replicated copy of a version that this site has deleted: return the command that re-creates the version.
+
+    Raises `BadRequestError` unless the copy is protected by an object lock that was not released before the deletion.
+    """
     merged = _with_later_attributes(command.version, tombstone)
     # A streamed replica has no stamps. The update that precedes it has them, and has passed this check.
     judged = merged if is_small(merged) else command.version
@@ -208,7 +211,11 @@ def _insert(
     *,
     is_revived: bool,
 ) -> VersionRow:
-    """A revived version is replicated like a local write, because its deletion may have reached a destination."""
+    """Insert the command's version into its key's history, in place of the row `replaced` if given. Return the new row.
+
+    `is_revived` means that this site had deleted the version. It is then replicated like a local write, because the deletion may
+    have reached a destination.
+    """
     version = _admitted(state, bucket, command, replaced)
     if is_revived or not (version.origin or NO_ORIGIN).is_replica:
         version = with_destinations(bucket, version)

@@ -1,7 +1,10 @@
-"""Object lock in the state machine: the checks that commands on versions call before their first write. Pure.
+"""Object lock in the state machine: the checks that run before a command changes or deletes a version. Pure.
 
-The partition's own copy of the bucket settings is authoritative, because a gateway's copy can be stale. A gateway that does
-not know of the lock sends no trusted time, and for such a command no retention period counts as expired.
+The partition's own copy of the bucket settings is authoritative, because a gateway's copy can be stale.
+
+Retention expiry is checked against the command's `trusted_at`, which the gateway reads from a clock that ignores jumps of the
+system clock (`objstore.model.trusted_time`). A gateway that does not yet know that the bucket has object lock leaves that field
+unset. The checks then treat every retention period as still running.
 """
 
 from __future__ import annotations
@@ -51,7 +54,10 @@ def check_removable(
 def with_default_retention(
     bucket: BucketPartition, version: ObjectVersion, start: Instant
 ) -> ObjectVersion:
-    """Give a new version the bucket's default retention, unless it has its own retention. A legal hold makes no difference."""
+    """Give a new version the bucket's default retention, unless it has its own retention.
+
+    A version that has only a legal hold still gets the default retention.
+    """
     if version.lock is not None:
         check_lockable(bucket)
     configuration = None if bucket.settings is None else bucket.settings.lock
@@ -64,7 +70,10 @@ def with_default_retention(
 def changed_lock(
     bucket: BucketPartition, present: ObjectLock | None, command: SetRetention | SetLegalHold
 ) -> ObjectLock | None:
-    """Return a version's object lock settings after a command. Raises `ObjectLocked` if it may not weaken the retention."""
+    """Return a version's object lock settings after a command.
+
+    Raises `ObjectLocked` if the command would weaken the retention and is not allowed to.
+    """
     check_lockable(bucket)
     lock = present or _NO_LOCK
     if isinstance(command, SetLegalHold):

@@ -70,7 +70,10 @@ def with_destinations(bucket: BucketPartition, version: ObjectVersion) -> Object
 def recording_rules(
     bucket: BucketPartition, version: ObjectVersion
 ) -> dict[str, ReplicationRule | None]:
-    """Return the rule that matches a version for each destination. A paused rule applies if no enabled one matches."""
+    """Return, for each replication destination, the rule that matches a version, or None.
+
+    If no enabled rule matches, a paused rule (one that was enabled and is now disabled) is used.
+    """
     settings, log = bucket.settings, bucket.log
     found: dict[str, ReplicationRule | None] = {}
     if settings is None or (replication := settings.replication) is None or log is None:

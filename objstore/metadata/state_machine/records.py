@@ -118,7 +118,10 @@ class PartHead(NamedTuple):
 
 
 class TombstoneRow(NamedTuple):
-    """A row of the table `tombstones`. From `check_at` on, it is removed if no destination needs it."""
+    """A row of the table `tombstones`, which records a deleted version for bucket replication.
+
+    From the time `check_at` on, the row is removed if no replication destination still needs the deletion.
+    """
 
     key: ObjectKey
     version_id: VersionId

@@ -3,11 +3,13 @@
 A damaged record does not prevent the removal of its version once the damage is *final*, which means that no intact copy exists:
 
 * In a catalog without replicas, all damage is final.
-* In a replicated catalog, damage is final when the scrub has sealed the record in every replica (`objstore.model.versioned`).
-  A replica that needs any other damaged record raises `CorruptRecord` and stops, because it would otherwise diverge.
+* In a replicated catalog, damage is final when the scrub has *sealed* the record (marked it as lost) in every replica; see
+  `objstore.model.versioned`. A replica that needs any other damaged record raises `CorruptRecord` and stops, because it would
+  otherwise diverge.
 
-The row's columns then give the usage, and the data is found without the record. Inline data has its own column. Parts are those
-that nothing else refers to. An extent is left to the sweep, because damaged bytes must not decide which shards are deleted.
+When a version with final damage is removed, the usage counters are updated from the row's plain columns, and the data is found
+without the record. The ID of inline data has its own column. A multipart object's parts are those of an upload to which no other
+version refers. An extent is left for the orphan sweep, because damaged bytes must not decide which shards are deleted.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Detection of a client's write that is replayed after its stored result has expired. Pure.
 
 Results are stored for 20 seconds (`objstore.metadata.sqlite.results`), and a gateway that was suspended can retry later than
-that. The rows still show the write by its version ID, upload ID or data ID. Applying it again would duplicate a version or
-reopen a finished upload. Rejecting it would make the gateway delete data that is in use.
+that. The write can still be recognized, because the catalog rows contain its version ID, upload ID or data ID. Applying it again
+would duplicate a version or reopen a finished upload. Rejecting it would make the gateway delete data that is in use.
 
 A write whose rows have since been replaced or deleted cannot be recognized. Only the limit on retries protects against that.
 """
@@ -35,8 +35,9 @@ def replayed_result(
 ) -> CommandResult | None:
     """Return the result of a command whose effect is already stored, or None if it has to be applied.
 
-    An older release (fadf873) applies such a command again, and replicas whose results differ stop serving. In a cluster, replays
-    are therefore recognized only in bucket partitions whose own state proves that all nodes support feature level 2.
+    An older release (commit fadf873) applies such a command again, and replicas whose results differ stop serving. In a cluster,
+    replays are therefore recognized only if the bucket partition has stored settings or a versioning generation. Either one
+    proves that all nodes support cluster feature level 2.
     """
     if is_cluster_entry and not bucket.generation and bucket.settings is None:
         return None

@@ -1,11 +1,12 @@
 """Retired versions: deleted or overwritten versions that are retained for point-in-time restore
 (`objstore.model.restore_window`).
 
-A retired row keeps its inline bytes, its extent and its parts, and remains their only owner. It has an entry in the due
-index, so the lifecycle job releases it when the window has passed in trusted time. Retired rows do not count as usage.
+A retired row keeps its inline bytes, its extent and its parts, and remains their only owner. It has an entry in the lifecycle
+schedule, so the lifecycle job frees it when the restore window has passed. That is measured with a clock that ignores jumps of
+the system clock (`objstore.model.trusted_time`). Retired rows do not count as usage.
 
-A special row counts them, and has the time since which the partition has retained every removed version. A restore relies on that
-time, because it changes in the same command that releases a version. Pure.
+A totals row counts the retired versions, and holds the earliest time to which the partition can be restored. That time is always
+accurate, because the command that frees a version also advances it. Pure.
 """
 
 from __future__ import annotations
@@ -60,7 +61,11 @@ class _Totals(NamedTuple):
 
 
 def arrival_after(latest: VersionRow | None, at: Instant) -> Instant | None:
-    """Return the arrival time for a write that replaces an imported or replicated version dated in the future; otherwise None."""
+    """Return the arrival time to store in a new version, or None if it needs none. `at` is the time of the write.
+
+    It needs one if the key's `latest` version has an arrival time and is dated `at` or later, as an imported or replicated
+    version can be. The result is `at`, or 1 ms after the arrival of `latest` if that is later.
+    """
     if latest is None or latest.last_modified < at:
         return None
     try:
@@ -216,7 +221,10 @@ def _totals(state: CatalogState, bucket: BucketPartition) -> _Totals:
 
 
 def _save_totals(state: CatalogState, bucket: BucketPartition, totals: _Totals) -> None:
-    """Store the count and size of the versions kept for restore. They are encoded as a delete marker, which listings return."""
+    """Store the count and size of the versions kept for point-in-time restore.
+
+    The row is a delete marker under the reserved key `TOTALS_KEY`, so that the service layer can read it with a version listing.
+    """
     count, size, since = totals
     etag = totals_text(count, size)
     marker = ObjectVersion(

@@ -161,7 +161,7 @@ class CatalogState(Protocol):
     def due_tombstones(
         self, bucket: BucketPartition, now: Instant, limit: int
     ) -> Sequence[TombstoneRow]:
-        """Return the tombstones whose `check_at` has come, ordered by that time, key and version ID."""
+        """Return the tombstones that are due for an expiry check at `now`, ordered by `check_at`, key and version ID."""
         ...
 
     def put_tombstone(self, bucket: BucketPartition, row: TombstoneRow) -> None: ...

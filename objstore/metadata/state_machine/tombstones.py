@@ -1,8 +1,10 @@
 """Tombstones: the records of deleted versions in a bucket that replicates deletions. Pure.
 
-A tombstone lets a scan find a deletion that has left the change log, and it stops a replica from restoring the version. It is an
-`ObjectVersion` without content. Its `origin.destinations` are those that have not acknowledged the deletion, and `arrived` is the
-time of the deletion or of the last acknowledgement.
+A tombstone lets bucket replication find a deletion that has been trimmed from the change log. It also stops a copy that arrives
+from another site from re-creating the version.
+
+A tombstone is an `ObjectVersion` without content. Its `origin.destinations` are the replication destinations that have not
+acknowledged the deletion, and `arrived` is the time of the deletion or of the last acknowledgement.
 """
 
 from __future__ import annotations
@@ -84,7 +86,11 @@ def tombstone_for(
 def pending_for(
     bucket: BucketPartition, tombstone: ObjectVersion, destinations: tuple[str, ...]
 ) -> ObjectVersion:
-    """Return a tombstone that waits for these destinations. `origin.change` tells it from an earlier one of the same version."""
+    """Return a copy of a tombstone that lists `destinations` as not having acknowledged the deletion.
+
+    `origin.change` is set to the end of the change log, which distinguishes this deletion from an earlier one of the same
+    version.
+    """
     log = bucket.log
     origin = replace(
         tombstone.origin or NO_ORIGIN,
@@ -104,7 +110,11 @@ def save_tombstone(
 
 
 def is_in_force(bucket: BucketPartition, tombstone: ObjectVersion, now: Instant) -> bool:
-    """Return whether a tombstone is within its grace period, or waits for a destination that still takes the deletion."""
+    """Return whether a tombstone is still needed.
+
+    It is needed during its grace period (`GRACE_MS`), and while a destination to which the rules still replicate the deletion has
+    not acknowledged it.
+    """
     if now < (tombstone.arrived or 0) + GRACE_MS:
         return True
     origin = tombstone.origin or NO_ORIGIN
@@ -143,7 +153,11 @@ def _with_last_attributes(
     removed: ObjectVersion,
     command: DeleteVersion,
 ) -> ObjectVersion:
-    """Keep what tells a new lock from a released one. A governance bypass counts as the removal of the retention."""
+    """Copy the deleted version's date, ETag, tags, lock settings and their change times into its tombstone.
+
+    If a replicated copy of the version arrives later, they show whether its lock is new or was released before the deletion. A
+    deletion that bypassed governance mode is recorded as a removal of the retention.
+    """
     if removed.lock is not None and is_protected(removed.lock, command.trusted_at or Instant(0)):
         released = replace(removed, lock=replace(removed.lock, retention=None))
         removed = with_stamps(bucket, removed, released, command.at)
@@ -158,7 +172,10 @@ def _with_last_attributes(
 
 
 def _decoded(bucket: BucketPartition, row: TombstoneRow) -> ObjectVersion | None:
-    """A damaged tombstone counts as absent, unless another replica of the catalog may have it intact."""
+    """Decode a tombstone. If it is damaged, return None, or raise `CorruptRecord` if the catalog is replicated.
+
+    In a replicated catalog, another replica may have an intact copy.
+    """
     try:
         return VERSION_CODEC.decode(row.record)
     except CorruptRecord:

@@ -1,8 +1,9 @@
 """One transaction of the catalog writer: applies a batch of commands, records their results and commits with one fsync.
 
 The commands of each partition form one log entry. A log with a single replica has nothing to agree on, so the entry is applied at
-once and never stored: deduplicate by op-id, apply, write the results as one row, and update cursors and counters. The cursors
-advance as in a replicated log, so the file can later become the first replica of one. The batch is atomic.
+once and never stored: deduplicate by op-id, apply, write the results as one row, and update the applied index and counters. The
+applied index advances as in a replicated log, so the file can later become the first replica of a replicated catalog. The batch
+is atomic.
 
 A command that fails for a reason other than a rejection (a damaged row, a bug) must not fail the batch, so the transaction is
 rolled back and repeated without it. SQLite errors about the file or the drive are not a command's fault and propagate unchanged.

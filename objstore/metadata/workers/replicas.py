@@ -1,7 +1,8 @@
 """The replicated catalog of a worker process: it reads the leader's file directly and sends commands to the main process.
 
-Shared memory identifies that file, and `serving_board` explains why one check before the read is enough. A file is opened on
-first use, and closed when it fails or serves no partition. `ReplicatedCatalog` waits while a partition has no leader.
+The worker looks up that file in a shared memory page before each read; `serving_board` explains why this one check keeps reads
+linearizable. A file is opened on first use, and closed when it fails or serves no partition. `ReplicatedCatalog` waits while a
+partition has no leader.
 """
 
 from __future__ import annotations

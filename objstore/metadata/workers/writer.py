@@ -3,8 +3,9 @@
 A command joins the main process's group commit and returns after COMMIT, so every process sees it from then on. A lost connection
 raises `Unavailable`: the outcome is unknown.
 
-The commands of one loop iteration share one system call, and so do the results of one commit. A command needs no task or timer in
-either process. Each has its own frame, so one that waits for a slow drive delays no other.
+The commands of one event loop iteration are sent in one system call, and so are the results of one commit. A command needs no
+task or timer in either process. Each command is a separate RPC message, so one that waits for a slow drive does not delay the
+others.
 """
 
 from __future__ import annotations
