@@ -65,8 +65,10 @@ async def record_capacity(
     """Write a drive's measured capacity to the control store if it differs significantly from the recorded one.
 
     ZFS and btrfs report sizes that vary with use. The recorded size of a drive therefore rises after 5% of growth but falls only
-    after a loss of 25%, so it settles at the top of such a range. `is_count_complete` is false while one of the node's drives is
-    offline. That drive may share the filesystem, so the count is not lowered then.
+    after a loss of 25%, so it settles near the largest size reported.
+
+    The record also counts the drives that share the filesystem. `is_count_complete` is false while one of the node's drives is
+    offline. That drive may share the filesystem, so the recorded count is not lowered then.
     """
     item = await control.get(CAPACITIES + slot)
     recorded = None if item is None else _CODEC.decode(item.value)

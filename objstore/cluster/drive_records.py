@@ -44,7 +44,7 @@ class DriveRecord(msgspec.Struct, frozen=True):
 
 
 class Runs(msgspec.Struct, frozen=True):
-    """The sequence number of the latest server start, and for each drive that of the last start that used it.
+    """The sequence number of the latest server start and, for each drive, the number of the last start that used the drive.
 
     Each drive also stores its own number. If that is lower than the one recorded here, the drive is an outdated copy.
     """

@@ -7,8 +7,9 @@ falls, and a release refuses to open a store above its own.
 Two more things raise the level: `objstore-node cluster finalize`, and the first CreateBucket of a cluster that no older release
 has ever run. Such a cluster has nothing to roll back to.
 
-A node that changes its recorded level then rewrites the level item, and raising is a compare-and-set on that item. If an older
-node starts during a raise, either the raise fails and counts that node, or the node sees the new level and stops.
+Raising the level is a compare-and-set on the control store item that holds it. A node also rewrites that item after it records a
+different supported level. So if a node on an older release starts during a raise, either the compare-and-set fails and the retry
+sees that node, or the node sees the new level and stops.
 """
 
 from __future__ import annotations
@@ -192,7 +193,8 @@ class FeatureGate:
     async def _is_new_cluster(self, target: int) -> bool:
         """Return whether no older release has ever run this cluster.
 
-        An upgraded node deletes `NEW_CLUSTER_KEY` before it records its new level, so the node records must be read first.
+        `NEW_CLUSTER_KEY` marks such a cluster. A node that was upgraded deletes the key before it records its new level, so the
+        node records must be read before the key. In the other order, a concurrent upgrade could be missed.
         """
         nodes = (await list_nodes(self._control)).values()
         has_older_node = any(0 < node.level < target for node in nodes)

@@ -2,8 +2,8 @@
 
 Each new ring keeps as many assignments of the previous one as it can. `rings.publish_ring` validates it.
 
-Only the data ring is weighted by capacity. The catalog's load is requests and syncs, which do not scale with a drive's size, and
-a witness with a small drive must hold its full share of replicas.
+Only the data ring is weighted by capacity. The metadata ring is not, because the catalog's load consists of requests and fsyncs,
+which do not scale with a drive's size. Also, a witness node with a small drive must hold its full share of catalog replicas.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """Stripe-aware assignment of the metadata ring, which spreads each bucket's partitions evenly over the nodes. Pure.
 
-A spread bucket occupies one *stripe*: every eighth partition. `assign` balances only the total of each drive, so a node's share
-of one stripe is left to chance. Running it with the partitions in another order gives a different table that is equally valid and
-moves equally few replicas. A few orders are tried until no node holds too much of any stripe.
+In a cluster, a new bucket's keys are hashed over every eighth partition. Such a set of partitions is called a *stripe*. The ring
+assignment (`assign`) balances only the total number of replicas on each drive, so a node's share of one stripe is left to chance.
+Running `assign` with the partitions in another order gives a different ring that is equally valid and moves equally few replicas.
+This module tries a few orders, until no node holds too much of any stripe.
 """
 
 from __future__ import annotations

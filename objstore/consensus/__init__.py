@@ -1,7 +1,8 @@
-"""Consensus: one replicated log per partition. The control store assigns leaders; majority promises provide safety.
+"""Consensus: one replicated log per partition. The control store assigns each leader, and a majority must then vote for it.
 
-`PartitionLog` is a state machine without I/O. A `Ready` lists the effects that its driver must carry out, in the order persist,
-send, apply, advance. `DESIGN.md` beside this file has the design and the numbered rules.
+Safety depends on those votes, which are called *promises*, as in Paxos. `PartitionLog` is a state machine without I/O. It returns
+batches of work (`Ready`) that its caller, the *driver*, must carry out in this order: persist, send, apply, advance. `DESIGN.md`
+beside this file has the design and the numbered rules.
 """
 
 from objstore.consensus.core import PartitionLog

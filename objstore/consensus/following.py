@@ -1,8 +1,8 @@
-"""The follower role: promise an epoch, append, truncate, install snapshots and serve fetches.
+"""The follower role: votes for leaders, appends and truncates entries, installs snapshots and sends entries to candidates.
 
-A message from a lower epoch is rejected (`DESIGN.md` rule 1). A message from a higher epoch makes the replica promise that
-epoch to the sender, because only the assigned leader sends in an epoch. A response is sent with the Ready that persists what it
-reports, so an acknowledgement always implies an fsync (rule 4).
+A message from a lower epoch is rejected (`DESIGN.md` rule 1). A message from a higher epoch makes the replica vote for the sender
+(a *promise*), because only the leader that the control store assigned sends requests in that epoch. A response is sent only after
+the state that it reports has been persisted, so an acknowledgement always implies an fsync (rule 4).
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """The leader role: propose, replicate, commit, confirm reads, change membership and transfer leadership.
 
-Entries are packed into messages when a Ready is taken, so all proposals between two Readies are sent as one batch. A read
-round is one empty append to every follower, shared by all pending reads, like ReadIndex in Raft. When every follower has all
-entries and the commit index, the log sends nothing and has no timer.
+Entries are packed into messages only when the caller takes the next batch of work (`Ready`), so all proposals since the previous
+batch are sent together. To confirm leadership for reads, the leader sends one empty append to every follower on behalf of all
+pending reads, like ReadIndex in Raft. When every follower has all entries and the commit index, the leader sends nothing and has
+no timer.
 """
 
 from __future__ import annotations
@@ -463,7 +464,8 @@ class Leader(Follower):
     ) -> None:
         """Send a lagging follower the entries that the caller read from disk. `epoch` is the epoch of the entry before them.
 
-        They must be applied entries, which are the same in every log. If there are none, the follower needs a snapshot.
+        The entries must already be applied, because only such entries are certain to be the same on every replica. If `entries`
+        is empty, the leader requests a snapshot for the follower instead.
         """
         progress = self._progress.get(wanted.target)
         if progress is None or progress.state is SNAPSHOT:

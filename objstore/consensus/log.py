@@ -1,7 +1,7 @@
-"""The in-memory log of one replica, which also tracks the entries that were given to the driver for persisting.
+"""The in-memory log of one replica, which also tracks the entries that were handed to the caller for persisting.
 
-Once every Ready is persisted, the log in memory equals the log on disk: one contiguous run of entries after a compaction
-point. Invariants:
+The log is one contiguous run of entries after a compaction point. Once the caller has persisted every batch of work (`Ready`),
+the disk holds the same entries, and with `LogConfig.has_history` also older ones. Invariants:
 
     compacted <= applied <= commit <= last      (`ReplicaState` holds commit and applied)
     entries[i].index == compacted + 1 + i

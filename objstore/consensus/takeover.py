@@ -1,4 +1,4 @@
-"""Leader takeover: collect promises from a majority, adopt their best log and commit one entry of the new epoch.
+"""Leader takeover: collect votes (*promises*) from a majority, adopt their most up-to-date log, commit an entry of the new epoch.
 
     assigned by the control store
        | persist the local promise, request the promises of the voters
@@ -10,9 +10,10 @@
        v
     append a no-op of the new epoch; replicate; serve when it is committed            rule 3
 
-The epoch of the last entry ranks before the length because a long tail may come from a leader that never reached a majority,
-while a later leader committed a shorter one. A source that stops responding is excluded and the others are queried again, so one
-dead replica never blocks a takeover that a majority supports.
+Logs are compared by the epoch of their last entry first, because a longer log may come from a leader that never reached a
+majority, while a later leader committed a shorter one. If the voter with the best log stops responding, the candidate excludes it
+and queries the others again, so one dead replica never blocks a takeover that a majority supports. The rule numbers refer to
+`DESIGN.md`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The drives of a cluster as one node uses them: local ones directly, remote ones over RPC.
 
-Each node publishes the drives that it has in service. Those of an unreachable node fail immediately, so writes use handoff
-drives and reads use other shards without waiting.
+Each node publishes the drives that it has in service. Operations on the drives of an unreachable node fail immediately, so writes
+use handoff drives and reads use other shards without waiting.
 """
 
 from __future__ import annotations

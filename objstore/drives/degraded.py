@@ -41,8 +41,8 @@ def degraded_state(
 ) -> str:
     """Describe the offline directories and the requests that fail as a result, or return "" if everything is online.
 
-    `is_reduced` means that new data uses reduced redundancy, which survives one loss. While a drive is offline, such data is
-    written with the standard scheme.
+    `is_reduced` means that new data uses the reduced-redundancy storage class, which survives the loss of one drive. It affects
+    only which reads are reported as failing, because while a drive is offline such data is written with the standard `scheme`.
     """
     if not state.offline and state.readable == state.writable == state.partitions:
         return ""

@@ -368,8 +368,8 @@ class DataDirectories:
     def reinitialize(self, data_dir: DataDirectory) -> None:
         """Start a new incarnation of a drive: assign a new ID, keep the shards and discard the databases. This call blocks.
 
-        A corrupt catalog is quarantined for the operator. A merely suspect one is deleted, because the other drives hold all
-        of it and the new copy may need the space.
+        A corrupt catalog is quarantined for the operator. A catalog that is only suspected of having lost writes is deleted,
+        because the other drives hold all of its data and the new copy may need the space.
 
         A crash leaves either a drive without a catalog, which is reinitialized again, or a drive that the control store does
         not know, which is treated as new. Raises `DriveUnavailable`.

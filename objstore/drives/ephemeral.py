@@ -1,8 +1,8 @@
 """Detection of ephemeral data directories: container layers, anonymous volumes and in-memory filesystems.
 
-An upgrade creates a new container, and a store in such a directory is lost. The server warns at every startup but still starts,
-because tests and CI services use ephemeral storage deliberately. With `store_id` set, a startup that does not find its store
-fails.
+Data in such a directory is lost when the container is replaced, as it is in an upgrade. The server warns at every startup but
+still starts, because tests and CI services use ephemeral storage deliberately. If the operator sets `store_id`, startup fails
+when that store is not found, instead of creating an empty one.
 """
 
 from __future__ import annotations

@@ -4,12 +4,12 @@ Each data directory is probed twice a second on its own thread, so a hung drive 
 fault takes the whole drive out of service immediately: its shards, its catalog and its copy of the control store.
 
 - Healthy: in service. A drive that was only offline returns with the same ID.
-- Wiped (the same directory, but blank): formatted as a new drive in the same slot. Its catalog replicas are copied according
-  to the ring, and the shards of the slot are rebuilt.
-- Catalog lost or corrupt, which includes a failed lookup: reinitialized. The catalog is quarantined, and the drive then
-  recovers as after a wipe.
-- Filesystem failed: offline until it is remounted, or is writable after a delay (`failed_mount`). It is then suspect, and is
-  also reinitialized.
+- Wiped (the same directory, but blank): formatted as a new drive that takes the old one's place in the rings. Its catalog
+  replicas are copied from the other drives, and its shards are rebuilt.
+- Catalog lost or corrupt, including corruption that a lookup runs into: reinitialized, which gives the drive a new ID but keeps
+  its shards. The catalog is quarantined, and the drive then recovers as after a wipe.
+- Filesystem failed: offline until it is remounted, or is writable after a delay (`failed_mount`). It may have lost writes, so it
+  is then also reinitialized.
 - Anything else (missing, another directory, partly deleted): offline until that changes.
 
 An existing catalog is discarded only while the other drives hold everything that is committed. Until then it keeps serving.

@@ -1,8 +1,9 @@
 """Unmount detection. After a filesystem error, only an unmount discards cached data that never reached the drive.
 
 No readable attribute distinguishes one mount from the next: Linux reuses mount IDs, XFS and btrfs do not show a failure in their
-mount options, and btrfs reports different devices for files and for their mount. `inotify` reports the end of the filesystem
-itself, even after a lazy unmount with files still open, and it does not prevent unmounting.
+mount options, and btrfs reports different devices for files and for their mount. So this module uses `inotify`, which reports
+when the filesystem is really shut down, even after a lazy unmount with files still open. An `inotify` watch does not prevent
+unmounting.
 """
 
 from __future__ import annotations

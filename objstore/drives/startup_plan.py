@@ -3,15 +3,16 @@
 The store itself records its layout and its drives; the command line only says where to look. Either all acknowledged data is
 present, or startup fails with the cause and the next step.
 
-    a drive of the store, at any path                  opened
-    empty, where a drive of the store was              offline: a missing mount is far more likely than a new drive
-    empty, but the same directory that was served      wiped: a new drive replaces the old one and is filled from the others
-    empty, on a filesystem created for it              the same: this is how a dead drive is replaced at its mount point
-    empty, at a path that the store does not know      a new drive: replaces a missing drive that is not listed, else is added
-    a stale copy of a drive, or a replaced drive       its shards are checked, its catalog is never trusted
+    found in the directory                              action
+    a drive of the store, at any path                   open it
+    empty, at the path of a known drive                 keep it offline: a missing mount is far more likely than a new drive
+    empty, and the same directory was wiped in place    format a new drive that replaces the old one; refill it from the others
+    empty, and the root of a mounted filesystem         as after a wipe: this is how a dead drive is replaced at its mount point
+    empty, at a path that the store does not know       format a new drive; it replaces a missing, unconfigured one, or is added
+    a stale copy of a drive, or a replaced drive        check its shards, but never trust its catalog
 
-An unreplicated catalog needs its directory. A replicated catalog needs a majority of every group of drives that share a
-partition, so any two of three directories can start, but one cannot.
+With an unreplicated catalog, startup needs the directory that holds it. With a replicated catalog, it needs a majority of the
+drives of every partition, so a store with three directories can start with any two, but not with one.
 """
 
 from __future__ import annotations

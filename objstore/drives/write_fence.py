@@ -1,7 +1,8 @@
-"""The write fence: the time before which the catalog rejects new data. New data IDs must not be older than it.
+"""Reads the write fence: the garbage collection cutoff time. The catalog rejects new object data that was created before it.
 
-Garbage collection sets the fence from the clock, and data IDs contain their creation time. If the clock ran hours ahead and was
-then corrected, IDs based on the clock alone would make every upload fail until the clock reached the fence.
+Garbage collection sets the fence from the clock, and each data ID contains its creation time. If the clock ran hours ahead and
+was then corrected, IDs based on the clock alone would make every upload fail until the clock reached the fence. So the server
+uses the fence as a lower bound for the time in new IDs.
 """
 
 from __future__ import annotations

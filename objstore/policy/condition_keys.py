@@ -1,4 +1,4 @@
-"""The condition keys that this server evaluates, and the actions that carry them (`docs/s3-rules.md` rules 6.3.7, 6.3.8).
+"""The condition keys that this server evaluates, and the actions that supply each (`docs/s3-rules.md` rules 6.3.7, 6.3.8).
 
 Policy validation and request evaluation read the same table. A key that is not in it is rejected when a policy is saved. A key
 has a value only for the actions listed with it, so a client cannot satisfy a condition with a parameter that the operation

@@ -1,7 +1,8 @@
-"""Parsing of policy documents into compiled statements. Every error names its element (`docs/s3-rules.md` rule 6.3.1).
+"""Parsing of policy documents into compiled statements. Errors name the invalid element (`docs/s3-rules.md` rule 6.3.1).
 
-The `compile_*` functions also load stored policies, so they must accept whatever a released version accepted. Checks that came
-later are reported in `Policy.unsupported`, and `require_supported` turns them into an error when a policy is saved.
+The `compile_*` functions also load stored policies, so they must accept whatever a released version accepted. Violations of
+checks that were added later are only reported in `Policy.unsupported`, and `require_supported` turns them into an error when a
+policy is saved.
 """
 
 from __future__ import annotations

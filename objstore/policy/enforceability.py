@@ -154,7 +154,10 @@ def _key(
 
 
 def _issuers(statement: Statement) -> tuple[str, ...]:
-    """Return the prefixes (`<issuer>:`) of the claim condition keys, if all of a statement's principals are OIDC providers."""
+    """Return the condition key prefix (`<issuer>:`) for the token claims of each OIDC provider that a statement names.
+
+    The result is empty if any of the statement's principals is not an OIDC provider.
+    """
     names = statement.principals or ()
     if not all(map(_OIDC_PROVIDER.fullmatch, names)):
         return ()

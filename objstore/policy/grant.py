@@ -1,4 +1,4 @@
-"""The stored authority of a replication rule: who saved it, and under which conditions."""
+"""Records who saved a bucket replication rule, and the context of that request, so that it can be authorized again later."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ __all__ = ["Grant", "RuleGrant"]
 
 
 class Grant(Struct, frozen=True, array_like=True):
-    """An author, with the properties of its request that policy conditions can read."""
+    """The principal that saved a replication rule, and the properties of its request that policy conditions can test."""
 
     author: Author
     session: str
@@ -22,7 +22,7 @@ class Grant(Struct, frozen=True, array_like=True):
 
 
 class RuleGrant(Struct, frozen=True, array_like=True):
-    """The rules of one destination that have the same grant."""
+    """The replication rules for one destination that were saved by the same principal with the same request context."""
 
     destination: str
     grant: Grant

@@ -1,6 +1,7 @@
-"""MinIO's dialect of the policy language.
+"""Converts policies from MinIO's dialect of the policy language to AWS syntax.
 
-`admin:` actions are written without a resource, and `minio_statements` covers the S3 statements that MinIO reads differently.
+MinIO's `admin:` actions are written without a resource, so this module adds one. The module `minio_statements` rewrites the S3
+statements that MinIO interprets differently.
 
 A policy is converted when it is saved, so the stored text is valid AWS syntax that older releases can load.
 """
@@ -67,7 +68,10 @@ def lost_permissions(text: str) -> list[str]:
 
 
 def buckets_without_allow(text: str) -> list[str]:
-    """Return the ARNs of the buckets whose `s3:ListBucket` Allow names only `BUCKET/*`. That works in MinIO, but not here."""
+    """Return the ARNs of the buckets for which a policy allows `s3:ListBucket` on `BUCKET/*`, but not on `BUCKET` itself.
+
+    Such a policy lets a client list the bucket on MinIO, but not on this server.
+    """
     resources = [
         resource
         for statement in listed(json.loads(text)["Statement"])

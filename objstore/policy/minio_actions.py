@@ -1,4 +1,8 @@
-"""The actions that MinIO checks in place of this server's. Sets of actions are in lower case."""
+"""Converts the action lists of policies written for MinIO, which authorizes some requests under a different action name.
+
+For example, `s3:GetObject` on MinIO also covers requests that need `s3:GetObjectVersion` on this server. All sets of action names
+in this module are in lower case.
+"""
 
 from __future__ import annotations
 
@@ -55,12 +59,12 @@ def covered(patterns: Iterable[str]) -> frozenset[str]:
 
 
 def spelled(actions: AbstractSet[str]) -> list[str]:
-    """Return the usual spelling of those actions that have a counterpart on MinIO."""
+    """Convert lower-case action names to their usual spelling, such as `s3:GetObject`. Omit those with no MinIO equivalent."""
     return [_SPELLING[action] for action in sorted(actions) if action in _SPELLING]
 
 
 def widened_actions(patterns: list[str]) -> list[str]:
-    """Add the actions that the patterns cover only on MinIO."""
+    """Return the action patterns, plus the actions that they cover on MinIO but not on this server."""
     named = covered(patterns)
     more = {action for action, checked in _CONTROLLED_BY.items() if checked in named}
     if "s3:GetObjectVersion" in patterns:  # MinIO treats this exact name as an alias.
@@ -69,7 +73,11 @@ def widened_actions(patterns: list[str]) -> list[str]:
 
 
 def narrowed_actions(patterns: list[str], also_allowed: AbstractSet[str]) -> list[str]:
-    """Remove the actions that the patterns cover only here. `also_allowed` come from statements with the same scope."""
+    """Return the action patterns without the actions that they cover on this server but not on MinIO.
+
+    `also_allowed` has the actions that the policy allows with the same resources and conditions. They count because MinIO may
+    authorize a request under one of them.
+    """
     named = covered(patterns) | also_allowed
     explicit = {pattern.lower() for pattern in patterns} - _NO_EFFECT_ALONE
     unchecked = {action for action, checked in _CONTROLLED_BY.items() if checked not in named}
@@ -77,6 +85,6 @@ def narrowed_actions(patterns: list[str], also_allowed: AbstractSet[str]) -> lis
 
 
 def without_actions(patterns: list[str], actions: AbstractSet[str]) -> list[str]:
-    """Remove actions from a list. A wildcard that covers one of them is replaced by the remaining names."""
+    """Remove `actions` from a list of action patterns. A wildcard that covers any of them is expanded to its other actions."""
     kept = [pattern for pattern in patterns if actions.isdisjoint(actions_matching(pattern))]
     return kept + spelled(covered(patterns) - covered(kept) - actions)

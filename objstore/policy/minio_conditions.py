@@ -1,6 +1,7 @@
-"""The conditions and variables that MinIO evaluates differently.
+"""Converts the policy conditions and variables that MinIO evaluates differently from this server.
 
-A converted condition of an Allow holds only if it holds on both servers. That of a Deny holds if it holds on either.
+The conversion never grants extra access. In an Allow, the converted condition is true only if the original is true on both
+servers. In a Deny, it is true if the original is true on either server.
 """
 
 from __future__ import annotations
@@ -54,19 +55,19 @@ _ONLY_ON_MINIO: Final = {_TAG_KEYS: _WITH_STORED_TAGS, "s3:versionid": _ON_LOCKS
 
 
 class Clause(NamedTuple):
-    """One operator, applied to one condition key."""
+    """One test in a statement's `Condition` element: an operator, a condition key and the values to compare with."""
 
     operator: str
     key: str
     values: tuple[str, ...]
 
     def holds(self, *found: str) -> bool:
-        """Evaluate the clause as this server does, for a request with these values."""
+        """Return whether this server finds the condition true for a request in which the condition key has the values `found`."""
         return compile_condition(*self, has_variables=False).holds(lambda _: found)
 
 
 def clauses_of(statement: dict[str, Any]) -> list[Clause]:
-    """Raises `ValueError` if the statement's conditions are malformed."""
+    """Split a statement's `Condition` element into one clause per operator and key. Raises `ValueError` if it is malformed."""
     block = statement.get("Condition", {})
     if not isinstance(block, dict) or not all(isinstance(keys, dict) for keys in block.values()):
         raise ValueError("malformed conditions")
@@ -81,7 +82,7 @@ def clauses_of(statement: dict[str, Any]) -> list[Clause]:
 
 
 def block_of(clauses: Iterable[Clause]) -> dict[str, dict[str, list[str]]]:
-    """Return a `Condition` element. It has room for only the last of several clauses with one operator and key."""
+    """Build a statement's `Condition` element from clauses. If several have the same operator and key, only the last is kept."""
     block: dict[str, dict[str, list[str]]] = {}
     for operator, key, values in clauses:
         block.setdefault(operator, {})[key] = list(values)
@@ -89,7 +90,11 @@ def block_of(clauses: Iterable[Clause]) -> dict[str, dict[str, list[str]]]:
 
 
 def with_minio_variables(text: str, *, grants: bool) -> str:
-    """Convert the variables in a pattern. If a match `grants` access, those that MinIO does not fill in become plain text."""
+    """Rewrite the policy variables in a pattern so that they mean what they do on MinIO.
+
+    `${aws:userid}` becomes `${aws:username}`. `grants` means that matching the pattern grants access. In that case, variables
+    that this server substitutes but MinIO does not are escaped, so that they match literally.
+    """
 
     def convert(found: re.Match[str]) -> str:
         if found[1] == "aws:userid":
@@ -102,7 +107,10 @@ def with_minio_variables(text: str, *, grants: bool) -> str:
 
 
 def restricted(clause: Clause, *, is_allow: bool, is_anonymous: bool) -> list[Clause]:
-    """Return the clauses that replace one, for all actions."""
+    """Convert one condition clause into clauses that grant no more access than the original does on MinIO or on this server.
+
+    This covers the differences that apply to every action. `on_minio` covers those that depend on the action.
+    """
     operator, key, values = clause
     grants = is_allow != ("Not" in operator)
     values = tuple(with_minio_variables(value, grants=grants) for value in values)
@@ -115,7 +123,11 @@ def restricted(clause: Clause, *, is_allow: bool, is_anonymous: bool) -> list[Cl
 
 
 def on_minio(clauses: list[Clause], action: str, *, is_allow: bool) -> tuple[Clause, ...] | None:
-    """Return what MinIO tests for one action, or None if the statement does not apply. Doubt is resolved against access."""
+    """Return the clauses that MinIO effectively tests for `action`, or None if the statement never applies to that action.
+
+    If a clause tests a key that has a value only on MinIO, the stricter reading is used: an Allow does not apply, and a Deny
+    applies without that clause.
+    """
     seen = []
     for clause in clauses:
         group, slash, tag = clause.key.partition("/")
@@ -161,12 +173,15 @@ def _for_deny(clause: Clause) -> list[Clause]:
 
 
 def _negates_whole_set(clause: Clause) -> bool:
-    """MinIO negates the result of `ForAllValues` and `ForAnyValue`, whereas AWS negates the test of each value."""
+    """Return whether the clause applies a `StringNot...` operator to the request's tag keys with `ForAllValues` or `ForAnyValue`.
+
+    MinIO negates the result for the whole set of keys, whereas AWS negates the test of each key.
+    """
     return clause.key == _TAG_KEYS and ":StringNot" in clause.operator
 
 
 def _holds_if_absent(clause: Clause) -> bool:
-    """Return MinIO's result for a request that has no value for the key here."""
+    """Return whether MinIO finds the clause true for a request in which this server sees no value for the condition key."""
     if clause.operator in ("NumericNotEquals", "DateNotEquals"):
         return False
     if clause.key in _NEVER_ABSENT:

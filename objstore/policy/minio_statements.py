@@ -1,7 +1,7 @@
-"""Rewrites statements so that they allow only what both MinIO and AWS would allow.
+"""Rewrites policy statements that were written for MinIO, so that they allow only what both MinIO and AWS would allow.
 
-An Allow only shrinks and a Deny only grows, so the guarantee also holds for any combination of converted policies. Malformed
-statements are left for the compiler to reject.
+A rewritten Allow never matches more requests than before, and a rewritten Deny never matches fewer. The guarantee therefore also
+holds for any combination of converted policies. Malformed statements are left for the policy compiler to reject.
 """
 
 from __future__ import annotations
@@ -41,7 +41,10 @@ _BUCKET_WILDCARD: Final = re.compile(r"arn:aws:s3:::(?=[^*?]*[*?])[^/]*[^/*]")
 
 
 def restricted_statements(written: list[Written]) -> tuple[list[Written], list[str]]:
-    """Return the converted statements, and a message for each one whose Allow shrank or whose conditions changed."""
+    """Rewrite policy statements so that they allow only what both MinIO and AWS would allow.
+
+    Return the new statements, and a warning for each original one whose Allow was narrowed or whose conditions changed.
+    """
     allowed: dict[str, set[str]] = {}
     for statement in filter(_is_well_formed, written):
         if statement["Effect"] == "Allow":
@@ -65,7 +68,11 @@ def restricted_statements(written: list[Written]) -> tuple[list[Written], list[s
 
 
 def missing_buckets(resources: list[str]) -> list[str]:
-    """Return the buckets that only MinIO finds in these resources. It matches a bucket as `BUCKET/`, so `BUCKET/*` covers it."""
+    """Return the bucket ARNs that these resource patterns cover on MinIO, but that the list does not name.
+
+    MinIO appends a slash to a bucket's name before matching, so `BUCKET/*` also covers the bucket itself. On AWS it covers only
+    the objects.
+    """
     buckets, present = [], set(resources)
     for resource in resources:
         found = _WHOLE_BUCKET.fullmatch(resource)
@@ -77,7 +84,7 @@ def missing_buckets(resources: list[str]) -> list[str]:
 
 
 def element_of(statement: Written, name: str) -> str:
-    """Return `name` or its `Not` form, whichever the statement has."""
+    """Return the key under which a statement has the element `name`: for example, either `Action` or `NotAction`."""
     return name if name in statement else f"Not{name}"
 
 
@@ -107,12 +114,15 @@ def _scope(statement: Written) -> str:
 
 
 def _is_on_buckets(statement: Written) -> bool:
-    """Return whether MinIO matches buckets as `BUCKET/` for this statement. In a bucket policy, it does not."""
+    """Return whether MinIO would match this statement's resources against bucket names with a trailing slash (`BUCKET/`).
+
+    MinIO does that for bucket-level actions in identity policies, but not in bucket policies.
+    """
     return "Principal" not in statement and not actions_of(statement).isdisjoint(_ON_BUCKETS)
 
 
 def _widened(statement: Written) -> Written:
-    """Extend the lists that take access away: those of a Deny, and the exceptions of an Allow."""
+    """Extend a Deny's `Action` and `Resource`, or an Allow's `NotAction` and `NotResource`, to all that they cover on MinIO."""
     is_deny = statement["Effect"] == "Deny"
     action, resource = ("Action", "Resource") if is_deny else ("NotAction", "NotResource")
     if action in statement:
@@ -133,7 +143,10 @@ def _widened(statement: Written) -> Written:
 
 
 def _narrowed(statement: Written, also_allowed: AbstractSet[str]) -> Written | None:
-    """Reduce the lists that give access: those of an Allow, and the exceptions of a Deny. None if nothing is allowed."""
+    """Reduce an Allow's `Action` and `Resource`, or a Deny's `NotAction` and `NotResource`, to what they also cover on MinIO.
+
+    Return None if an Allow is left without actions or resources.
+    """
     is_allow = statement["Effect"] == "Allow"
     action, resource = ("Action", "Resource") if is_allow else ("NotAction", "NotResource")
     if action in statement:
@@ -154,7 +167,10 @@ def _narrowed(statement: Written, also_allowed: AbstractSet[str]) -> Written | N
 
 
 def _without_unmatched_buckets(resources: list[str]) -> list[str]:
-    """Limit patterns such as `*-logs` to objects, because they do not match `BUCKET/`."""
+    """Rewrite or drop resource patterns such as `*-logs`, so that they match no buckets, only objects.
+
+    MinIO appends a slash to a bucket's name before matching, so such a pattern never matches a bucket there.
+    """
     kept, present = [], set(resources)
     for resource in resources:
         if f"{resource}/*" in present or not _BUCKET_WILDCARD.fullmatch(resource):
@@ -165,7 +181,11 @@ def _without_unmatched_buckets(resources: list[str]) -> list[str]:
 
 
 def _with_conditions(statement: Written) -> list[Written]:
-    """Convert the conditions. Object actions for which MinIO has other values get statements of their own."""
+    """Rewrite a statement's conditions so that it allows only what both MinIO and this server would allow.
+
+    For some object actions, MinIO gives a condition key a different value. Those actions get separate statements, so the result
+    is a list.
+    """
     is_allow = statement["Effect"] == "Allow"
     clauses = [
         new
@@ -194,7 +214,11 @@ def _with_conditions(statement: Written) -> list[Written]:
 
 
 def _with_clauses(statement: Written, clauses: list[Clause]) -> list[Written]:
-    """Return the statement with these conditions, unless it has no action or is an Allow that cannot hold all of them."""
+    """Replace a statement's conditions with `clauses`, and return the statement in a list.
+
+    The list is empty if the statement has no actions, or if it is an Allow and two clauses share an operator and key. A
+    `Condition` element can hold only one of those, so the Allow would grant too much.
+    """
     if set(clauses) != set(clauses_of(statement)):
         block = {"Condition": block_of(clauses)} if clauses else {}
         statement = _without(statement, "Condition") | block

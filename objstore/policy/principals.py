@@ -1,6 +1,7 @@
 """Principal binding: ties the user and role names in a policy to the IDs that they had when the policy was saved.
 
-A name can be reused after its user or role is deleted, but an ID cannot. So the ID decides, as on AWS.
+A name can be reused after its user or role is deleted, but an ID cannot. Statements therefore match on the ID, as on AWS, and do
+not apply to a new user or role of the same name.
 """
 
 from __future__ import annotations

@@ -35,7 +35,10 @@ class UnknownClaim(AccessDenied):
 
 
 class Reach(IntEnum):
-    """How directly a resource policy names the caller: by account, by wildcard or in person (`docs/s3-rules.md` rule 7.4.2)."""
+    """How directly a resource policy's `Principal` names the caller, from not at all to by its own identity.
+
+    This decides which other policies must also allow the request (`docs/s3-rules.md` rule 7.4.2).
+    """
 
     NOT = 0
     ACCOUNT = 1
@@ -102,7 +105,7 @@ class Statement(Struct, frozen=True, kw_only=True):
     """
 
     def is_on(self, action: str, alias: str = "") -> bool:
-        """Return whether the statement covers a lower-case action or its MinIO alias."""
+        """Return whether the statement covers `action` (in lower case) or `alias`, which is MinIO's name for the same action."""
         if alias and self.aliases is not None and self.aliases.matches(alias, no_values):
             return True
         return self.actions.matches(action, no_values) != self.excludes_actions

@@ -1,8 +1,8 @@
 """The ballast file: preallocated space beside a database, released when another program fills the drive.
 
-On a completely full drive, a WAL that holds pages for which the database file has no blocks can neither grow nor be checkpointed,
-so even a delete would fail. Releasing a few MiB lets the checkpoint finish. The WAL then reuses its own blocks, which no other
-file can take.
+On a completely full drive, the WAL cannot grow, and it cannot be checkpointed if the database file needs new blocks for that.
+Even a delete would then fail. Releasing a few MiB lets the checkpoint finish. After that, SQLite overwrites the WAL's existing
+blocks, which no other file can take.
 
 Only the database's writer thread uses the file. It is opened once, with the database, so it is not re-created in a directory that
 was wiped meanwhile.

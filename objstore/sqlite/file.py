@@ -165,8 +165,9 @@ def forget_cached(path: Path) -> None:
 def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:
     """Open a query-only connection, from any process on the writer's machine.
 
-    The file is still opened read-write, because readers register in the shared-memory WAL index. If a full drive has no space
-    for the index, no other connection can be open, so this one locks exclusively and keeps the index in private memory.
+    The file is still opened read-write, because readers register in the shared-memory WAL index. If the index does not exist and
+    the drive has no space for it, no other connection can be open. This connection then takes an exclusive lock and keeps the
+    index in private memory.
     """
     check_library()
     is_shared = Path(f"{path}-shm").exists() or _has_space(path)
@@ -265,8 +266,8 @@ def _allocate(descriptor: int) -> None:
 def _stabilize_plans(connection: apsw.Connection) -> None:
     """Enable SQLite's query planner stability guarantee, so that each statement is planned once.
 
-    Otherwise SQLite plans a join again for each bound value, which costs four times as much as the lookup. Without table
-    statistics, the plan never improves.
+    Otherwise SQLite plans a join again for each bound value, which costs four times as much as the lookup. Planning again gains
+    nothing, because the database has no table statistics.
     """
     connection.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)
 

@@ -1,8 +1,9 @@
 """A pool of page-aligned buffers, so that drives can write and read bodies without intermediate copies.
 
-Buffers are slices of one memory mapping, the *arena*. Reusing it avoids fresh pages, which the kernel clears on first access
-and a virtual machine's host faults in again. The arena uses huge pages, which halves the CPU time of a direct transfer.
-Allocation is first fit, so only its peak usage becomes resident. A buffer that does not fit gets its own mapping.
+Buffers are slices of one memory mapping, the *arena*. Reusing the arena avoids the cost of fresh pages, which the kernel must
+zero on first access and a virtual machine's host must fault in as well. The arena uses huge pages, which halves the CPU time of
+direct I/O. Allocation is first fit, so only as much of the arena becomes resident as was ever in use at once. A buffer that does
+not fit gets its own mapping.
 
 A buffer belongs to a *lease*. Every view of the buffer keeps the lease alive, including slices, read-only views, data that a
 transport has not sent yet, and hung drive writes. The memory returns to the pool when the last view is released.

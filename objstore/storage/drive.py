@@ -3,11 +3,12 @@
 A drive stores shards by ID and guarantees:
     * When `write` returns, all its shards survive a power failure. Before that none is visible.
     * `read` returns bytes that match their checksums, or raises.
-    * It serves nothing while its identity is missing, changed or foreign.
+    * It serves no request while its identity file is missing, has changed or belongs to another cluster.
     * A deleted shard stays readable until the trash is purged, so a download that began before the delete can finish.
 
-A drive knows nothing of blocks, schemes or rings. The implementations are `PosixDrive` (a directory), the in-memory drive of the
-tests, and remote drives behind the peer protocol. One conformance suite runs against all of them.
+A drive knows nothing of data blocks, erasure coding schemes or placement rings. The implementations are `PosixDrive` (a
+directory), the in-memory drive of the tests, and remote drives behind the peer protocol. One conformance suite runs against all
+of them.
 
 Cancelling a call stops the wait but not the work: a cancelled write may or may not have happened.
 """
@@ -97,7 +98,7 @@ class Drive(Protocol):
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:
         """Read a short range of a shard from the page cache, without blocking. Returns None on a miss or on any error.
 
-        It runs on the event loop, and takes about as long as a thread handoff would.
+        The read runs directly on the event loop, because it takes only about as long as passing it to a thread would.
         """
         ...
 

@@ -1,7 +1,8 @@
 """Stall detection for one kind of drive operation, used to find hung drives.
 
-A flow is stalled when operations are in flight and none has completed for a while. A busy drive whose operations queue for a long
-time is therefore not stalled, but a drive that hangs in a single operation is. Pure; use from one thread.
+A *flow* is the reads or the writes of one drive. It is stalled when operations are in flight and none has completed for a while.
+A busy drive whose operations queue for a long time is therefore not stalled, but a drive that hangs in a single operation is.
+Pure; use from one thread.
 """
 
 from __future__ import annotations

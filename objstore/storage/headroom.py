@@ -1,8 +1,8 @@
 """The free-space reserve of a drive, which is left for deletes, the catalog and repairs.
 
-A store that fills its filesystem completely cannot record a delete, so new shards are rejected while space remains. The
-reserve is 2% of the capacity or 1 GiB, whichever is more, but at most 10% of a small filesystem. 1% of the inodes is reserved
-too, because many small objects exhaust those first.
+A store that fills its filesystem completely cannot record a delete, so a drive rejects new shards before it is full. The reserve
+is 2% of the capacity or 1 GiB, whichever is more, but at most 10% of a small filesystem. 1% of the inodes is reserved too,
+because many small objects exhaust those first.
 """
 
 from __future__ import annotations

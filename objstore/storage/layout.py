@@ -1,7 +1,7 @@
 """The on-disk layout of a data directory, its identity file, and formatting.
 
     objstore-drive.json    identity; written last, so its presence implies that the rest exists
-    objstore-store.json    the drives that it was last served with, and when (`store_mark`)
+    objstore-store.json    the last server start that used this drive, and the node's directories at that time (`store_mark`)
     objstore-node.json     the node that serves it (`node_mark`)
     objstore-founding      exists only from the creation of a store until its first startup completes
     cluster-secret         only in a cluster that `objstore-node server` started: the secret derived from the root keys
@@ -10,9 +10,9 @@
     trash/                 deleted shards; the modification time is the time of the delete
     quarantine/            damaged shards that were replaced, and damaged catalogs; kept for an operator
 
-A directory is formatted only if it holds at most empty subdirectories or an interrupted format, never foreign files. A
-missing mount looks like an empty directory on another filesystem, so the caller must decide whether an empty directory may be
-formatted (`read_identity` returns None for it).
+A directory is formatted only if it contains nothing but empty subdirectories or the leftovers of an interrupted format, never if
+it has other files. A missing mount looks like an empty directory on another filesystem, so the caller must decide whether an
+empty directory may be formatted (`read_identity` returns None for it).
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Verified reads of shard files, and a cache of open files with their decoded prefixes.
+"""Verified reads of shard files, and a cache of open files with their decoded headers and checksum tables.
 
 Reading a few chunks costs less than finding, opening and validating their file. Shards are immutable, so a descriptor can be
-reused while its file is unchanged: link count, size and modification time are compared before each use. A file that was
-removed, truncated or overwritten is dropped and looked up by name again. A shard in the trash stays readable, as it does by
-name.
+reused while its file is unchanged: link count, size and modification time are compared before each use. A file that was removed,
+truncated or overwritten is dropped and looked up by name again. A shard that was moved to the trash stays readable, whether or
+not its file is cached.
 
 A descriptor is closed when its last reference goes, never while a thread reads from it. The cache holds at most two
 generations of `GENERATION_MAX` entries, and evicts those that went unused for a generation. `evict_idle` starts a new

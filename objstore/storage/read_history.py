@@ -1,8 +1,8 @@
 """The page cache admission policy: a range of a shard is cached when it is read for the third time.
 
 Most objects are read once or twice. Filling the page cache costs several times the CPU time of a direct read, and evicts data
-that is read often. The history is a fixed table of fingerprints in which a new read overwrites an arbitrary old one. A wrong
-result only selects the slower of two correct ways to read, so threads share the table without a lock.
+that is read often. Past reads are recorded as hashes in a fixed-size table, where a new read overwrites an arbitrary old one.
+Threads share the table without a lock, because a wrong count only selects the slower of two correct ways to read.
 """
 
 from __future__ import annotations

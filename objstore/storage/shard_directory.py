@@ -4,10 +4,11 @@ Order of a write: check identity and free space -> unnamed file -> write -> sync
 sync each directory -> return. After a crash at any point, each name holds a whole shard or does not exist; the unnamed file
 disappears by itself. On an error, the names that the call created are removed.
 
-A failed sync takes the drive out of service until the process exits. The kernel may have dropped the dirty pages and report
-success for the next sync, so nothing written since the last good sync can be trusted.
+After a failed sync, all further operations fail until the drive is opened again. The kernel may have dropped the dirty pages and
+report success for the next sync, so nothing written since the last good sync can be trusted.
 
-Every system call releases the GIL, and reacquiring it from the event loop costs more than most calls. So their number matters.
+The code makes as few system calls as possible. Each one releases the GIL, and taking it back from the event loop's thread costs
+more than most calls do.
 
 Methods may run concurrently in several threads. Names are unique, so they never work on the same file, except for repeated
 writes of one shard, where the first link wins.

@@ -1,8 +1,8 @@
 """The store mark: a file in each data directory that records the last server run and the store's directories at that time.
 
-The control store has the same information, but not every directory has a copy of it, and a file-level copy cannot detect that
-it is stale. So each startup records its number in every online directory (`run`), and a clean shutdown updates the mark again
-(`is_closed`). The mark is a separate file because the identity file is locked and never changes.
+The control store has the same information, but not every directory has a copy of it, and a directory that was copied file by file
+cannot tell that it is stale. So each startup writes its sequence number (`run`) to the mark in every online directory, and a
+clean shutdown sets `is_closed` there. The mark is a separate file because the identity file is locked and never changes.
 
 A mark that is missing, damaged or from another drive is ignored, because stores from older versions have none.
 """

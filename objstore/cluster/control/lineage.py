@@ -1,8 +1,9 @@
-"""Lineage of the control store: decides whether one state contains every change of another. Pure.
+"""Detects etcd rollbacks, by deciding whether one copy of the control store includes every change of another. No I/O.
 
-Revisions cannot decide this, because an etcd that was restored from a snapshot issues them again. Every write therefore carries
-a `Stamp`: in the same transaction it rewrites the marker of its *session*, so the marker's revision is that of the session's
-last write. A node starts a new session whenever it reconnects to etcd, so no session writes on both sides of a rollback.
+Revision numbers cannot decide this, because an etcd that was restored from a snapshot reuses them. Instead, each connection of a
+node to etcd is a *session* with its own *marker* key. Every write rewrites that marker in the same transaction (`Stamp`), so the
+marker's revision is that of the session's last write. A node starts a new session whenever it reconnects, so no session writes
+both before and after a rollback.
 
     contains      a state contains another if it has the other's newest marker at that revision or later
     fork point    the last revision that two states share is the highest revision that a session has reached in both

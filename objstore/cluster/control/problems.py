@@ -40,7 +40,10 @@ BEHIND: Final = (
 
 
 def public_error(message: str, kind: type[Unavailable] = Unavailable) -> Unavailable:
-    """Return a control store error that clients may see. It uses an existing error class, so that older nodes can decode it."""
+    """Return a control store error that clients may see.
+
+    It uses an existing error class instead of a new one, so that nodes on older releases can decode it.
+    """
     return kind(message, component="control-store")
 
 

@@ -1,7 +1,7 @@
 """The control store proxy, through which a worker process calls the control store of the main process.
 
-The proxy caches the items that it has read until the store's generation changes. The main process publishes the generation in
-shared memory before it acknowledges a write, so a cached read is as current as an RPC.
+The proxy caches the items that it has read until the store's *generation*, a number that changes with every write, has changed.
+The main process publishes that number in shared memory before it acknowledges a write, so a cached read is as current as an RPC.
 """
 
 from __future__ import annotations

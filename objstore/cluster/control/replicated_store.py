@@ -362,8 +362,8 @@ def _open(name: str, path: Path) -> ControlReplica:
 def _choose(members: Sequence[str], usable: Sequence[str]) -> tuple[str, ...]:
     """Choose the replicas that count toward the quorum: an odd number, preferring the current members.
 
-    The count never drops below three once it has reached three. An offline replica then remains a member, so that any two of
-    the three still form a quorum.
+    Once there are three members, the count never drops below three. If too few replicas are usable, an offline one remains a
+    member, so that any two of the three still form a quorum.
     """
     ordered = [name for name in members if name in usable]
     ordered += [name for name in usable if name not in ordered]

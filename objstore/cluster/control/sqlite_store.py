@@ -73,7 +73,8 @@ class SqliteControlStore:
     def generation(self) -> int:
         """A number that changes with every write, to invalidate caches. It is 0 (do not cache) while a write is in flight.
 
-        Readers can see a commit before the event loop updates this number, so the old number would validate stale entries.
+        Caching is off during a write because readers can see the commit before the event loop updates this number. The old number
+        would make stale cache entries look current.
         """
         is_settled = self._writes_started == self._writes_finished and self._failure is None
         return self._writes_finished + 1 if is_settled else 0

@@ -78,7 +78,7 @@ class ControlStore(Protocol):
 
     @property
     def generation(self) -> int:
-        """A number that validates caches without any I/O (`objstore.cluster.control.cache`).
+        """A number that changes with the store, so caches detect stale entries without I/O (`objstore.cluster.control.cache`).
 
         It changes before a change of the store is visible or acknowledged, and no later state has the same number. It is 0
         while nothing may be cached.

@@ -103,7 +103,8 @@ class ControlView:
     async def _load(self) -> None:
         """Reload the cache from the control store, and pass each difference to `on_change`.
 
-        Revisions are not compared, because a recovery or a repair of etcd renumbers them. The underlying store rejects rollbacks.
+        The reloaded items replace the cached ones even if their revisions are lower, because a recovery or a repair of etcd
+        renumbers revisions. This cannot bring back old data, because the underlying store rejects rollbacks.
         """
         self._learned.clear()
         revision = await self._store.revision()

@@ -1,7 +1,8 @@
 """Exit diagnosis for etcd: why the process exited, and whether the host or the member's data is at fault.
 
-Damaged data ends etcd in too many ways to list, and the messages change between versions. So the data is suspected by exclusion:
-etcd failed several times in a row, and neither its ports nor its disk explain that.
+Corrupt data can crash etcd in too many ways to list, and the messages change between versions. So corruption is inferred by
+elimination: the data is suspected when etcd has failed several times in a row, and neither a busy port nor a disk problem
+explains that.
 """
 
 from __future__ import annotations

@@ -5,12 +5,12 @@
     3 or 4         the first three    any one of them
     5 and more     the first five     any two
 
-A blank node may be new or may have a replaced drive, and it must never bootstrap a second etcd beside an existing one. So it
-first queries the other listed nodes, and joins if any of them has data. It bootstraps only if all required nodes report that they
-are not members yet and agree on the initial members. Each of them then starts with that member list. A node that does not respond
-does not count as blank.
+A blank node (one without etcd data) may be new or may have a replaced drive, and it must never bootstrap a second etcd beside an
+existing one. So it first queries the other listed nodes, and joins if any of them has data. It bootstraps only if all required
+nodes (see `next_step`) report that they are not members yet and agree on the initial members. Each of them then starts with that
+member list. A node that does not respond does not count as blank.
 
-Once the cluster exists, the same table applies to its nodes with directories, and etcd's member list is authoritative.
+Once the cluster exists, the same table applies to the nodes that have data directories, and etcd's member list is authoritative.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """The managed etcd member of a node: started, supervised and stopped with the node.
 
     * A member with data simply starts.
-    * Without data, it joins if any node knows an existing cluster and that has fewer members than its target size.
-    * If none of the required nodes has data, it writes a marker and starts as an initial member.
-    * If it keeps failing without a cause on this host while the other members have a quorum, its data is set aside and it rejoins
-      as a new member.
+    * A member without data joins if any node knows of an existing etcd cluster and that cluster is below its target size.
+    * If none of the nodes needed for a bootstrap has data, the member writes a marker file and starts as an initial member.
+    * If the member keeps exiting, no problem on this host explains that, and the other members have a quorum, its data is moved
+      aside and it rejoins as a new member.
 
 A process that exits is restarted with backoff. A failure here never stops the node: without etcd, existing data is still served.
 The TLS key and certificate are derived from the cluster secret and kept in memory only.

@@ -1,11 +1,12 @@
 """Membership changes in etcd: adds a blank node to an existing cluster, removes members and updates their addresses.
 
 A member that lost its drive is still listed, under an ID that it can never use again, so it is removed and added again. A listed
-member that never took part, because it missed the bootstrap, simply starts. No member is added if the target size is already
+member that has never run, because it missed the bootstrap, simply starts. No member is added if the target size is already
 reached: a dead member must first be removed explicitly.
 
-etcd does not detect that a member's address has changed. The member keeps working while it dials the others, but is lost when it
-needs a snapshot or when two members have moved. So each member updates its address after it starts.
+etcd does not detect that a member's address has changed. The member keeps working over the connections that it opens itself. But
+it is cut off when it needs a snapshot, or when two members have both changed address. So each member updates its address after it
+starts.
 """
 
 from __future__ import annotations

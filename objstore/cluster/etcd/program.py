@@ -1,4 +1,7 @@
-"""The local `etcd` executable: finds it on PATH, checks its version, and builds a command that dies with the node."""
+"""The local `etcd` executable: finds it on PATH, checks its version, and builds its command line.
+
+The command makes the kernel stop etcd when the node's process exits.
+"""
 
 from __future__ import annotations
 

@@ -1,16 +1,17 @@
 """The peer handshake: its messages, and the checks that decide whether two nodes may connect. Pure.
 
-    opening, 16 bytes in the clear     "objpeer", `t` for RPC or `b` for bulk, 8 bytes that identify the secret
-    TLS 1.3                            both sides verify (`credentials`)
-    handshakes                         the caller's, then the response
+    preamble, 16 bytes of plaintext    "objpeer", `t` for RPC or `b` for bulk, 8 bytes that identify the cluster secret
+    TLS 1.3                            each side verifies the other's certificate (see `credentials`)
+    handshakes                         first the dialing node's, then the response
 
-Nodes hold two secrets during a rotation, and the caller tries its own in turn.
+While the cluster secret is being rotated, nodes hold two secrets, and the dialing node tries each of its secrets in turn.
 
-A handshake is a 4-byte big-endian length and a MessagePack map, so a release ignores fields that it does not know. The response
-carries the called node's objection, if any. Both sides apply the same rules, and an objection names both nodes and the remedy.
+A handshake is a 4-byte big-endian length and a MessagePack map, so a release ignores fields that it does not know. If the
+listening node rejects the connection, its response carries the reason. Both sides apply the same rules, and a rejection names
+both nodes and the remedy.
 
-Only the caller compares the clocks. It knows when it sent the request and got the response, so a pause in between never causes
-a rejection.
+Only the dialing node checks for clock skew. It knows when it sent the request and got the response, so it never mistakes a delay
+between the two for skew.
 """
 
 from __future__ import annotations

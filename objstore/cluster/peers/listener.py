@@ -2,8 +2,8 @@
 
 Guarantees
     * No data is sent before both sides have verified each other.
-    * A node has one RPC connection here. A new one ends the earlier one and its requests before serving any itself, so a
-      request sent before a restart never runs after one sent since.
+    * Each remote node has one RPC connection to this listener. A new connection serves no request until the earlier one and its
+      requests have ended, so a request sent before that node restarted never runs after one sent since.
     * Unauthenticated connections are limited in number and duration.
 """
 

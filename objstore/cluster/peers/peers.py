@@ -38,7 +38,8 @@ _log = structlog.get_logger("objstore.peers")
 class Peers:
     """An async context manager that owns the listening sockets and stays connected to every other cluster node.
 
-    An unexpected error in the listener or in a peer cancels the block, because an isolated node must not keep running.
+    An unexpected error in the listener or in a connection to a peer cancels the body of the `async with` block, because an
+    isolated node must not keep running.
     """
 
     def __init__(

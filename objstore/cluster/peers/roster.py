@@ -1,17 +1,19 @@
 """The roster: which nodes belong to the cluster, and which nodes may bootstrap a new one. Pure.
 
-The members are the nodes whose record in the control store is not marked as removed. A node that has no records yet uses
-*provisional* addresses instead: the *founders*, which bootstrap a new cluster, or the members that a seed reported.
+The members are the nodes whose record in the control store is not marked as removed. A node that has not read any node records
+yet uses *provisional* addresses instead: those of the *founders* (the nodes that bootstrap a new cluster), or of the members that
+a *seed* (an entry in `--join`) reported.
 
 A node that finds its own address in `--join` takes that list as the founders. Any other node runs discovery against its seeds. It
 joins if a seed belongs to a cluster. Otherwise it becomes a founder only if
 
     * the seeds resolve to this node too, and every address responds, so no silent address can hide a cluster,
-    * at least three of the responding nodes have directories, and
+    * at least three of the responding nodes have data directories, and
     * it has published the set of responding nodes, and each of them reports the same set.
 
-A node publishes one set at a time and never changes it after it became a founder. So a set and its superset, as when addresses
-are added to a DNS name one by one, cannot both be confirmed. The other nodes adopt the founders that were confirmed.
+A node publishes one set at a time and never changes it after it became a founder. So two groups cannot both bootstrap when one
+set contains the other, as happens while addresses are added to a DNS name one by one. Once the founders are agreed, the other
+nodes adopt that list.
 """
 
 from __future__ import annotations
