@@ -5,7 +5,11 @@ PYTHON ?= python3
 KEPT := $(if $(filter file,$(origin PYTHON)),,--this-python)
 BIN := .venv/bin
 # tests/tidy is one of the gates.
-PYTEST = $(BIN)/python -m pytest $(TEST_ARGS) --ignore tests/tidy --file-times=results/times/$@.tsv
+PYTEST_ARGS = $(TEST_ARGS) --ignore tests/tidy --file-times=results/times/$@.tsv
+PYTEST = $(BIN)/python -m pytest $(PYTEST_ARGS)
+# SlipCover costs almost no time, whereas a tracer makes the tests half as fast on Python 3.11. It is imported before pytest.
+MEASURED_PYTEST = $(BIN)/python -m slipcover --source objstore --json --out results/coverage.json \
+	-m pytest -W "ignore:Module already imported so cannot be rewritten; slipcover" $(PYTEST_ARGS)
 IN_MEMORY = TMPDIR="$$($(PYTHON) -I tools/temporary_directory.py)"
 DATA ?= ./data
 ARGS ?=
@@ -15,6 +19,7 @@ SECONDS ?= 60
 # More workers than the two cores of CI, because tests often wait for I/O and timers, the system tests most of all.
 TEST_ARGS ?= -n $(if $(filter test-fast,$@),3,4) --dist worksteal
 COVERAGE ?=
+COVERAGE_PERCENT_MIN := 93
 
 .DEFAULT_GOAL := help
 # Each step depends on the previous ones and already uses all cores.
@@ -40,9 +45,10 @@ test: announce-test gates test-fast ## Run the static checks and the fast tests
 	@echo 'make test: passed. Cluster, fault, client and browser tests were not run: use `make test-system`.'
 
 test-fast: setup ## Run only the fast tests (COVERAGE=1 also enforces the coverage threshold)
-	$(if $(COVERAGE),$(BIN)/coverage erase)
-	$(IN_MEMORY) $(if $(COVERAGE),COVERAGE_PROCESS_START=pyproject.toml) $(PYTEST) -m "not system"
-	$(if $(COVERAGE),$(BIN)/coverage combine --quiet && printf 'Line coverage in percent: ' && $(BIN)/coverage report --format=total)
+	@mkdir -p results && rm -f results/coverage.json
+	$(IN_MEMORY) $(if $(COVERAGE),$(MEASURED_PYTEST),$(PYTEST)) -m "not system"
+	$(if $(COVERAGE),@$(BIN)/python -m slipcover --merge results/coverage.json --out /dev/null --fail-under $(COVERAGE_PERCENT_MIN) \
+		> results/coverage.txt; status=$$?; echo "Line coverage (at least $(COVERAGE_PERCENT_MIN)%):" $$(tail -1 results/coverage.txt); exit $$status)
 
 test-system: announce-test-system setup clients etcd ## Run the long tests: clusters, faults, clients, deployments, the web console
 	$(PYTEST) -m "system and not extended"
@@ -181,4 +187,4 @@ fresh-machines: ## Test `make run` on fresh Debian 12 and 13 systems; needs root
 	@$(IN_MEMORY) $(PYTHON) tools/fresh_machines.py $(ARGS)
 
 clean: ## Remove build output and caches; keep environments and data
-	rm -rf dist build .contracts.log .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .coverage .coverage.*
+	rm -rf dist build .contracts.log .mypy_cache .ruff_cache .pytest_cache .import_linter_cache

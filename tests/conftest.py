@@ -45,9 +45,11 @@ settings.load_profile("unhurried")
 
 
 @pytest.fixture(scope="session", autouse=True)
-def _untraced_subprocesses():
-    """Limit coverage measurement to the pytest processes. Tracing would change the timing of the servers that tests start."""
-    os.environ.pop("COVERAGE_PROCESS_START", None)
+def _unmeasured_subprocesses():
+    """Keep the pytest runs that tests start from measuring coverage. They would take themselves for workers of this run."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delenv("SLIPCOVER_ENABLED", raising=False)
+        yield
 
 
 DISK_TESTS = (

@@ -335,7 +335,7 @@ def node_environment(code: Path) -> dict[str, str]:
     """Return a node's environment. Worker processes inherit `PYTHONPATH`, so they run the same code."""
     if not (code / "objstore" / "__init__.py").is_file():
         raise FileNotFoundError(f"{code} has no objstore package")
-    foreign = ("OBJSTORE_", "PYTHON", "AWS_", "COVERAGE_", "NOTIFY_SOCKET", "WATCHDOG_")
+    foreign = ("OBJSTORE_", "PYTHON", "AWS_", "NOTIFY_SOCKET", "WATCHDOG_")
     kept = {name: value for name, value in os.environ.items() if not name.startswith(foreign)}
     if etcd := find_etcd():
         kept["PATH"] = f"{etcd.parent}{os.pathsep}{kept.get('PATH', '')}"
