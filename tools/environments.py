@@ -64,8 +64,7 @@ def make_environment(profile: str, *, is_python_given: bool = False) -> None:
     with _alone():
         if is_made(folder, profile, wanted):
             return
-        is_free = profile == "dev" and not is_python_given
-        interpreter = choose_python() if is_free else sys.executable
+        interpreter = sys.executable if is_python_given else choose_python()
         from uv_program import Uv  # noqa: PLC0415 - most calls end above, and would load it for nothing
 
         uv = Uv()
@@ -134,7 +133,7 @@ def digest(folder: Path, profile: str) -> str:
 
 
 def choose_python() -> str:
-    """Return the interpreter for the server: this one, or the distribution's where that is built better.
+    """Return the interpreter for an environment: this one, or the distribution's where that is built better.
 
     The same requests cost a tenth to a quarter less with an optimised build, which pyenv's are not by default.
     """
