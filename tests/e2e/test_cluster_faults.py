@@ -13,6 +13,7 @@ import random
 import re
 import signal
 import time
+import uuid
 from contextlib import contextmanager
 
 import pytest
@@ -20,6 +21,7 @@ import pytest
 from objstore.cli.cluster.connection import call_node
 from objstore.cluster.peers.peers import VIEWS
 from objstore.metadata.partitioning import PARTITIONS_COUNT
+from objstore.model.limits import INLINE_BYTES_REPLICATED
 from tests.kit.machines.cluster_steps import STEPS, Workload, start_and_upgrade
 from tests.kit.machines.documented_cluster import DocumentedCluster
 from tests.kit.machines.hosts import Hosts
@@ -208,8 +210,22 @@ def wait_for_leaders(cluster, nodes):
     )
 
 
+def outgrow_catalog(cluster, victim, other):
+    """Write inline objects until a node with a full drive gives up partitions. It leads them while its catalog has free pages."""
+    s3, body = cluster.client(other, attempts=8), bytes(INLINE_BYTES_REPLICATED)
+
+    def write_and_count():
+        for _ in range(16):
+            s3.put_object(Bucket=BUCKET, Key=f"inline-{uuid.uuid4()}", Body=body)
+        return metric(cluster, victim, "objstore_metadata_partitions_writable")
+
+    wait_until(write_and_count, cluster.log_tails, accept=lambda count: count == 0)
+
+
 def wait_for_reaction(cluster, fault, victim, other):
     """Wait until the cluster has detected the fault, and has moved the partition leaders that the fault disables."""
+    if fault is full:
+        outgrow_catalog(cluster, victim, other)
     if fault is mistaken:
         wait_until(
             lambda: view_of(cluster, victim, by=other),
