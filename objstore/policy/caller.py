@@ -129,7 +129,7 @@ def user_caller(
     policies: tuple[Policy, ...],
     boundary: Policy | None,
 ) -> Caller:
-    """Build the `Caller` for an IAM user. The account IDs in `identity` are those of the account that the user belongs to."""
+    """Build the `Caller` for an IAM user. `identity` has the account ID and the canonical ID of the user's account."""
     account = identity.account_id
     arn = f"arn:aws:iam::{account}:user{path}{identity.name}"
     principal = Principal(

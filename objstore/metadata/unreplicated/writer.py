@@ -192,7 +192,7 @@ class CatalogWriter:
     # --- on the event loop
 
     def _start_next(self) -> None:
-        """Start the next queued row repair or batch of commands, or become idle if there is none."""
+        """Start the next function that `between_batches` has queued, or else the next batch of commands, or else become idle."""
         if self._failure is not None:
             self._shut_down(self._failure)
             return
