@@ -69,6 +69,7 @@ def test_backup_restores_targets_rules_and_waiting_events(count, receiver, tmp_p
     with S3Server(new) as server:
         assert admin(server, "GET", "targets")["targets"][0]["secrets"] == ["auth_token"]
         server.client().put_object(Bucket="box", Key="new")
+        admin(server, "POST", "resume", {"kinds": ["notifications"]})
         assert keys_of(receiver.wait(4)) == ["0", "1", "2", "new"]
 
 
@@ -100,6 +101,7 @@ def test_cluster_backup_restores_waiting_events(receiver, tmp_path):
         restore_backup(backup, new.directories(0))
         new.start_all()
         new.client(0, attempts=5).put_object(Bucket="box", Key="g")
+        new.admin(0, "resume", "POST", {"kinds": ["notifications"]})
         assert keys_of(receiver.wait(6)) == list("bcdefg")
 
 
