@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from ipaddress import ip_address
 
 from objstore.config.addresses import ANY_HOST, Address, parse_address
@@ -11,6 +12,8 @@ from objstore.config.settings import ClusterSettings, Settings
 
 __all__ = ["cluster_problems", "listed_nodes", "own_node"]
 
+_ETCD_PORTS = 2
+_PORT_MAX = 65_535
 _ZONE_CHARACTERS_MAX = 64
 
 
@@ -73,6 +76,20 @@ def cluster_problems(settings: Settings) -> Iterator[str]:
         if times > 1:
             yield f"join: {node} is given {times} times"
     yield from _gateway_problems(settings, own, nodes)
+    yield from _port_problems(settings, parse_address(own))
+
+
+def _port_problems(settings: Settings, peer: Address) -> Iterator[str]:
+    """Reject a peer port that leaves no room for the two ports of a managed etcd member, or that the S3 API needs."""
+    has_etcd = settings.cluster.control == "own" and bool(settings.storage.dirs)
+    last = peer.port + (_ETCD_PORTS if has_etcd else 0)
+    if last > _PORT_MAX:
+        yield f"peer_address: etcd needs the two ports above {peer.port}; use a port up to {_PORT_MAX - _ETCD_PORTS}"
+    with suppress(ValueError):  # The rule for addresses reports it.
+        s3 = parse_address(settings.listen.address)
+        if peer.port <= s3.port <= last and s3.host in {*ANY_HOST, peer.host}:
+            users = "the other nodes and etcd need" if has_etcd else "the other nodes need"
+            yield f"address: {users} port {s3.port} of peer_address {peer}; use another port for one of the two settings"
 
 
 def _lacking_problems(settings: Settings) -> Iterator[str]:

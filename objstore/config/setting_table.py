@@ -5,9 +5,21 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import MISSING, field, fields
 from enum import Enum
-from typing import Any, NamedTuple
+from functools import partial
+from typing import Any, Final, NamedTuple
 
-__all__ = ["Kind", "SettingRow", "rows_of", "setting"]
+__all__ = [
+    "MAXIMA",
+    "Kind",
+    "Scope",
+    "SettingRow",
+    "all_or_none",
+    "enforced",
+    "if_any",
+    "per_node",
+    "rows_of",
+    "shared",
+]
 
 
 class Kind(Enum):
@@ -27,15 +39,31 @@ class Kind(Enum):
     USERS = "TABLE..."
 
 
+class Scope(Enum):
+    """How a setting relates to the other nodes of a cluster. The value is the text in the documentation."""
+
+    PER_NODE = "may differ between nodes"
+    SHARED = "use the same value on all nodes"
+    ALL_OR_NONE = "set it on all nodes or on none"
+    IF_ANY = "applies on all nodes if any node has it"
+    ENFORCED = "a node whose value does not match the cluster cannot join"
+
+
+MAXIMA: Final = {Kind.COUNT: 2**31 - 1, Kind.BYTES: 2**62, Kind.SECONDS: 1_000 * 365 * 86_400}
+"""The default maximum of each numeric kind. Counts and sizes fit their integer fields, and dates keep a year of 4 digits."""
+
+
 class _Setting(NamedTuple):
     """What a field says about its setting (kept in the field's metadata)."""
 
+    scope: Scope
     kind: Kind
     meaning: str
-    danger: str = ""
-    choices: tuple[str, ...] = ()
-    flag: str = ""
-    renamed: str = ""
+    danger: str
+    choices: tuple[str, ...]
+    flag: str
+    renamed: str
+    limits: tuple[float, float] | None
 
 
 class SettingRow(NamedTuple):
@@ -49,6 +77,9 @@ class SettingRow(NamedTuple):
     danger: str
     choices: tuple[str, ...]
     flag: str
+    scope: Scope
+    limits: tuple[float, float] | None
+    """The lowest and the highest value of a numeric setting."""
     renamed: str = ""
     """The documented name, if it replaced `name`. Then `name`, `env` and `flag` remain as aliases."""
 
@@ -82,20 +113,30 @@ class SettingRow(NamedTuple):
         return self.kind is Kind.SECRET or self.name == "root_access_key"
 
 
-def setting(  # noqa: PLR0913 - one parameter per column of the table
+def _setting(  # noqa: PLR0913 - one parameter per column of the table
+    scope: Scope,
     kind: Kind,
     meaning: str,
     *,
     default: Any = None,
     danger: str = "",
     choices: tuple[str, ...] = (),
-    flag: str | None = None,
+    flag: str = "auto",
     renamed: str = "",
+    least: float = 0,
+    most: float = 0,
 ) -> Any:
-    described = _Setting(
-        kind, meaning, danger, choices, flag if flag is not None else "auto", renamed
-    )
+    limits = (least, most or MAXIMA[kind]) if kind in MAXIMA else None
+    described = _Setting(scope, kind, meaning, danger, choices, flag, renamed, limits)
     return field(default=default, metadata={"setting": described})
+
+
+# A setting is declared with the function of its scope, so that none can be added without one.
+per_node: Final = partial(_setting, Scope.PER_NODE)
+shared: Final = partial(_setting, Scope.SHARED)
+all_or_none: Final = partial(_setting, Scope.ALL_OR_NONE)
+if_any: Final = partial(_setting, Scope.IF_ANY)
+enforced: Final = partial(_setting, Scope.ENFORCED)
 
 
 def rows_of(part: type, group: str) -> Iterator[SettingRow]:
@@ -116,5 +157,7 @@ def rows_of(part: type, group: str) -> Iterator[SettingRow]:
             described.danger,
             described.choices,
             flag,
+            described.scope,
+            described.limits,
             described.renamed,
         )

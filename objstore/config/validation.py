@@ -19,8 +19,7 @@ from urllib.parse import urlsplit
 from objstore.config.addresses import host_names, parse_address, parse_network
 from objstore.config.kms import kms_problems
 from objstore.config.nodes import cluster_problems
-from objstore.config.settings import Secret, Settings, setting_rows
-from objstore.model.limits import INLINE_BYTES_MAX, KIB, MIB
+from objstore.config.settings import Secret, Settings, setting_rows, value_of
 from objstore.model.names import is_bucket_name
 from objstore.s3.public_policies import ACCESS_LEVELS
 from objstore.s3.website import ANY_DOMAIN
@@ -28,8 +27,6 @@ from objstore.storage.layout import IDENTITY_NAME, foreign_directories
 
 __all__ = ["check", "website_problems"]
 
-_BLOCK_BYTES_MIN = 64 * KIB
-_BLOCK_BYTES_MAX = 64 * MIB
 _ACCESS_KEY = re.compile(r"[A-Za-z0-9._-]{3,128}", re.ASCII)
 _ROOT_ACCESS_KEY = re.compile(r"(?:(?![/,=])[!-~]){3,128}")
 """MinIO's root user is often an email address. The excluded characters separate the fields of a signature."""
@@ -37,7 +34,6 @@ _COMMAND_WORDS = frozenset(
     {"minio", "server", "gateway", "serve", "objstore-node", "&&", "||", "|", "&", ";"}
 )
 _SECRET_KEY_MIN = 8
-_WORKERS_MAX = 64
 _REGION = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", re.ASCII)
 _NOT_MEANT = (
     (re.compile(r"^[\"']|[\"']$"), "is in quotes: remove them"),
@@ -141,57 +137,37 @@ def _buckets(settings: Settings) -> Iterator[str]:
             yield f"buckets: {bucket!r} is not a bucket name (3 to 63 of a-z, 0-9, `.` and `-`)"
 
 
-def _lifecycle(settings: Settings) -> Iterator[str]:
-    if not 0.1 <= settings.s3.lifecycle_day_s <= 86_400:
-        yield "lifecycle_day_s must be between 0.1 and 86400"
+def _ranges(settings: Settings) -> Iterator[str]:
+    for row in setting_rows():
+        value = value_of(settings, row)
+        if row.limits is not None and value is not None:
+            least, most = row.limits
+            if not least <= value <= most:
+                yield f"{row.names[0]}: {value} is not from {least} to {most}; set a value in this range"
+    block = settings.storage.block_bytes
+    if block & (block - 1):
+        yield f"block_bytes: {block} is not a power of two; use a size such as 1MiB, 4MiB or 16MiB"
 
 
-def _access_log(settings: Settings) -> Iterator[str]:
-    if not 0.1 <= settings.s3.access_log_flush_s <= 3600:
-        yield "access_log_flush_s must be between 0.1 and 3600"
-
-
-def _limits(settings: Settings) -> Iterator[str]:
-    storage, listen = settings.storage, settings.listen
-    if not 0 <= storage.inline_bytes_max <= INLINE_BYTES_MAX:
-        yield f"inline_limit_bytes: {storage.inline_bytes_max} is not between 0 and {INLINE_BYTES_MAX}"
-    block = storage.block_bytes
-    if not _BLOCK_BYTES_MIN <= block <= _BLOCK_BYTES_MAX or block & (block - 1):
-        yield f"block_bytes: {block} is not a power of two from 64 KiB to 64 MiB"
-    for name in ("idle_timeout_s", "head_timeout_s", "stall_timeout_s", "drain_deadline_s"):
-        if getattr(listen, name) <= 0:
-            yield f"{_documented(name)}: must be greater than 0"
-    delays = {
-        "drain_delay_s": listen.drain_delay_s,
-        "abort_idle_uploads_s": storage.abort_idle_uploads_s,
-        "scrub_interval_s": storage.scrub_interval_s,
-    }
-    yield from (f"{name}: must not be negative" for name, value in delays.items() if value < 0)
-    for name in (
-        "sweep_age_s",
-        "sweep_every_s",
-        "scrub_rate_bytes",
-        "change_log_age_s",
-        "change_log_bytes",
-    ):
-        if getattr(storage, name) <= 0:
-            yield f"{_documented(name)}: must be greater than 0"
-    if listen.connections_max < 1:
-        yield "max_connections: must be at least 1"
-    if not 0 <= settings.workers <= _WORKERS_MAX:
-        yield f"workers: {settings.workers} is not from 0 to {_WORKERS_MAX}"
-
-
-def _documented(name: str) -> str:
-    return next(row.names[0] for row in setting_rows() if row.name == name)
+def _reserve(settings: Settings) -> Iterator[str]:
+    """Reject a reserve with which no drive could ever accept a write. Drives that are only full must still start."""
+    reserve, sizes = settings.storage.reserve_bytes, []
+    for path in settings.storage.dirs if reserve else ():
+        try:
+            status = os.statvfs(_nearest_existing(path))
+        except OSError:
+            return  # Another rule reports it, or the drive is offline.
+        sizes.append(status.f_blocks * status.f_frsize)
+    if sizes and 0 < max(sizes) <= reserve:
+        yield (
+            f"reserve_bytes: {reserve} leaves no space for data, because the largest drive has {max(sizes)} bytes; "
+            "lower it, or set 0 for the default"
+        )
 
 
 def _choices(settings: Settings) -> Iterator[str]:
     for row in setting_rows():
-        if (
-            row.choices
-            and (value := getattr(getattr(settings, row.group), row.name)) not in row.choices
-        ):
+        if row.choices and (value := value_of(settings, row)) not in row.choices:
             yield f"{row.name}: {value!r} is not one of {', '.join(row.choices)}"
 
 
@@ -233,8 +209,12 @@ def _volumes(settings: Settings) -> Iterator[str]:
             yield from _new_volume(path, has_buckets=settings.storage.bucket_directories)
 
 
+def _nearest_existing(path: Path) -> Path:
+    return next(place for place in (path, *path.absolute().parents) if place.exists())
+
+
 def _new_volume(path: Path, *, has_buckets: bool) -> Iterator[str]:
-    existing = next(place for place in (path, *path.absolute().parents) if place.exists())
+    existing = _nearest_existing(path)
     if existing.is_dir() and not os.access(existing, os.W_OK | os.X_OK):
         found = existing.stat()
         is_read_only = os.statvfs(existing).f_flag & os.ST_RDONLY
@@ -328,9 +308,8 @@ _RULES = (
     _names,
     website_problems,
     _buckets,
-    _lifecycle,
-    _access_log,
-    _limits,
+    _ranges,
+    _reserve,
     _choices,
     _keys,
     kms_problems,

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import hmac
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 from objstore.cluster.peers.peers import Peers
 from objstore.config.root_keys import RootKeys
-from objstore.config.settings import S3Settings
+from objstore.config.setting_table import Kind, Scope, SettingRow
+from objstore.config.settings import Settings, setting_rows, value_of
 from objstore.observability.health import Readiness
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
@@ -44,24 +45,56 @@ _CONDITION: Final = Method[None, NodeCondition]("node.condition", 3.0)
 
 _SHOWN_ELSEWHERE: Final = frozenset({"nodes"})
 """Notices that the table of nodes already covers."""
-_SECRET: Final = "root_secret_key"  # noqa: S105 - the name of a setting
+_KMS_SECRET: Final = "kms_secret_key"  # noqa: S105 - the name of a setting
+_COMPARED: Final = {
+    row.name: row
+    for row in setting_rows()
+    if row.scope in {Scope.SHARED, Scope.ALL_OR_NONE, Scope.IF_ANY}
+    and row.name != f"{_KMS_SECRET}_file"
+}
+"""The file of the secret key is another way to give the same setting."""
+_DIGESTED: Final = {Kind.SECRET: "secret", Kind.USERS: "list"}
+"""The kinds whose values never leave a node, each with the word that a message uses for a value."""
+_USUAL_EFFECT: Final = "the behavior of the cluster depends on which node does the work"
 _EFFECTS: Final = {
     "root_access_key": "each node rejects the root key of the other",
-    _SECRET: "each node rejects the root secret of the other",
+    "root_secret_key": "each node rejects the root secret of the other",
+    "users": "some nodes reject the keys of some users",
     "default_storage_class": "the redundancy of an object depends on the node that receives it",
     "region": "the region of a new bucket depends on the node that creates it",
+    "auto_encryption": "all upgraded nodes encrypt new objects",
+    "audit_log": "the audit log lacks the requests of some nodes",
 }
 
 
-def shared_settings(s3: S3Settings, root_keys: RootKeys) -> dict[str, str]:
-    """Return the settings that must be equal on all nodes. The root secret is replaced by a keyed digest."""
-    key, secret = root_keys.store_key.reveal(), root_keys.secret_key.reveal()
-    return {
+def shared_settings(settings: Settings, root_keys: RootKeys) -> dict[str, str]:
+    """Return the settings that the nodes compare, as text. A secret is replaced by a keyed digest.
+
+    The texts are a wire format. A node of release 0.1.0 sends only the root keys, `default_storage_class` and `region`.
+    """
+
+    def digest(label: str, secret: str) -> str:
+        key = root_keys.store_key.reveal().encode()
+        return hmac.new(key, f"{label}\0{secret}".encode(), "sha256").hexdigest()
+
+    users = sorted((u.name, u.access_key, u.secret_key.reveal()) for u in settings.access.users)
+    values = {name: value_of(settings, row) for name, row in _COMPARED.items()} | {
         "root_access_key": root_keys.access_key,
-        _SECRET: hmac.new(key.encode(), b"root secret\0" + secret.encode(), "sha256").hexdigest(),
-        "default_storage_class": s3.default_storage_class,
-        "region": s3.region,
+        "root_secret_key": digest("root secret", root_keys.secret_key.reveal()),
+        "users": digest("users", msgspec.json.encode(users).decode()),
+        _KMS_SECRET: settings.kms.kms_secret_key or settings.kms.kms_secret_key_file,
     }
+    return {name: _text_of(_COMPARED[name], value) for name, value in values.items()}
+
+
+def _text_of(row: SettingRow, value: Any) -> str:
+    if row.scope is Scope.ALL_OR_NONE:
+        return "set" if value else "not set"
+    if row.kind is Kind.FLAG:
+        return str(value).lower()
+    if row.kind is Kind.SECONDS:
+        return f"{value:.15g}"
+    return (",".join(sorted(set(value))) if row.kind is Kind.TEXTS else str(value)) or "none"
 
 
 def problems_in(conditions: Mapping[str, NodeCondition]) -> list[Problem]:
@@ -89,18 +122,22 @@ def _failed(condition: NodeCondition) -> dict[str, str]:
 
 
 def _differences(conditions: Mapping[str, NodeCondition]) -> Iterator[Problem]:
-    for name, effect in _EFFECTS.items():
+    for name, row in _COMPARED.items():
         groups: dict[str, list[str]] = {}
         for address, condition in sorted(conditions.items()):
             if name in condition.settings:
                 groups.setdefault(condition.settings[name], []).append(address)
         if len(groups) < 2:
             continue
+        word = _DIGESTED.get(row.kind) if row.scope is Scope.SHARED else None
         values = "; ".join(
-            f"{f'secret {number}' if name == _SECRET else value} on {', '.join(nodes)}"
+            f"{f'{word} {number}' if word else value} on {', '.join(nodes)}"
             for number, (value, nodes) in enumerate(groups.items(), 1)
         )
-        text = f"{name} differs ({values}), so {effect}. Set the same value on all nodes, and restart those that change."
+        text = (
+            f"{row.names[0]} differs ({values}), so {_EFFECTS.get(name, _USUAL_EFFECT)}. "
+            "Set the same value on all nodes, and restart those that change."
+        )
         yield Problem(name=name, text=text)
 
 

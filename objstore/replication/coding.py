@@ -20,9 +20,10 @@ from objstore.model.errors import UnreadableData, check
 from objstore.model.objects import Scheme
 from objstore.replication import isal
 from objstore.storage.aligned import ALIGNMENT_BYTES
-from objstore.storage.format import Buffer
+from objstore.storage.format import SHARD_PAYLOAD_BYTES_MAX, Buffer
 
 __all__ = [
+    "block_bytes_max",
     "decode",
     "encode",
     "has_code",
@@ -56,6 +57,11 @@ def has_code() -> bool:
     except ImportError:
         return False
     return True
+
+
+def block_bytes_max(scheme: Scheme) -> int:
+    """Return the largest block size, a power of two, whose shards fit into shard files."""
+    return 1 << ((scheme.k * SHARD_PAYLOAD_BYTES_MAX).bit_length() - 1)
 
 
 def shard_bytes(scheme: Scheme, block_bytes: int) -> int:

@@ -38,6 +38,7 @@ from objstore.replication.background import Background, Pending
 from objstore.replication.block_reader import CODING_THREAD_BYTES_MIN, BlockReader
 from objstore.replication.block_writer import BlockWriter, WriteTimes
 from objstore.replication.coding import (
+    block_bytes_max,
     encode,
     has_code,
     in_coding_thread,
@@ -184,7 +185,9 @@ class DataStore:
         shards that were already written are removed.
         """
         homes = self._homes
-        blank = Extent(data_id, part, 0, self._block_bytes, homes.scheme, homes.version)
+        # The setting was checked at the start, but the store may have shrunk to fewer data shards since.
+        block_bytes = min(self._block_bytes, block_bytes_max(homes.scheme))
+        blank = Extent(data_id, part, 0, block_bytes, homes.scheme, homes.version)
         upload = _Upload(blank, self._reduced.scheme() if is_reduced else None)
         self._uploads_count += 1
         try:
@@ -355,11 +358,11 @@ class DataStore:
         Blocks are written in the background, because a cancelled upload must wait for its last write before it removes its
         shards.
         """
-        announced = source.size
+        announced, block_bytes = source.size, upload.blank.block_size
         is_last = announced == 0
         while not is_last:
-            left = self._block_bytes if announced is None else announced - upload.size
-            buffer = BUFFERS.take(min(left, self._block_bytes))
+            left = block_bytes if announced is None else announced - upload.size
+            buffer = BUFFERS.take(min(left, block_bytes))
             size = await source.read_into(buffer)
             is_last = size < len(buffer) or size + upload.size == announced
             await upload.settle(left=self._blocks_ahead(upload))

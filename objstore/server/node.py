@@ -34,9 +34,11 @@ from objstore.metadata.replicas.statistics import ReplicaStatistics
 from objstore.model.errors import ObjstoreError
 from objstore.model.host_id import HOST_ID_BYTES, new_host_id
 from objstore.model.instant import Clock
+from objstore.model.limits import MIB
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness, health_app
 from objstore.observability.metrics import Gauge, Metrics
+from objstore.replication.coding import block_bytes_max
 from objstore.s3.operations import require_sound_table
 from objstore.server.backends.interface import Backend, in_service
 from objstore.server.console.lazy import AdminApiRouter, ConsoleApps, LazyConsole
@@ -51,6 +53,7 @@ from objstore.server.recorded_settings import (
 )
 from objstore.server.request_path import Mode, Process, RequestPath, new_ids, open_request_path
 from objstore.service.targets import TargetRegistry
+from objstore.storage.format import SHARD_PAYLOAD_BYTES_MAX
 
 if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup
@@ -163,7 +166,22 @@ async def _open_store(process: Process, settings: Settings) -> Backend:
     except PlacementError as error:
         raise StartupError(error.message, next_step=error.next_step) from error
     register_catalog_metrics(process.metrics, backend.catalog_writers, backend.replica_statistics)
-    return backend if process.mode is Mode.SERVER else await _offline_backend(backend, process.mode)
+    if process.mode is not Mode.SERVER:
+        return await _offline_backend(backend, process.mode)
+    _check_block_size(backend)
+    return backend
+
+
+def _check_block_size(backend: Backend) -> None:
+    """Reject a block size that the redundancy scheme cannot store. The scheme is known only once the store is open."""
+    scheme, size = backend.rings.scheme, backend.settings.storage.block_bytes
+    if size > (most := block_bytes_max(scheme)):
+        shards = "one shard" if scheme.k == 1 else f"{scheme.k} data shards"
+        raise StartupError(
+            f"block_bytes: {size // MIB} MiB is too large, because this store puts each block into {shards} "
+            f"of at most {SHARD_PAYLOAD_BYTES_MAX // MIB} MiB",
+            next_step=f"set block_bytes to {most // MIB}MiB or less; existing objects keep their block size",
+        )
 
 
 async def _start_jobs(process: Process, runner: JobRunner, scrub: Scrub) -> None:

@@ -5,6 +5,10 @@ from __future__ import annotations
 import json
 from urllib.parse import quote
 
+import pytest
+
+from objstore.model.limits import MIB
+from objstore.model.startup import StartupError
 from tests.http.test_iam_listings import DOCUMENT, TRUST, Client
 from tests.kit.clients.browser import Browser
 from tests.kit.clients.iam import Iam
@@ -170,3 +174,13 @@ def test_a_non_ascii_form_token_or_cookie_is_denied(run):
         assert (await browser.api("GET", "buckets"))[0] == 401
 
     run(story)
+
+
+def test_a_block_size_that_the_scheme_cannot_store_is_rejected_at_the_start(run):
+    async def story(web):
+        assert (await web.ask("PUT", "/box/large", body=bytes(16 * MIB + 1))).status == 200
+
+    with pytest.raises(StartupError, match="32 MiB is too large") as raised:
+        run(story, block_bytes=32 * MIB)
+    assert "16MiB or less" in raised.value.next_step
+    run(story, block_bytes=16 * MIB)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import groupby
 from pathlib import Path
 
-from objstore.config.setting_table import Kind, SettingRow
+from objstore.config.setting_table import MAXIMA, Kind, SettingRow
 from objstore.config.settings import GROUP_TITLES, Secret, setting_rows
 
 __all__ = ["settings_page"]
@@ -18,7 +18,8 @@ This page describes the settings of `objstore-node serve`. `make docs` generates
 variables, see [Migrating from MinIO](migrating-from-minio.md).
 
 Each setting has a TOML key, an environment variable and usually a flag. Flags override variables, and variables override the
-file (`--config FILE` or `OBJSTORE_CONFIG`). An unknown name is an error.
+file (`--config FILE` or `OBJSTORE_CONFIG`). An unknown name is an error, and so is a number outside its range. No number may be
+negative. Each setting says whether the nodes of a cluster [must agree on it](cluster.md#settings).
 
 | Type | Format |
 |---|---|
@@ -61,6 +62,9 @@ def _entry(row: SettingRow) -> str:
     kind = " or ".join(f"`{choice}`" for choice in row.choices) or row.kind.value
     lines = [f"### `{row.names[0]}`", "", row.meaning, ""]
     lines.append(f"- Type: {kind}. Default: {_default(row)}.")
+    if limits := _limits(row):
+        lines.append(f"- Range: {limits}.")
+    lines.append(f"- In a cluster: {row.scope.value}.")
     if names:
         lines.append(f"- Set with: {', '.join(names)}.")
     if row.renamed:
@@ -68,6 +72,15 @@ def _entry(row: SettingRow) -> str:
     if row.danger:
         lines.append(f"- Caution: {row.danger}")
     return "\n".join([*lines, ""])
+
+
+def _limits(row: SettingRow) -> str:
+    if row.limits is None:
+        return ""
+    least, most = row.limits
+    if most < MAXIMA[row.kind]:
+        return f"`{least}` to `{most}`"
+    return f"at least `{least}`" if least else ""
 
 
 def _default(row: SettingRow) -> str:

@@ -192,7 +192,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     monitor = DriveMonitor(directories, etcd.home, replicas, on_return=on_return)
     await process.start(drives.follow, monitor.run)
     await record_root_key(retrying, directories.node_id, root_keys.access_key)
-    diagnosis.settings = shared_settings(settings.s3, root_keys)
+    diagnosis.settings = shared_settings(settings, root_keys)
     differences = await diagnosis.differing_settings()
     for problem in differences:
         _log.warning("settings_differ", cause=problem.text)

@@ -7,11 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from objstore.config.settings import Secret, UserSettings, build_settings
+from objstore.config.settings import Secret, UserSettings, build_settings, setting_rows
 from objstore.config.validation import check
 
 KEY = Secret("12345678")
 ALICE = UserSettings(name="alice", access_key="ALICE", secret_key=KEY)
+NODE = {"join": ("10.0.0.1",), "cluster_secret_file": Path("/key")}
 
 
 @pytest.mark.parametrize(
@@ -42,6 +43,12 @@ ALICE = UserSettings(name="alice", access_key="ALICE", secret_key=KEY)
         ({"buckets": ("A",)}, "not a bucket name"),
         ({"inline_limit_bytes": 1 << 20}, "inline_limit_bytes"),
         ({"block_bytes": 3_000_000}, "power of two"),
+        ({"block_bytes": 128 << 20}, "block_bytes: 134217728 is not from 65536 to 67108864"),
+        ({"trash_retention_s": -1.0}, "trash_retention_s: -1.0 is not from 0"),
+        ({"change_log_age_s": 0.5}, "change_log_age_s: 0.5 is not from 1"),
+        ({"reserve_bytes": 1 << 60}, "leaves no space for data"),
+        (NODE | {"peer_address": "10.0.0.1:65534"}, "use a port up to 65533"),
+        (NODE | {"peer_address": "10.0.0.1:8999", "address": ":9000"}, "etcd need port 9000"),
         ({"idle_timeout_s": 0.0}, "idle_timeout_s"),
         ({"connections_max": 0}, "max_connections"),
         ({"workers": -1}, "workers: -1 is not from 0 to 64"),
@@ -80,6 +87,14 @@ def test_what_lies_behind_a_closed_folder_is_told_as_such(tmp_path, monkeypatch)
     assert [name for name, _, _ in said] == ["dirs", "tls_cert"]
     assert all(f"{behind} is not accessible to user" in cause for _, _, cause in said)
     assert all(cause.endswith("permission denied") for _, _, cause in said)
+
+
+@pytest.mark.parametrize("value", [-1, 2**63, float("inf")])
+def test_no_numeric_setting_takes_a_value_that_its_users_cannot_represent(value) -> None:
+    for row in setting_rows():
+        if row.limits is not None and (row.name.endswith("_s") or isinstance(value, int)):
+            problems = check(build_settings({"dev": True, row.name: value}))
+            assert problems[0].startswith(f"{row.names[0]}: {value} is not from"), row.name
 
 
 def test_all_faults_are_told_at_once() -> None:

@@ -60,6 +60,19 @@ def test_any_size_comes_back(world, body, read_all, data_id, scheme, drives, siz
     anyio.run(story)
 
 
+@pytest.mark.parametrize(("data_shards", "block_mib"), [(1, 16), (2, 32), (3, 64)])
+def test_blocks_shrink_with_the_scheme_so_that_shards_fit(
+    world, body, data_id, data_shards, block_mib
+):
+    world = world(Scheme(data_shards, 2), data_shards + 2)
+
+    async def story():
+        async with world.store(block_bytes=64 * MIB) as store:
+            assert (await store.write(data_id, 0, body(b"x"))).block_size == block_mib * MIB
+
+    anyio.run(story)
+
+
 def test_every_range_is_the_slice(world, body, read_all, data_id, payload):
     """Ranges across chunks, shards and blocks of a coded extent (s3 rule 4.3)."""
     world = world(Scheme(4, 2), 6)
