@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+from time import monotonic
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -27,6 +28,8 @@ __all__ = ["Endpoint", "HttpAnswer", "HttpConnection"]
 
 _RESPONSE_BYTES_MAX: Final = 64 * MIB
 _READ_BYTES: Final = 64 * 1024
+_IDLE_S_MAX: Final = 10.0
+"""An idle connection is not reused after this time, because the server or a load balancer may be about to close it."""
 _KEEP_ALIVE_PROBES: Final = (
     (getattr(socket, "TCP_KEEPIDLE", socket.TCP_KEEPINTVL), 10),
     (socket.TCP_KEEPINTVL, 5),
@@ -84,6 +87,8 @@ class _ResponseState:
         self.pieces: list[bytes] = []
         self.is_complete = False
         self.has_head = False
+        self.keeps_alive = False
+        """Whether the server accepts another request. The parser forgets this after `on_message_complete`."""
         self.is_framed = False
         """Whether the headers say where the body ends. Otherwise it ends when the server closes the connection."""
 
@@ -99,6 +104,7 @@ class _ResponseState:
 
     def on_message_complete(self) -> None:
         self.is_complete = self.has_head
+        self.keeps_alive = bool(self.parser.should_keep_alive())
 
 
 class HttpConnection:
@@ -117,6 +123,7 @@ class HttpConnection:
         self._writer = writer
         self._response = _ResponseState()
         self._is_idle = True
+        self._idle_since = monotonic()
 
     @classmethod
     async def open(
@@ -131,8 +138,9 @@ class HttpConnection:
 
     @property
     def is_reusable(self) -> bool:
-        """Whether another request may be sent: the last response was read, and the connection is open."""
-        return self._is_idle and not self._reader.at_eof() and not self._writer.is_closing()
+        """Whether another request may be sent: the last response was read recently, and the connection is open."""
+        is_open = not self._reader.at_eof() and not self._writer.is_closing()
+        return self._is_idle and is_open and monotonic() - self._idle_since < _IDLE_S_MAX
 
     @property
     def status(self) -> int:
@@ -165,7 +173,7 @@ class HttpConnection:
             except httptools.HttpParserError as error:
                 raise ConnectionAbortedError(f"the response is not HTTP: {error}") from error
         if self._response.is_complete:
-            self._is_idle = bool(self._response.parser.should_keep_alive())
+            self._is_idle, self._idle_since = self._response.keeps_alive, monotonic()
         pieces, self._response.pieces = self._response.pieces, []
         return b"".join(pieces)
 

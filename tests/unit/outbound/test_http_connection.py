@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 
 from objstore.config.settings import KmsSettings, Secret
 from objstore.encryption.vault_client import VaultClient
+from objstore.outbound import http
+from objstore.outbound.http import Endpoint, HttpConnection
 from objstore.server.gateway.issuer_documents import fetch_document
 
 BODY = b'{"data": {"a": 1}}'
@@ -87,3 +89,41 @@ def test_interim_responses_are_skipped(final):
             return await fetch_document(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")
 
     assert asyncio.run(story()) == b"{}"
+
+
+@pytest.mark.parametrize(
+    ("rest", "idle_s_max", "connections_count"),
+    [
+        (b"Content-Length: 2\r\n\r\n{}", 600, 1),
+        (b"Transfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n", 600, 1),
+        (b"Connection: close\r\nContent-Length: 2\r\n\r\n{}", 600, 3),
+        (b"Content-Length: 2\r\n\r\n{}", 0, 3),
+    ],
+)
+def test_connection_is_reused_unless_closed_or_idle(
+    monkeypatch, rest, idle_s_max, connections_count
+):
+    """A TLS handshake costs etcd and its client ten times as much as a request."""
+    monkeypatch.setattr(http, "_IDLE_S_MAX", idle_s_max)
+    writers = []
+
+    async def handle(reader, writer):
+        writers.append(writer)
+        with suppress(EOFError, OSError):
+            while await reader.readuntil(b"\r\n\r\n"):
+                writer.write(b"HTTP/1.1 200 OK\r\n" + rest)
+
+    async def story():
+        async with await asyncio.start_server(handle, "127.0.0.1", 0) as server:
+            endpoint = Endpoint.of(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")
+            connection = await HttpConnection.open(endpoint, None)
+            for number in range(3):
+                if number and not connection.is_reusable:
+                    connection.close()
+                    connection = await HttpConnection.open(endpoint, None)
+                assert (await connection.exchange("/", b"", {})).body == b"{}"
+            for each in (connection, *writers):
+                each.close()
+
+    asyncio.run(story())
+    assert len(writers) == connections_count
