@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coro
 from contextlib import asynccontextmanager
 from typing import Any, Final, TypeAlias, TypeVar
 
-__all__ = ["Loop", "background", "cancel_and_wait", "gather", "shielded"]
+__all__ = ["Loop", "background", "cancel_and_wait", "gather", "shielded", "until_tick"]
 
 T = TypeVar("T")
 
@@ -18,6 +18,18 @@ Loop: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
 """A function that runs until it is cancelled."""
 
 _CANCEL_AGAIN_S: Final = 0.5
+_TIMER_ERROR_S: Final = 0.002
+"""A timer can fire this much too early, because uvloop counts whole milliseconds."""
+
+
+def until_tick(period_s: float) -> float:
+    """Return the seconds until the event loop's clock reaches the next multiple of `period_s`.
+
+    Periodic loops wait for this time instead of a whole period, so that they all run in the same wakeup of the process. In an
+    idle process, a wakeup costs several times as much CPU time as the check for which it happens.
+    """
+    now_s = asyncio.get_running_loop().time()
+    return period_s - (now_s + _TIMER_ERROR_S) % period_s + _TIMER_ERROR_S if period_s else 0.0
 
 
 @asynccontextmanager

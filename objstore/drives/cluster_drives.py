@@ -25,6 +25,7 @@ from objstore.rpc.method import TEXT, Method
 from objstore.rpc.router import Router
 from objstore.storage.drive import Drive
 from objstore.storage.offline_drive import OfflineDrive
+from objstore.tasks import until_tick
 
 __all__ = ["DIRECTORIES", "ClusterDrives", "register_drives"]
 
@@ -32,9 +33,9 @@ DIRECTORIES: Final = Method[str, list[PublishedDirectory]]("store.sites", 5.0, r
 """The RPC that lists a node's drives. The request is the caller's store ID; a node with a different one lists none."""
 _POLL_S: Final = 1.0
 _OFFLINE_POLL_S: Final = 0.2
-"""Interval for polling a node's drive list while one of its drives is offline. It is short, so that writes can soon resume."""
-_HEALTH_S: Final = 0.1
-"""Interval for checking which nodes are in the cluster and whether each is reachable."""
+"""Interval for polling a node's drive list while it or one of its drives is offline. It is short, so that writes soon resume."""
+_HEALTH_S: Final = 0.5
+"""Interval for checking which nodes are in the cluster."""
 
 
 _DISTANCES: Final = {Health.ALIVE: 1, Health.SUSPECT: 2, Health.DOWN: 3, Health.OUT: 4}
@@ -76,7 +77,11 @@ class ClusterDrives(Mapping[DriveId, Drive]):
 
     def __getitem__(self, slot: DriveId) -> Drive:
         drive = self._local.get(slot)
-        return self._remote[slot][0] if drive is None else drive
+        if drive is not None:
+            return drive
+        if self._remote[slot][1].has_changed:
+            self._merge()
+        return self._remote[slot][0]
 
     def __iter__(self) -> Iterator[DriveId]:
         yield from self._local
@@ -101,6 +106,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
 
     def remote_in_service(self) -> set[DriveId]:
         """Return the IDs of the other nodes' drives that can be reached."""
+        self._merge()
         drives = (drive for drive, _ in self._remote.values())
         return {drive.drive_id for drive in drives if isinstance(drive, RemoteDrive)}
 
@@ -118,7 +124,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
                 for node in current - followed:
                     group.create_task(self._follow(node))
                 followed = current
-                await asyncio.sleep(_HEALTH_S)
+                await asyncio.sleep(until_tick(_HEALTH_S))
 
     def _track_peers(self) -> None:
         if list(self._nodes) != list(self._peers):
@@ -130,12 +136,10 @@ class ClusterDrives(Mapping[DriveId, Drive]):
 
     async def _follow(self, node: _Node) -> None:
         while node in self._nodes.values():
-            pause_s = _OFFLINE_POLL_S if node.has_offline_drive else _POLL_S
-            for _ in range(round(pause_s / _HEALTH_S)):
-                await asyncio.sleep(_HEALTH_S)
-                if node.has_changed:
-                    self._merge()
-                    break
+            is_whole = node.is_polled and node.is_reachable and not node.has_offline_drive
+            await asyncio.sleep(until_tick(_POLL_S if is_whole else _OFFLINE_POLL_S))
+            if node.has_changed:
+                self._merge()
             if node.is_reachable:
                 await self._refresh(node)
 
@@ -162,6 +166,8 @@ class _Node:
         self._published: Sequence[PublishedDirectory] = ()
         self._drives: dict[DriveId, Drive] = {}
         self._was_reachable = False
+        self.is_polled = False
+        """Whether the node has ever returned its drive list."""
 
     @property
     def is_reachable(self) -> bool:
@@ -184,6 +190,7 @@ class _Node:
     async def poll(self) -> bool:
         """Fetch the remote node's drive list and return whether it changed. A reformatted drive counts as a change."""
         published = await DIRECTORIES.call(self._peer, self._store)
+        self.is_polled = True
         if published == self._published:
             return False
         known = {entry.slot: entry for entry in self._published}

@@ -52,7 +52,7 @@ from objstore.storage.layout import SHARDS_NAME, TMP_NAME, read_identity
 from objstore.storage.posix_drive import PosixDrive
 from objstore.storage.publish import replace_file
 from objstore.storage.system import FAILURES
-from objstore.tasks import gather, shielded
+from objstore.tasks import gather, shielded, until_tick
 
 __all__ = [
     "DriveMonitor",
@@ -197,7 +197,7 @@ class DriveMonitor:
                 is_near_reserve = health.is_near_reserve or (
                     health.lacks_room and count < FAST_POLLS
                 )
-                await asyncio.sleep(FAST_POLL_S if is_near_reserve else POLL_INTERVAL_S)
+                await asyncio.sleep(until_tick(FAST_POLL_S if is_near_reserve else POLL_INTERVAL_S))
         finally:
             thread.shutdown(wait=False)
 
@@ -392,7 +392,8 @@ async def suspend_hung_drives(
             elif drive in hanging and not are_many:
                 _log.warning("drive_hangs", drive=drive.drive_id)
                 drive.suspend("drive hangs")
-        await lag.sleep(GUARD_EVERY_S)
+        is_active = any(drive.stalled_s or drive.is_suspended for drive in drives)
+        await lag.sleep(until_tick(GUARD_EVERY_S if is_active else STALLED_S / 2))
 
 
 def check_directory(data_dir: DataDirectory) -> DriveState:

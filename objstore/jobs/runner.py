@@ -14,7 +14,7 @@ import structlog
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
 from objstore.model.errors import ObjstoreError
 from objstore.observability.metrics import Gauge
-from objstore.tasks import background
+from objstore.tasks import background, until_tick
 
 __all__ = ["JobRunner"]
 
@@ -90,11 +90,11 @@ class JobRunner:
         loops = [partial(self._run_job, job) for job in self.jobs if job.scope is Scope.COORDINATOR]
         while True:
             while not is_coordinator():  # noqa: ASYNC110 - the election has no event
-                await asyncio.sleep(_ROLE_POLL_S)
+                await asyncio.sleep(until_tick(_ROLE_POLL_S))
             _log.info("jobs_begin", jobs=len(loops))
             async with background(*loops):
                 while is_coordinator():  # noqa: ASYNC110
-                    await asyncio.sleep(_ROLE_POLL_S)
+                    await asyncio.sleep(until_tick(_ROLE_POLL_S))
             _log.info("jobs_end", jobs=len(loops))
 
     async def _run_job(self, job: Job) -> None:

@@ -29,6 +29,7 @@ from objstore.model.names import NodeId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import SizedMethod
 from objstore.rpc.router import Router
+from objstore.tasks import until_tick
 
 __all__ = ["FORWARD", "UPDATES", "MirrorPeer", "PeerSync", "Repairer"]
 
@@ -115,7 +116,7 @@ class PeerSync:
                     await self._compare_first()
                 while True:
                     self._tick()
-                    await asyncio.sleep(_TICK_S)
+                    await asyncio.sleep(until_tick(_TICK_S))
         except Exception:
             self._mirror.is_behind = True  # No revocation would arrive any more.
             raise
@@ -228,7 +229,7 @@ class PeerSync:
 
     async def _repair_own(self) -> None:
         while True:
-            await asyncio.sleep(_TICK_S)
+            await asyncio.sleep(until_tick(_TICK_S))
             if self._mirror.position.link != Link.DIVERGED:
                 continue
             with suppress(Unavailable):  # The repairer has logged it.

@@ -19,13 +19,13 @@ from objstore.drives.control_mirror import FOLDER
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
 from objstore.storage.publish import replace_file
-from objstore.tasks import background
+from objstore.tasks import background, until_tick
 
 __all__ = ["EXPELLED", "Expulsion", "enforce_expulsion"]
 
 EXPELLED: Final = "expelled/"
 """Prefix of one empty item for each expelled node, by node ID."""
-_POLL_S: Final = 0.25
+_POLL_S: Final = 0.2
 
 
 class Expulsion:
@@ -64,7 +64,7 @@ class Expulsion:
     async def watch(self) -> None:
         """Repeat `check` until cancelled."""
         while True:
-            await asyncio.sleep(_POLL_S)
+            await asyncio.sleep(until_tick(_POLL_S))
             await self.check()
 
     def _mark(self) -> None:

@@ -13,7 +13,7 @@ from objstore.cluster.nodes import NODES, list_nodes
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.model.errors import Unavailable
-from objstore.tasks import background
+from objstore.tasks import background, until_tick
 
 __all__ = ["MemberWatch"]
 
@@ -41,7 +41,7 @@ class MemberWatch:
         async with background(view.follow):
             while True:
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(_REFRESH_S):
+                    async with asyncio.timeout(until_tick(_REFRESH_S)):
                         await changed.wait()
                 is_changed = changed.is_set()
                 changed.clear()

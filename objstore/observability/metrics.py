@@ -31,6 +31,7 @@ from objstore.model.histogram import (
 )
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.observability.versions import versions
+from objstore.tasks import until_tick
 
 __all__ = ["AuditCounts", "Gauge", "Metrics", "ProcessCounts", "Totals"]
 
@@ -248,8 +249,9 @@ class Metrics:
     async def sample_loop_lag(self) -> None:
         """Measure the lag of the running event loop until cancelled."""
         while True:
-            due_s = monotonic() + _LAG_SAMPLE_S
-            await asyncio.sleep(_LAG_SAMPLE_S)
+            pause_s = until_tick(_LAG_SAMPLE_S)
+            due_s = monotonic() + pause_s
+            await asyncio.sleep(pause_s)
             self.loop_lag.observe(max(0.0, monotonic() - due_s))
 
     def exposition(self) -> tuple[bytes, str]:

@@ -9,6 +9,7 @@ import pytest
 
 from objstore import tasks
 from objstore.tasks import background, gather, shielded
+from tests.kit.fakes.virtual_time import run_in_virtual_time
 
 
 async def forever():
@@ -133,3 +134,16 @@ def test_shielded_delays_the_timeout_of_its_caller():
 
     with pytest.raises(TimeoutError):
         asyncio.run(scenario())
+
+
+def test_periodic_loops_wake_together_whenever_they_started():
+    async def wakeups(start_s, period_s):
+        await asyncio.sleep(start_s)
+        times = []
+        for _ in range(2):
+            await asyncio.sleep(tasks.until_tick(period_s))
+            times.append(round(asyncio.get_running_loop().time(), 6))
+        return times
+
+    loops = wakeups(0.13, 0.5), wakeups(0.41, 1.0), wakeups(0.4995, 0.5)
+    assert run_in_virtual_time(gather(loops)) == [[0.5, 1.0], [1.0, 2.0], [1.0, 1.5]]

@@ -17,11 +17,15 @@ from objstore.cluster.failure_detector import (
 )
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import NodeId
+from objstore.tasks import until_tick
 
 __all__ = ["LivenessMonitor"]
 
-_POLL_S: Final = 0.2
-"""The longest interval between checks for event loop lag. Without them, a paused process would blame its peers for silence."""
+_POLL_S: Final = 0.5
+"""The longest interval between checks for event loop lag. Without them, a paused process would blame its peers for silence.
+
+Heartbeats are sent on the same ticks, so the measured lag is also the delay of the heartbeats.
+"""
 
 _log = structlog.get_logger("objstore.peers")
 
@@ -59,9 +63,10 @@ class LivenessMonitor:
         """Run the failure detector until cancelled. It measures local event loop lag before marking any peer as failing."""
         while True:
             self._wakeup.clear()
-            planned = self._clock.monotonic_s() + self._pause_s()
+            pause_s = self._pause_s()
+            planned = self._clock.monotonic_s() + pause_s
             with suppress(TimeoutError):
-                async with asyncio.timeout(self._pause_s()):
+                async with asyncio.timeout(pause_s):
                     await self._wakeup.wait()
             lag_ms = (self._clock.monotonic_s() - planned) * 1000
             self._detector.loop_lag(self._now(), max(0.0, lag_ms))
@@ -69,10 +74,10 @@ class LivenessMonitor:
                 self._report(transition)
 
     def _pause_s(self) -> float:
-        deadline = self._detector.next_deadline()
+        deadline, tick_s = self._detector.next_deadline(), until_tick(_POLL_S)
         if deadline is None:
-            return _POLL_S
-        return min(max((deadline - self._now()) / 1000, 0.001), _POLL_S)
+            return tick_s
+        return min(max((deadline - self._now()) / 1000, 0.001), tick_s)
 
     def _report(self, transition: Transition) -> None:
         log = _log.info if transition.after is Health.ALIVE else _log.warning

@@ -24,6 +24,7 @@ from objstore.model.names import NodeId
 from objstore.rpc.client import Buffer
 from objstore.rpc.framed_transport import FramedConnection
 from objstore.rpc.method import Method
+from objstore.tasks import until_tick
 
 __all__ = ["BEAT", "Beat", "NodeView", "Peer", "explain"]
 
@@ -204,7 +205,7 @@ class Peer:
             self.control_position = beat.control_position
             self._read_clock(ClockReading(sent_at, clock.now(), beat.clock))
             with suppress(TimeoutError):
-                async with asyncio.timeout(max(_BEAT_S - took_s, 0)):
+                async with asyncio.timeout(until_tick(_BEAT_S) if took_s < _BEAT_S else 0):
                     await connection.closed.wait()
 
     def _on_connected(self, handshake: Handshake) -> None:

@@ -93,8 +93,11 @@ class Coordinator:
         self._moves: dict[PartitionId, ReplicaId] = {}
         """The planned leadership transfers (partition to new leader) that have not been sent to the current leader's node yet."""
         self._ready_transfers: dict[PartitionId, ReplicaId] = {}
+        self._settled: object = None
+        """The inputs of the last decision, if it left nothing to do and no timeout running. Equal inputs need no new decision."""
 
     def change_layout(self, layout: Layout) -> None:
+        self._settled = None
         if layout.ring_version != self.layout.ring_version:
             self._members.clear()
             self._decided_at = float("-inf")
@@ -105,7 +108,11 @@ class Coordinator:
         if node in self._reports and now - self._reports[node][0] > CUT_S:
             # The node was down, which explains its broken links so far.
             self._broken_since = {k: at for k, at in self._broken_since.items() if node not in k}
+        is_repeated = node in self._reports and self._reports[node][1] == report
         self._reports[node] = (now, report)
+        if is_repeated and self._settled is not None and not report.handed_over:
+            return
+        self._settled = None
         for partition, epoch in report.promised.items():
             self.promised[partition] = max(epoch, self.promised.get(partition, Epoch(0)))
         self._ready_transfers.update(report.handed_over)
@@ -128,6 +135,18 @@ class Coordinator:
         }
         if not self._has_enough_reports(fresh, now):
             return {}
+        inputs = fresh.keys(), dict(assignments), self._balance.fit(now)
+        if inputs == self._settled:
+            return {}
+        plans_transfers = self._balance.is_due(now)
+        leaders = self._decide(fresh, assignments, now)
+        is_waiting = self._moves or self._unserved_since or self._broken_since or self._lagging
+        self._settled = inputs if plans_transfers and not (leaders or is_waiting) else None
+        return leaders
+
+    def _decide(
+        self, fresh: Mapping[NodeId, NodeReport], assignments: Assignments, now: float
+    ) -> dict[PartitionId, ReplicaId]:
         links = Connectivity({node: report.down for node, report in fresh.items()})
         candidates = _Candidates(
             self.layout, fresh, links, self._cuts(links, now), self._behind(fresh, assignments, now)

@@ -25,6 +25,7 @@ from objstore.metadata.coordinator.layout import Layout
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.model.errors import NotLeader, ObjstoreError
 from objstore.model.names import NodeId, PartitionId
+from objstore.tasks import until_tick
 
 __all__ = ["CoordinatorDriver", "CoordinatorJob"]
 
@@ -145,7 +146,7 @@ class CoordinatorDriver:
             wake.clear()
             await self.attempt(activity, asyncio.wait_for(work(), timeout_s))
             with suppress(TimeoutError):
-                async with asyncio.timeout(TICK_S):
+                async with asyncio.timeout(until_tick(TICK_S)):
                     await wake.wait()
 
     def _current_core(self) -> Coordinator | None:

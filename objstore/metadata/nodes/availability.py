@@ -24,6 +24,7 @@ from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.model.names import NodeId, PartitionId
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router, is_unknown_method
+from objstore.tasks import until_tick
 
 __all__ = ["AVAILABILITY", "Availability", "AvailabilityMonitor"]
 
@@ -77,7 +78,7 @@ class AvailabilityMonitor:
     async def run(self) -> None:
         while True:
             await self.poll()
-            await asyncio.sleep(RETRY_S if self._unavailable_since else POLL_S)
+            await asyncio.sleep(until_tick(RETRY_S if self._unavailable_since else POLL_S))
 
     async def poll(self) -> None:
         """Ask each leader node which partitions it serves, and update the set of unavailable partitions."""
@@ -86,11 +87,11 @@ class AvailabilityMonitor:
         peers = map(self._map.peer, sorted(set(leaders.values())))
         reachable = [peer for peer in peers if peer is not None and not self._is_down(peer.node_id)]
         results = await AVAILABILITY.broadcast(reachable, None)
-        served = {peer.node_id: response.served for peer, response in results.responses.items()}
-        served[self._map.node_id] = self._host.served_with_quorum()
+        served = {peer.node_id: set(each.served) for peer, each in results.responses.items()}
+        served[self._map.node_id] = set(self._host.served_with_quorum())
         for peer, error in results.errors.items():
             if is_unknown_method(error):  # An older node: rely on its assignments.
-                served[peer.node_id] = tuple(partitions)
+                served[peer.node_id] = set(partitions)
         now = self._clock()
         self._unavailable_since = {
             partition: self._unavailable_since.get(partition, now)

@@ -26,6 +26,7 @@ from objstore.model.names import NodeId, PartitionId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import TEXT, Codec, Method
 from objstore.rpc.router import Router
+from objstore.tasks import until_tick
 
 __all__ = ["REJOINED", "Coordination"]
 
@@ -191,5 +192,5 @@ async def _repeat(work: Callable[[], Awaitable[None]], wake: asyncio.Event) -> N
         wake.clear()
         await work()
         with suppress(TimeoutError):
-            async with asyncio.timeout(REPORT_S):
+            async with asyncio.timeout(until_tick(REPORT_S)):
                 await wake.wait()

@@ -26,12 +26,15 @@ from objstore.metadata.replicas.store import ReplicaStore
 from objstore.model.errors import NotLeader
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
+from objstore.tasks import until_tick
 
 __all__ = ["NodeHost"]
 
 TICK_S: Final = 0.1
-RECONCILE_EVERY_TICKS: Final = 5
-"""The number of iterations of the monitoring loop between two attempts to move partitions toward their target members."""
+IDLE_TICK_S: Final = 0.5
+"""The tick while no store is busy or full. A stall or a full drive counts only after a longer time, so it is noticed as soon."""
+RECONCILE_S: Final = 0.4
+"""The shortest interval between two attempts to move partitions toward their target members."""
 
 
 class NodeHost(ReplicaHost):
@@ -128,6 +131,7 @@ class NodeHost(ReplicaHost):
         for node in down - self._down:
             for replica in self._map.replicas_on(node):
                 self._retention.leave(replica, monotonic())
+                self._wake.set()
         self._down = down
 
     @property
@@ -137,6 +141,8 @@ class NodeHost(ReplicaHost):
 
     def served_with_quorum(self) -> tuple[PartitionId, ...]:
         """Return the partitions that this node leads and serves, and in which most voters are on nodes that are up."""
+        if not self._down:
+            return tuple(self._serving)
         return tuple(
             partition
             for partition in self._serving
@@ -194,16 +200,18 @@ class NodeHost(ReplicaHost):
 
     async def run(self) -> None:
         """Watch the local replica stores for stalled or full drives, and reconcile partition membership, until cancelled."""
-        ticks = 0
+        reconcile_at = 0.0
         while True:
             self._wake.clear()
             self._retain_entries()
             self._suspect_stalled()
             self._reject_if_full()
-            ticks += 1
-            if ticks % RECONCILE_EVERY_TICKS == 0:
+            if monotonic() >= reconcile_at:
+                reconcile_at = monotonic() + RECONCILE_S
                 self.align()
-            await self._scheduling_lag.wait(self._wake, TICK_S)
+            is_active = self._stuck or any(s.busy_since or s.full_since for s in self.stores)
+            tick_s = TICK_S if is_active else IDLE_TICK_S
+            await self._scheduling_lag.wait(self._wake, until_tick(tick_s))
 
     def align(self) -> None:
         """Ask each local leader to make one membership change toward the replicas that the metadata ring assigns."""

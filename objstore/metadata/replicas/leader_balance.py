@@ -25,7 +25,8 @@ FORGIVEN_S: Final = 900.0
 """Each healthy period of this length cancels one past failure of a replica, which shortens its wait to receive leaders."""
 GAP_MIN: Final = 4
 MOVES_MAX: Final = 8
-EVERY_S: Final = 0.5
+EVERY_S: Final = 0.4
+"""The shortest interval between two plans. It is below the coordinator's tick, so that no tick is skipped."""
 
 
 class LeaderBalance:

@@ -38,7 +38,10 @@ class SchedulingLag:
 
     async def sleep(self, seconds: float) -> None:
         """Sleep, and record any delay in waking up as scheduling lag."""
-        await self.wait(asyncio.Event(), seconds)
+        due = monotonic() + seconds
+        await asyncio.sleep(seconds)
+        now = monotonic()
+        self.note(now - due, now)
 
     async def wait(self, event: asyncio.Event, timeout_s: float) -> None:
         """Wait for an event or a timeout. If the wait outlasts the timeout, record the excess as scheduling lag."""

@@ -19,6 +19,7 @@ from typing import Final
 from objstore.server.http.listener import Listener
 from objstore.server.workers.channel import ChannelSender
 from objstore.server.workers.count import DEDICATED_MAIN_FROM
+from objstore.tasks import until_tick
 
 __all__ = ["Balancer"]
 
@@ -71,7 +72,7 @@ class Balancer:
     async def run(self) -> None:
         """Call `rebalance` periodically until cancelled."""
         while True:
-            await asyncio.sleep(CHECK_EVERY_S)
+            await asyncio.sleep(until_tick(CHECK_EVERY_S))
             self.rebalance()
 
     def rebalance(self) -> None:

@@ -29,6 +29,7 @@ from objstore.storage.drive import Drive
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.system import System
+from objstore.tasks import until_tick
 
 __all__ = ["GET_DIRECTORIES", "SET_DIRECTORIES", "FollowedDirectories", "register_drive_failures"]
 
@@ -99,7 +100,7 @@ class FollowedDirectories:
                     report = FailedDrive(drive.drive_id, drive.failure)
                     with suppress(ObjstoreError):
                         await DRIVE_FAILED.call(main, report)
-            await asyncio.sleep(REPORT_EVERY_S)
+            await asyncio.sleep(until_tick(REPORT_EVERY_S))
 
     def close(self) -> None:
         for drive in self.drives.values():

@@ -21,7 +21,7 @@ from objstore.server.workers.balancer import Balancer
 from objstore.server.workers.drive_updates import SET_DIRECTORIES
 from objstore.server.workers.messages import COUNTS, DRAIN, RELOAD
 from objstore.server.workers.supervisor import START_S, WorkerSetup, WorkerSupervisor
-from objstore.tasks import background
+from objstore.tasks import background, until_tick
 
 __all__ = ["WorkerGroup"]
 
@@ -149,7 +149,7 @@ class WorkerGroup:
                 responses, errors = await SET_DIRECTORIES.broadcast(behind, current)
                 applied |= {one: current for one, is_complete in responses.items() if is_complete}
                 self.kill_outdated(errors)
-            await asyncio.sleep(UPDATE_EVERY_S)
+            await asyncio.sleep(until_tick(UPDATE_EVERY_S))
 
     def _stop_starting(self) -> None:
         """Pass on no more connections, and start no more workers."""

@@ -88,3 +88,19 @@ def test_catalog_counts_as_balanced_only_when_leaders_report_the_replicas_that_t
     coordinator.change_layout(replace(LAYOUT, ring_version=2, wanted={0: ("r-a", "r-b", "r-d")}))
     coordinator.record_report(report("a", serving={0: 1}), now=2.0)
     assert not coordinator.is_balanced
+
+
+@pytest.mark.parametrize("later", [(), (report("b"),)], ids=["silent", "not serving"])
+def test_unchanged_reports_need_no_new_decision_but_a_failure_does(monkeypatch, later):
+    coordinator, table, decided = Coordinator(LAYOUT), {0: LeaderAssignment(1, "r-b")}, []
+    decide = coordinator._decide
+    monkeypatch.setattr(coordinator, "_decide", lambda *a: decided.append(a[-1]) or decide(*a))
+
+    def tick(now, *reports):
+        for each in (report("a"), report("c"), *reports):
+            coordinator.record_report(each, now)
+        return coordinator.missing(table, now)
+
+    assert not any(tick(half / 2, report("b", serving={0: 1})) for half in range(120))
+    assert decided == [0.0, 5.0]  # After 5 s, the replicas become eligible for transfers.
+    assert any(tick(60 + half / 2, *later) for half in range(8))
