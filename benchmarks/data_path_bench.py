@@ -43,6 +43,7 @@ class WallClock:
 
 class OneRing:
     version = 1
+    tolerance = 1
 
     def __init__(self, drives: list[DriveId], scheme: Scheme) -> None:
         self._drives = drives

@@ -19,7 +19,7 @@ from objstore.observability.metrics import Metrics
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
 from objstore.replication.locations import Drives
-from objstore.replication.scheme import scheme_of_class
+from objstore.replication.scheme import scheme_of_class, write_quorum
 from objstore.storage import Drive as StoreDrive
 
 __all__ = ["Cluster", "Drive", "RingShape", "StoreView"]
@@ -107,7 +107,7 @@ class StoreView:
             node_id=self.directories.node_id,
             state=readiness.state.value,
             scheme=f"{scheme.k}+{scheme.m}",
-            durable_shards_min=scheme.durable_shards_min,
+            durable_shards_min=write_quorum(scheme, self.rings.tolerance),
             problems={**readiness.problems(), **readiness.notices()},
             drives=await self.list_drives(),
             ring=_shape(self.rings.current),

@@ -19,6 +19,7 @@ from objstore.cluster.drive_records import DRIVES, nodes_of, records_in, slot_of
 from objstore.cluster.nodes import DRAINED, REMOVED, WITNESS, NodeRecord, list_nodes, zones_of
 from objstore.cluster.ring_stripes import assign_striped
 from objstore.cluster.rings import METADATA_RINGS, PlacementError, is_balanced, require_valid
+from objstore.cluster.tolerance import domains_needed, read_tolerance
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId, NodeId
 from objstore.placement import (
@@ -35,6 +36,7 @@ __all__ = [
     "METADATA_WIDTH",
     "DataMembers",
     "PlacementError",
+    "catalog_replicas",
     "cluster_metadata_ring",
     "data_members",
     "local_metadata_ring",
@@ -44,7 +46,13 @@ __all__ = [
 ]
 
 METADATA_WIDTH: Final = 3
-"""The number of replicas of each metadata partition."""
+"""The number of replicas of each metadata partition with tolerance 1."""
+
+
+def catalog_replicas(tolerance: int, domains_count: int) -> int:
+    """Return the number of replicas of each metadata partition, given the nodes or drives that can hold one."""
+    needed = domains_needed(tolerance)
+    return needed if tolerance > 1 and needed <= domains_count else METADATA_WIDTH
 
 
 def next_ring(
@@ -128,7 +136,8 @@ async def local_metadata_ring(
     others = [member for member in known if nodes.get(member.drive, node) != node]
     local = [Member(drive, node, ONE_ZONE) for drive in drives]
     members = in_domains([*others, *local], nodes, await zones_of(control), alone="site")
-    return next_ring(newest, members, partitions=METADATA_PARTITIONS, width=METADATA_WIDTH)
+    width = catalog_replicas(await read_tolerance(control), len(members))
+    return next_ring(newest, members, partitions=METADATA_PARTITIONS, width=width)
 
 
 async def cluster_metadata_ring(
@@ -146,10 +155,12 @@ async def cluster_metadata_ring(
         for drive, record in records_in(await control.list(DRIVES)).items()
         if record.node in nodes
     )
+    replicas = catalog_replicas(await read_tolerance(control), listed_count - gateways)
     return ring_of_nodes(
         newest,
         members,
-        nodes_min=max(1, min(METADATA_WIDTH, listed_count - gateways)),
+        nodes_min=max(1, min(METADATA_WIDTH if newest else replicas, listed_count - gateways)),
+        replicas=replicas,
         out={node for node, record in nodes.items() if record.out},
         drained={node for node, record in nodes.items() if record.out == DRAINED},
     )
@@ -160,29 +171,33 @@ def ring_of_nodes(
     members: tuple[Member, ...],
     *,
     nodes_min: int,
+    replicas: int = METADATA_WIDTH,
     out: Collection[NodeId] = (),
     drained: Collection[NodeId] = (),
 ) -> Ring | None:
     """Return the next metadata ring, or None if nothing changes or fewer than `nodes_min` nodes are available.
 
-    The nodes in `out` are removed from the ring. If that would leave fewer than `nodes_min`, some of them stay, preferably
-    those in `drained`, which are still running. A node in `out` that has already left is never added back, because it may be
-    permanently lost.
+    The nodes in `out` are removed from the ring. If that would leave fewer than `nodes_min`, or too few for five `replicas`,
+    some of them stay, preferably those in `drained`, which are still running. A node in `out` that has already left is never
+    added back, because it may be permanently lost.
     """
     nodes = {member.node for member in members}
     placed = nodes if newest is None else nodes & {member.node for member in newest.members}
     staying = nodes.difference(out)
     reserve = sorted(placed - staying, key=lambda node: (node not in drained, node))
-    staying.update(reserve[: max(0, nodes_min - len(staying))])
+    is_wide = METADATA_WIDTH < replicas <= len(staying) + len(reserve)
+    staying.update(reserve[: max(0, (replicas if is_wide else nodes_min) - len(staying))])
     members = tuple(member for member in members if member.node in staying)
-    count = len(staying)
-    if count < nodes_min or (newest is not None and newest.members == members):
+    width = replicas if is_wide else min(METADATA_WIDTH, len(staying))
+    # A migrated standalone store keeps its first ring, whatever its width, until other nodes have joined.
+    is_alone = len(staying) == 1 and newest is not None and newest.members == members
+    if len(staying) < nodes_min or is_alone:
         return None
     return next_ring(
         newest,
         members,
         partitions=METADATA_PARTITIONS,
-        width=min(METADATA_WIDTH, count),
+        width=width,
         is_striped=True,
     )
 

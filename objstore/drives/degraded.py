@@ -11,7 +11,12 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from objstore.model.objects import Scheme
-from objstore.replication.scheme import SMALL_BYTES_MAX, scheme_of_class, scheme_of_small
+from objstore.replication.scheme import (
+    SMALL_BYTES_MAX,
+    scheme_of_class,
+    scheme_of_small,
+    write_quorum,
+)
 
 __all__ = ["Availability", "degraded_state", "offline_count", "unavailable_reason"]
 
@@ -25,6 +30,8 @@ class Availability(NamedTuple):
     """Number of catalog partitions. Keys are spread evenly over them."""
     readable: int = 1
     writable: int = 1
+    tolerance: int = 1
+    """The tolerance of the data ring, which sets the write quorum."""
 
 
 def unavailable_reason(state: Availability) -> str:
@@ -63,9 +70,9 @@ def _failing(
     if stuck:
         yield f"{_percent(stuck, state)}% of all keys cannot be written"
     online = state.directories - state.offline
-    if online < scheme_of_small(scheme).durable_shards_min:
+    if online < write_quorum(scheme_of_small(scheme), state.tolerance):
         yield f"objects larger than {inline_limit_bytes} bytes cannot be written"
-    elif online < scheme.durable_shards_min:
+    elif online < write_quorum(scheme, state.tolerance):
         yield f"objects larger than {max(SMALL_BYTES_MAX, inline_limit_bytes)} bytes cannot be written"
     if state.offline > scheme_of_class(scheme, is_reduced=is_reduced).m:
         yield f"some objects larger than {inline_limit_bytes} bytes cannot be read"

@@ -1,7 +1,7 @@
 """The replicated catalog of a standalone node with three or more directories: each holds one catalog file (`ReplicaStore`).
 
-The metadata ring assigns three drives to each partition. It changes when a drive is added or permanently removed, and the
-local coordinator then moves the replicas.
+The metadata ring assigns three or five drives to each partition. It changes when a drive is added or permanently removed, or
+with the store's tolerance. The local coordinator then moves the replicas.
 """
 
 from __future__ import annotations
@@ -13,8 +13,9 @@ from typing import Final
 import structlog
 
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.ring_builder import METADATA_WIDTH, local_metadata_ring
+from objstore.cluster.ring_builder import local_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS, publish_ring, read_rings
+from objstore.cluster.tolerance import domains_needed, read_tolerance
 from objstore.consensus import Membership, ReplicaId
 from objstore.drives.directories import DataDirectory
 from objstore.drives.replica_stores import ReplicaStores
@@ -82,7 +83,7 @@ class NodeReplicas(ReplicaStores):
         A new version of the metadata ring is published if the set of drives has changed. If `drives` are too few to hold all
         replicas of a partition, this node's drives that are no longer configured stay in the ring.
         """
-        if len(drives) < METADATA_WIDTH:
+        if len(drives) < domains_needed(await read_tolerance(self._control)):
             drives = [*drives, *self._unlisted]
         decide = partial(local_metadata_ring, self._control, node=self._node, drives=drives)
         rings = await read_rings(self._control, METADATA_RINGS) if self._keeps_ring else {}

@@ -534,7 +534,7 @@ def _require_majorities(
     raise StartupError(
         "too few of the store's directories are available: the latest writes could be missing",
         *causes,
-        next_step="mount and list the missing directories; each catalog partition needs two of its three replicas",
+        next_step="mount and list the missing directories; each catalog partition needs a majority of its replicas",
     )
 
 

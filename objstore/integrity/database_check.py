@@ -82,9 +82,10 @@ def check_databases(layout: StoreLayout, directories: Mapping[DriveId, Path]) ->
             result.damaged[drive, CATALOG_FILE_NAME] = printable(cause)
     for partition in sorted(partitions):
         _choose_replicas(result, layout, partition, partitions[partition])
-    # A replicated catalog opens only with a majority of each partition, so it tolerates one file that cannot be read.
+    # A replicated catalog opens only with a majority of each partition, so it tolerates a minority of unreadable files.
     unopened = sum(drive not in result.applied for drive, _ in result.damaged)
-    result.has_unknown_loss |= unopened > 1 or not result.applied
+    replicas_count = 3 if layout.metadata is None else layout.metadata.width
+    result.has_unknown_loss |= 2 * unopened >= replicas_count or not result.applied
     controls = _files(directories, CONTROL_FILE_NAME)
     faults = {drive: cause for drive, path in controls.items() if (cause := _control_fault(path))}
     result.damaged |= {(drive, CONTROL_FILE_NAME): cause for drive, cause in faults.items()}

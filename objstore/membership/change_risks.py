@@ -7,6 +7,7 @@ from typing import Final
 
 from objstore.cluster.nodes import ABSENT, DRAINED, NEW, STORAGE, NodeRecord
 from objstore.cluster.peers.peer import NodeView
+from objstore.cluster.tolerance import count_data_nodes, domains_needed
 from objstore.membership.diagnosis import Problem
 from objstore.model.errors import InvalidArgument
 from objstore.model.names import NodeId
@@ -14,7 +15,13 @@ from objstore.model.plural import counted
 from objstore.placement import Ring
 from objstore.replication.scheme import scheme_for
 
-__all__ = ["change_warnings", "idle_nodes", "offline_nodes", "require_catalog_quorum"]
+__all__ = [
+    "change_warnings",
+    "idle_nodes",
+    "offline_nodes",
+    "require_catalog_quorum",
+    "require_tolerance",
+]
 
 _IDLE: Final = {
     NEW: "has joined and stores no data yet. Run `objstore-node cluster add {0}` to rebalance data to it.",
@@ -50,6 +57,18 @@ def require_catalog_quorum(
         raise InvalidArgument(
             f"{len(stuck)} catalog partitions have no quorum without {' and '.join(needed)}, and a removal would not restore it. "
             f"Start a missing node first. If they are lost, run `objstore-node cluster recover {without}`"
+        )
+
+
+def require_tolerance(
+    tolerance: int, before: Sequence[NodeRecord], after: Sequence[NodeRecord]
+) -> None:
+    """Refuse a change that leaves too few nodes for the chosen tolerance. Raises `InvalidArgument`."""
+    needed, left = domains_needed(tolerance), count_data_nodes(after)
+    if tolerance > 1 and left < needed <= count_data_nodes(before):
+        raise InvalidArgument(
+            f"tolerance {tolerance} needs {needed} nodes that store data, and this change would leave {left}. "
+            "Add another node first, or run `objstore-node tolerance 1`"
         )
 
 

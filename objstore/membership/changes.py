@@ -21,6 +21,7 @@ from objstore.cluster.nodes import DRAINED, REMOVED, STORAGE, NodeRecord, list_n
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.ring_builder import PlacementError
 from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS, is_balanced, newest_ring, read_rings
+from objstore.cluster.tolerance import read_tolerance
 from objstore.jobs.rebalance_progress import (
     MoveProgress,
     obstacle,
@@ -33,6 +34,7 @@ from objstore.membership.change_risks import (
     idle_nodes,
     offline_nodes,
     require_catalog_quorum,
+    require_tolerance,
 )
 from objstore.membership.diagnosis import Problem
 from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
@@ -156,6 +158,7 @@ class RingChanges:
         holding = [record for record in records if STORAGE in record.roles]
         if all(change(record).out for record in holding):
             raise InvalidArgument("this change would leave no node that stores data")
+        require_tolerance(await read_tolerance(self._control), holding, [*map(change, holding)])
         rings = await read_rings(self._control, DATA_RINGS)
         before = rings[max(rings)]
         try:
@@ -175,7 +178,7 @@ class RingChanges:
         pace = await read_throttle(self._control)
         scheme = self._scheme(after)
         return Outlook(
-            scheme=describe(scheme, "nodes"),
+            scheme=describe(scheme, "nodes", tolerance=after.tolerance),
             nodes=tuple(
                 HoldingNode(
                     address=record.address,

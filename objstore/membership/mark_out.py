@@ -1,7 +1,7 @@
 """The mark-out job: marks a node out after 15 minutes offline, so that its data is rebuilt on the others.
 
 The delay allows for a reboot, and at least half of the other nodes must agree. A node stays in if too few would remain for the
-ring's width. A node that returns is marked in again, and its shards are verified and reused.
+ring's scheme. A node that returns is marked in again, and its shards are verified and reused.
 
 A gateway holds nothing, so its record is deleted after 60 seconds offline (`objstore.membership.gateways`).
 """
@@ -25,6 +25,7 @@ from objstore.model.instant import Clock
 from objstore.model.names import NodeId
 from objstore.placement import count_domains
 from objstore.replication.data_rings import open_rings
+from objstore.replication.scheme import scheme_for_nodes
 from objstore.rpc.client import RemoteNode
 
 __all__ = ["MarkOutJob"]
@@ -95,6 +96,8 @@ class MarkOutJob(Job):
         newest = rings[max(rings)]
         left = [member for member in newest.members if member.node != record.node_id]
         if len(left) == len(newest.members) or count_domains(left) < newest.width:
+            return False
+        if scheme_for_nodes(count_domains(left), newest.tolerance).width < newest.width:
             return False
         return await self._is_confirmed(record, voters)
 

@@ -19,13 +19,20 @@ from objstore.metadata.nodes.replication_status import ReplicationStatusBoard
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId
 from objstore.placement.ring import Ring
-from objstore.replication.scheme import scheme_for, scheme_of_class, scheme_of_small
+from objstore.replication.scheme import scheme_for, scheme_of_class, scheme_of_small, write_quorum
 from objstore.rpc.method import Codec, Method
 from objstore.rpc.router import Router
 from objstore.storage.drive import Drive
 from objstore.storage.offline_drive import OfflineDrive
 
-__all__ = ["SAFETY", "Redundancy", "RedundancyHandler", "line_of", "surviving_data"]
+__all__ = [
+    "SAFETY",
+    "Redundancy",
+    "RedundancyHandler",
+    "control_error",
+    "line_of",
+    "surviving_data",
+]
 
 
 class Redundancy(msgspec.Struct, frozen=True, kw_only=True):
@@ -92,8 +99,10 @@ class RedundancyHandler:
 
     async def look(self) -> Redundancy:
         """Query all nodes. The replicas and drives of a node that does not respond count as lost."""
-        surviving, control_error, etcd_missing = await asyncio.gather(
-            self._replication.surviving(), self._control_error(), self._missing_etcd_members()
+        surviving, error, etcd_missing = await asyncio.gather(
+            self._replication.surviving(),
+            control_error(self._control),
+            self._missing_etcd_members(),
         )
         fraction = surviving / max(1, self._replication.partitions_count)
         rings = await read_rings(self._control, DATA_RINGS)
@@ -115,24 +124,13 @@ class RedundancyHandler:
             is_writable=len(serving) > _needed(ring),
             is_missing_some=bool(missing),
             etcd_missing=etcd_missing,
-            control_error=control_error,
+            control_error=error,
             data_nodes=len({holding[slot] for slot in staying}),
             rebuilding=tuple(each.address for each in records if each.node_id in rebuilding),
         )
 
     async def _missing_etcd_members(self) -> tuple[str, ...]:
         return () if self._etcd_missing is None else await self._etcd_missing()
-
-    async def _control_error(self) -> str:
-        """Send a write whose condition is never true. It changes nothing, but needs a quorum and free space."""
-        try:
-            async with asyncio.timeout(_PROBE_S):
-                await self._control.put(_PROBE_KEY, b"", expected_revision=1)
-        except TimeoutError:
-            return "etcd does not respond"
-        except ObjstoreError as error:
-            return error.message
-        return ""
 
     def _is_served(self, slot: DriveId) -> bool:
         drive = self._drives.get(slot)
@@ -153,10 +151,22 @@ class RedundancyHandler:
         return surviving_data(ring.version, await read_progress(self._control))
 
 
+async def control_error(control: ControlStore) -> str:
+    """Send a write whose condition is never true. It changes nothing, but needs a quorum and free space."""
+    try:
+        async with asyncio.timeout(_PROBE_S):
+            await control.put(_PROBE_KEY, b"", expected_revision=1)
+    except TimeoutError:
+        return "etcd does not respond"
+    except ObjstoreError as error:
+        return error.message
+    return ""
+
+
 def _needed(ring: Ring) -> int:
     """Return how many machines take what is stored, whatever its size."""
     scheme = scheme_for(ring.width)
-    return max(scheme.durable_shards_min, scheme_of_small(scheme).durable_shards_min)
+    return max(write_quorum(each, ring.tolerance) for each in (scheme, scheme_of_small(scheme)))
 
 
 def surviving_data(ring_version: int, progress: MoveProgress | None) -> float:

@@ -19,6 +19,7 @@ from msgspec import Struct, structs
 __all__ = [
     "BASE_LEVEL",
     "ENCRYPTION",
+    "ETCD_ZONES",
     "FEATURES",
     "INVENTORY",
     "LIFECYCLE",
@@ -29,6 +30,7 @@ __all__ = [
     "SPREAD_BUCKETS",
     "SUPPORTED_LEVEL",
     "TARGET_GRANTS",
+    "TWO_LOSSES",
     "Feature",
     "GatedField",
     "feature_of",
@@ -110,7 +112,15 @@ REPLICATION_TRACKING: Final = Feature(
     ),
 )
 
+TWO_LOSSES: Final = Feature("a tolerance of two losses", 3, ("_RingRecord.tolerance",))
+"""Also the control-store item `tolerance`. Older releases would return to three catalog replicas."""
+
+ETCD_ZONES: Final = Feature("etcd members by zone", 3, ())
+"""Older releases would add the members again that were removed for the sake of zones."""
+
 FEATURES: Final = (
+    TWO_LOSSES,
+    ETCD_ZONES,
     TARGET_GRANTS,
     REPLICATION_TRACKING,
     OUTBOUND_TARGETS,

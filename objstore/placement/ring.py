@@ -51,6 +51,7 @@ class _RingRecord(msgspec.Struct, frozen=True, array_like=True):
     width: int
     members: tuple[Member, ...]
     table: bytes
+    tolerance: int = 1
 
 
 _CODEC = RecordCodec(_RingRecord, version=1)
@@ -70,6 +71,8 @@ class Ring:
     width: int
     members: tuple[Member, ...]
     table: bytes = field(repr=False)
+    tolerance: int = 1
+    """In a data ring, the number of node losses that a block must survive when it is acknowledged."""
     _shift: int = field(init=False, repr=False, compare=False)
     _homes: tuple[tuple[DriveId, ...], ...] = field(init=False, repr=False, compare=False)
 
@@ -110,7 +113,14 @@ class Ring:
 
     def encode(self) -> bytes:
         return _CODEC.encode(
-            _RingRecord(self.version, self.partitions_count, self.width, self.members, self.table)
+            _RingRecord(
+                self.version,
+                self.partitions_count,
+                self.width,
+                self.members,
+                self.table,
+                self.tolerance,
+            )
         )
 
     @classmethod
@@ -126,6 +136,7 @@ class Ring:
                 record.width,
                 record.members,
                 record.table,
+                record.tolerance,
             )
         except InvariantError as error:
             raise CorruptRecord(f"record is not a ring: {error}") from error

@@ -44,7 +44,7 @@ class BlockWriter:
         self._background = background
         self._times = times
 
-    async def write(
+    async def write(  # noqa: PLR0913 - the placement of one block
         self,
         shards: Sequence[NewShard],
         homes: Sequence[DriveId],
@@ -52,6 +52,7 @@ class BlockWriter:
         nodes: Nodes,
         *,
         zones: Zones | None = None,
+        tolerance: int = 1,
         has_other_way: bool = False,
     ) -> tuple[Misplaced, ...]:
         """Return the misplaced shards of a block once it is durable. With `has_other_way`, it waits less for slow drives.
@@ -64,7 +65,7 @@ class BlockWriter:
             # Fast path for a single drive, which needs no quorum and no tasks.
             await self._write_alone(homes[0], shards)
             return ()
-        core = BlockWrite(header.scheme, homes, spares, nodes, zones)
+        core = BlockWrite(header.scheme, homes, spares, nodes, zones, tolerance)
         flight = _Flight(core, shards, self._drives, self._background)
         try:
             await self._wait(core, flight, has_other_way=has_other_way)

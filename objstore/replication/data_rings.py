@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from random import Random
 from typing import Final
@@ -17,7 +18,7 @@ import structlog
 from objstore.cluster.control.store import Change, ControlStore
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.drive_capacities import read_capacities
-from objstore.cluster.nodes import NodeRecord
+from objstore.cluster.nodes import NodeRecord, list_nodes
 from objstore.cluster.ring_builder import data_members, next_ring
 from objstore.cluster.rings import (
     DATA_RINGS,
@@ -29,6 +30,7 @@ from objstore.cluster.rings import (
     ring_version,
 )
 from objstore.cluster.rings import read_rings as read_all_rings
+from objstore.cluster.tolerance import count_data_nodes, domains_needed, read_tolerance
 from objstore.model.errors import RingUnknown
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Scheme
@@ -66,6 +68,7 @@ class DataRings:
         """Version that new blocks are placed by."""
         self.scheme = scheme_for(ring.width)
         """The scheme of new blocks."""
+        self.tolerance = ring.tolerance
         several = count_domains(ring.members) < len(ring.members)
         self.nodes = {member.drive: member.node for member in ring.members if several}
         """The node of each drive; empty if each drive is its own failure domain."""
@@ -148,10 +151,17 @@ async def update_ring(control: ControlStore) -> None:
 
 
 async def wanted_ring(
-    control: ControlStore, newest: Ring | None, *, change: Callable[[NodeRecord], NodeRecord]
+    control: ControlStore,
+    newest: Ring | None,
+    *,
+    change: Callable[[NodeRecord], NodeRecord] = lambda record: record,
+    tolerance: int = 0,
 ) -> Ring | None:
-    """Dry run: return the validated ring that `change` to the node records would cause, or None. Raises `PlacementError`."""
-    ring = await _next_ring(control, newest, change=change)
+    """Dry run: return the validated ring that would follow from a `change` to the node records or a new `tolerance`, or None.
+
+    Raises `PlacementError`.
+    """
+    ring = await _next_ring(control, newest, change=change, tolerance=tolerance)
     if ring is not None:
         require_valid(DATA_RINGS, newest, ring)
     return ring
@@ -163,19 +173,28 @@ async def _next_ring(
     *,
     slots: Collection[DriveId] = (),
     change: Callable[[NodeRecord], NodeRecord] = lambda record: record,
+    tolerance: int = 0,
 ) -> Ring | None:
     members, has_several, retired = await data_members(control, newest, slots, change)
-    scheme = _scheme_for(newest, count_domains(members), has_several=has_several)
+    tolerance = tolerance or await read_tolerance(control)
+    domains_count = expected_count = count_domains(members)
+    if has_several and tolerance > 1:
+        expected_count = count_data_nodes(map(change, (await list_nodes(control)).values()))
+    if expected_count < domains_needed(tolerance):
+        tolerance = 1
+    scheme = _scheme_for(newest, domains_count, tolerance, has_several=has_several)
     members = with_weights(members, await read_capacities(control), width=scheme.width)
     # Retired drives leave with the next change. A ring only for that would cost a walk of the catalog, and older releases would
     # add them again at every start.
     if newest is not None and (newest.members, newest.width) == (members, scheme.width):
-        return None
+        if newest.tolerance == tolerance:
+            return None
+        return replace(newest, version=newest.version + 1, tolerance=tolerance)
     # A wider code rewrites all large objects anyway. Keeping the old slots would confine small objects, which use only the first
     # slots, to the old drives.
     is_wider_code = newest is not None and scheme.k > 1 and scheme.width > newest.width
     # A large change takes seconds, during which heartbeats must continue.
-    return await asyncio.to_thread(
+    ring = await asyncio.to_thread(
         next_ring,
         newest,
         tuple(member for member in members if member.drive not in retired),
@@ -183,11 +202,14 @@ async def _next_ring(
         width=scheme.width,
         keeps_slots=not is_wider_code,
     )
+    return ring and replace(ring, tolerance=tolerance)
 
 
-def _scheme_for(newest: Ring | None, drives_count: int, *, has_several: bool) -> Scheme:
+def _scheme_for(
+    newest: Ring | None, drives_count: int, tolerance: int, *, has_several: bool
+) -> Scheme:
     """Return the scheme for that many drives or nodes. Without ISA-L, a small store falls back to replication."""
-    scheme = (scheme_for_nodes if has_several else scheme_for)(drives_count)
+    scheme = (scheme_for_nodes if has_several else scheme_for)(drives_count, tolerance)
     try:
         require_code(scheme)
     except ImportError as error:

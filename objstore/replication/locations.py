@@ -57,6 +57,11 @@ class ShardLocations(Protocol):
         ...
 
     @property
+    def tolerance(self) -> int:
+        """The number of node losses that a block must survive when it is acknowledged."""
+        ...
+
+    @property
     def nodes(self) -> Nodes:
         """The failure domain of each drive."""
         ...

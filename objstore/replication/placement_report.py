@@ -19,7 +19,8 @@ from objstore.cluster.rings import METADATA_RINGS, newest_ring
 from objstore.model.names import DriveId, Zone
 from objstore.model.objects import Scheme
 from objstore.placement import ONE_ZONE, Ring
-from objstore.replication.scheme import scheme_for, scheme_of_class
+from objstore.replication.domains import can_write
+from objstore.replication.scheme import scheme_for, scheme_of_class, write_quorum
 
 __all__ = [
     "PlacementReport",
@@ -156,10 +157,11 @@ def zone_tolerance(
     zones = tuple(sorted({*shards, *replicas}))
     if len(zones) == 1:
         return None
+    quorum = write_quorum(scheme, data.tolerance)
     return ZoneTolerance(
         zones=zones,
         data=tuple(z for z in zones if shards[z] > scheme.m),
-        recent_writes=tuple(z for z in zones if scheme.durable_shards_min - shards[z] < scheme.k),
+        recent_writes=tuple(z for z in zones if quorum - shards[z] < scheme.k),
         catalog=tuple(z for z in zones if 0 < replicas_count <= 2 * replicas[z]),
         etcd=tuple(z for z in zones if 0 < len(etcd_zones) <= 2 * etcd_zones.count(z)),
         new_writes=tuple(z for z in zones if not _is_writable_without(data, z)),
@@ -175,14 +177,8 @@ def _most_slots(ring: Ring) -> Counter[Zone]:
 
 
 def _is_writable_without(ring: Ring, zone: Zone) -> bool:
-    """Return whether the other zones can hold a write quorum that survives the loss of one more node (`domains.is_safe`)."""
-    scheme = scheme_for(ring.width)
     drives = Counter(m.node for m in ring.members if not m.is_draining and m.zone != zone)
-    for per_node in range(1, scheme.m + 1):
-        shards = min(scheme.width, sum(min(count, per_node) for count in drives.values()))
-        if shards >= scheme.durable_shards_min and shards - per_node >= scheme.k:
-            return True
-    return scheme.m == 0 and bool(drives)
+    return can_write(scheme_for(ring.width), drives.values(), ring.tolerance)
 
 
 def _capacity_lines(capacity: RingCapacity, first_full: str) -> list[str]:

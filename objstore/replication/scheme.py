@@ -25,6 +25,7 @@ __all__ = [
     "scheme_of_class",
     "scheme_of_reduced",
     "scheme_of_small",
+    "write_quorum",
 ]
 
 SMALL_BYTES_MAX: Final = 512 * KIB
@@ -44,18 +45,32 @@ _SCHEMES: Final = (
 """Domains needed, scheme; widest first."""
 
 
-def scheme_for(domains_count: int) -> Scheme:
+def scheme_for(domains_count: int, tolerance: int = 1) -> Scheme:
     """Return the default scheme for that many failure domains (drives, nodes or zones)."""
     check(domains_count > 0, "a store needs a drive")
+    domains_count = _without_handoffs(domains_count, tolerance)
     return next(scheme for domains_min, scheme in _SCHEMES if domains_count >= domains_min)
 
 
-def scheme_for_nodes(nodes_count: int) -> Scheme:
+def scheme_for_nodes(nodes_count: int, tolerance: int = 1) -> Scheme:
     """Return the default scheme for that many nodes. Erasure coding starts at six.
 
     With fewer, each added or removed node would change the scheme, and all data would have to be rewritten.
     """
+    nodes_count = _without_handoffs(nodes_count, tolerance)
     return scheme_for(nodes_count if nodes_count > _COPIES_NODES_MAX else min(nodes_count, 3))
+
+
+def _without_handoffs(domains_count: int, tolerance: int) -> int:
+    """With tolerance 2 a write may need all its shards, so two domains must be free to take those of two failed ones."""
+    return (
+        domains_count if tolerance == 1 else max(domains_count - tolerance, min(domains_count, 3))
+    )
+
+
+def write_quorum(scheme: Scheme, tolerance: int) -> int:
+    """Return how many shards must be durable before a write is acknowledged."""
+    return max(scheme.durable_shards_min, scheme.k + min(tolerance, scheme.m))
 
 
 def scheme_of_reduced(scheme: Scheme) -> Scheme:
@@ -73,14 +88,17 @@ def scheme_of_small(scheme: Scheme) -> Scheme:
     return Scheme(1, scheme.m)
 
 
-def describe(usual: Scheme, domain: str = "directories", *, is_reduced: bool = False) -> str:
+def describe(
+    usual: Scheme, domain: str = "directories", *, is_reduced: bool = False, tolerance: int = 1
+) -> str:
     """Describe the scheme of new data and the losses that it survives. `domain` names the failure domains."""
     scheme = scheme_of_class(usual, is_reduced=is_reduced)
+    quorum = write_quorum(scheme, tolerance)
     if scheme.k > 1:
         return (
-            f"{scheme.k}+{scheme.m} erasure coding, acknowledged on {scheme.durable_shards_min} "
+            f"{scheme.k}+{scheme.m} erasure coding, acknowledged on {quorum} "
             f"{domain}, survives the loss of any {scheme.m}"
         )
     if scheme.m:
-        return f"{scheme.width} copies, acknowledged on {scheme.durable_shards_min} {domain}"
+        return f"{scheme.width} copies, acknowledged on {quorum} {domain}"
     return "one copy, synced before every acknowledgement"

@@ -1,6 +1,6 @@
 """The write quorum of one block: a state machine that decides when the block is durable.
 
-    running  -> durable   `durable_shards_min` shards are on distinct drives, and enough survive the loss of any one node
+    running  -> durable   the write quorum of shards is on distinct drives, and enough survive the tolerated node losses
     running  -> lost      the stored and in-flight shards cannot reach that, and no handoff drive is left
     durable  -> settled   no write is in flight
 
@@ -29,6 +29,7 @@ from objstore.replication.domains import (
     is_safe,
     node_of,
 )
+from objstore.replication.scheme import write_quorum
 
 __all__ = ["BlockWrite", "Send"]
 
@@ -50,12 +51,14 @@ class BlockWrite:
         spares: Sequence[DriveId],
         nodes: Nodes | None = None,
         zones: Zones | None = None,
+        tolerance: int = 1,
     ) -> None:
         check(
             len(dict.fromkeys((*homes, *spares))) == len(homes) + len(spares),
             "a drive is named twice",
         )
         self._scheme = scheme
+        self._tolerance = tolerance
         self._homes = tuple(homes[: scheme.width])
         self._spares = list(reversed(spares))
         self._nodes = nodes or {}
@@ -88,12 +91,16 @@ class BlockWrite:
         return self._send_to_handoff(send.shard)
 
     def on_slow(self) -> tuple[Send, ...]:
-        """Return writes to handoff drives for the shards in flight, unless the block is already durable."""
+        """Return writes to handoff drives for the shards in flight, unless the block is already durable.
+
+        With tolerance 2 each shard goes to two handoff drives, because one of them may be on a second silent node.
+        """
         if self.is_durable:
             return ()
         owed = dict.fromkeys(send.shard for send in self._in_flight)
         return tuple(
             send
+            for _ in range(self._tolerance)
             for shard in owed
             if shard not in self._stored
             for send in self._send_to_handoff(shard)
@@ -102,7 +109,7 @@ class BlockWrite:
     @property
     def is_durable(self) -> bool:
         """Tell whether the block may be acknowledged."""
-        return is_safe(self._scheme, self._stored, self._nodes)
+        return is_safe(self._scheme, self._stored, self._nodes, self._tolerance)
 
     @property
     def is_lost(self) -> bool:
@@ -110,7 +117,7 @@ class BlockWrite:
         possible = {shard: list(drives) for shard, drives in self._stored.items()}
         for send in self._in_flight:
             possible.setdefault(send.shard, []).append(send.drive)
-        return not is_safe(self._scheme, possible, self._nodes)
+        return not is_safe(self._scheme, possible, self._nodes, self._tolerance)
 
     @property
     def is_settled(self) -> bool:
@@ -148,7 +155,7 @@ class BlockWrite:
         return QuorumNotReached(
             "write quorum not reached: too few drives stored their shard",
             shards=len(self._stored),
-            shards_needed=self._scheme.durable_shards_min,
+            shards_needed=write_quorum(self._scheme, self._tolerance),
             reason=str(self._errors[-1]) if self._errors else "the drives did not respond in time",
         )
 

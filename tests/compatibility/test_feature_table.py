@@ -16,6 +16,7 @@ from objstore.model.bucket_settings import BucketSettings
 from objstore.model.changes import LogState
 from objstore.model.features import FEATURES, feature_of, gated_fields
 from objstore.model.objects import BucketRecord, Conditions, ObjectVersion, Part, Upload
+from objstore.placement.ring import _RingRecord
 from objstore.s3.configurations import ADMIN_KINDS, KINDS
 from tests.compatibility import discovery
 from tests.compatibility.released import RELEASES, load_sample
@@ -108,7 +109,7 @@ def test_gate_sees_every_format_in_the_table():
     commands = set(get_args(AnyCommand))
     whole = commands | set(get_args(IamRecord))
     seen = {kind.__name__ for kind in whole if feature_of(kind.__name__)} | ITEM_KINDS.keys()
-    for kind in commands | GATED_RECORDS | {BucketSettings, Conditions, LogState}:
+    for kind in commands | GATED_RECORDS | {BucketSettings, Conditions, LogState, _RingRecord}:
         seen |= {f"{kind.__name__}.{field.name}" for field in gated_fields(kind)}
     assert sorted(name for feature in FEATURES for name in feature.formats) == sorted(seen)
 

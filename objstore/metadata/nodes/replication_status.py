@@ -20,6 +20,7 @@ from objstore.metadata.nodes.copy_sources import CopySources
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.replicas.discard_check import SAMPLE_GAP_S, ReplicaProgress, read_progress
+from objstore.metadata.replicas.host import ReplicaHost
 from objstore.model.names import NodeId, PartitionId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
@@ -31,6 +32,7 @@ __all__ = [
     "ReplicationStatus",
     "ReplicationStatusBoard",
     "can_spare",
+    "led_holders",
     "surviving",
 ]
 
@@ -124,9 +126,13 @@ class ReplicationStatusBoard:
         """The number of metadata partitions in the cluster, or 0 until the first metadata ring is published."""
         return 0 if self._map.ring is None else self._map.ring.partitions_count
 
+    @property
+    def electorate(self) -> Collection[NodeId]:
+        return self._map.electorate
+
     async def surviving(self, *, is_local: bool = False) -> int:
         """Count the partitions that survive the loss of any one node. With `is_local`, count only those that this node leads."""
-        statuses = await self._collect()
+        statuses = await self.collect()
         safe = surviving(statuses, self._map.electorate)
         return len(safe.intersection(statuses[self._map.node_id].led) if is_local else safe)
 
@@ -142,10 +148,10 @@ class ReplicationStatusBoard:
     async def _can_spare(self, replica: ReplicaId) -> bool:
         if not await self._sources.can_refill(replica):
             return False
-        statuses = list((await self._collect()).values())
+        statuses = list((await self.collect()).values())
         return self._map.ring is not None and can_spare(replica, self.partitions_count, statuses)
 
-    async def _collect(self) -> Mapping[NodeId, ReplicationStatus]:
+    async def collect(self) -> Mapping[NodeId, ReplicationStatus]:
         """Return the replication status of this node and of each peer that responds."""
         local, remote = await asyncio.gather(
             self._local_status(), REPLICATION_STATUS.broadcast(self._peers, None)
@@ -154,24 +160,28 @@ class ReplicationStatusBoard:
         return statuses | {self._map.node_id: local}
 
     async def _local_status(self) -> ReplicationStatus:
-        """Return this node's replication status, after waiting up to `LAG_MAX_S` for all voters to store what is committed now.
-
-        The wait is needed because under load some voters are always slightly behind.
-        """
-        partitions = map(PartitionId, range(self.partitions_count))
-        served = [p for p in partitions if self._host.is_serving(p)]
-        before = await read_progress(self._host, served)
-        until = monotonic() + LAG_MAX_S
-        led: dict[PartitionId, Holders] = {}
-        while before is not None:
-            await asyncio.sleep(SAMPLE_GAP_S)
-            now = await read_progress(self._host, served)
-            if now is None:
-                break
-            led = {p: _holders(before[p], progress) for p, progress in now.items()}
-            if monotonic() > until or all(each.voters == each.complete for each in led.values()):
-                break
+        led = await led_holders(self._host, self.partitions_count)
         return ReplicationStatus(self._host.usable, led, self._host.down)
+
+
+async def led_holders(host: ReplicaHost, partitions_count: int) -> dict[PartitionId, Holders]:
+    """Return the voters of the partitions that a host leads, after waiting up to `LAG_MAX_S` for all to store what is committed.
+
+    The wait is needed because under load some voters are always slightly behind.
+    """
+    served = [p for p in map(PartitionId, range(partitions_count)) if host.is_serving(p)]
+    before = await read_progress(host, served)
+    until = monotonic() + LAG_MAX_S
+    led: dict[PartitionId, Holders] = {}
+    while before is not None:
+        await asyncio.sleep(SAMPLE_GAP_S)
+        now = await read_progress(host, served)
+        if now is None:
+            break
+        led = {p: _holders(before[p], progress) for p, progress in now.items()}
+        if monotonic() > until or all(each.voters == each.complete for each in led.values()):
+            break
+    return led
 
 
 def _holders(before: ReplicaProgress, now: ReplicaProgress) -> Holders:

@@ -95,7 +95,12 @@ class Backend(Stores, ABC):
 
     def describe_durability(self) -> str:
         is_reduced = self.settings.s3.is_reduced
-        return describe(self.rings.scheme, self.failure_domain, is_reduced=is_reduced)
+        return describe(
+            self.rings.scheme,
+            self.failure_domain,
+            is_reduced=is_reduced,
+            tolerance=self.rings.tolerance,
+        )
 
     def health(self) -> dict[str, object]:
         """Return the document of `/_/health/cluster`. It is served without authentication."""

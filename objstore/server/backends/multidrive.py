@@ -70,6 +70,7 @@ class MultidriveBackend(Backend):
             replicas.partitions,
             replicas.states["leader"],
             replicas.writable,
+            self.rings.tolerance,
         )
 
 

@@ -25,6 +25,7 @@ class PlainRing:
         self.scheme = scheme
         self.nodes = nodes or {}
         self.zones: Mapping[DriveId, Zone] = {}
+        self.tolerance = 1
         self.leaving: frozenset[DriveId] = frozenset()
         self.known: tuple[int, ...] = (self.version,)
         """Versions that were heard of; a test may forget them."""
