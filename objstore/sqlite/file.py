@@ -12,6 +12,7 @@ Rules (each one prevents a known way to lose data with SQLite)
     * `busy_timeout` is 0 on the writer: a second writer is a bug and must not be waited for.
     * The WAL index is shared memory, and its blocks are allocated before use. SQLite writes only one byte per 4 KiB of it, so on
       a full filesystem with smaller blocks the next page write would kill the process (SIGBUS).
+    * A server leaves the WAL and its index in place when it stops. The next start then needs no free inodes.
 """
 
 from __future__ import annotations
@@ -30,13 +31,16 @@ from objstore import machine
 from objstore.model.errors import InvariantError, UnknownFormat
 
 __all__ = [
+    "NO_SPACE",
     "FullErrorTranslator",
     "check_library",
+    "close_writer",
     "descriptors_of",
     "forget_cached",
     "open_reader",
     "open_writer",
     "sync_directory",
+    "wal_size_bytes",
 ]
 
 _FIXED_IN: Final = (3, 51, 3)
@@ -71,12 +75,14 @@ def open_writer(
 ) -> apsw.Connection:
     """Open or create a database for its single writer.
 
-    Raises `UnknownFormat` if the file belongs to another application, and `apsw.FullError` if there is no space for the WAL
-    index.
+    Raises `UnknownFormat` if the file belongs to another application, and `apsw.FullError` if there is no space or no
+    inode for the WAL and its index.
     """
     check_library()
     if not _has_space(path):
         raise apsw.FullError("not enough free space to open a database")
+    if not _has_inodes(path):
+        raise apsw.FullError("not enough free inodes to open a database (see `df -i`)")
     flags = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE
     is_new = _make_private(path)
     forget_cached(path)
@@ -94,6 +100,20 @@ def open_writer(
     if is_new:
         sync_directory(path.parent)
     return connection
+
+
+def close_writer(connection: apsw.Connection) -> None:
+    """Close a write connection without a checkpoint, which leaves the WAL and its index in place."""
+    connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+    connection.close()
+
+
+def wal_size_bytes(connection: apsw.Connection) -> int:
+    """Return the size of a database's WAL file, which bounds what an earlier process left to checkpoint."""
+    try:
+        return Path(connection.filename_wal).stat().st_size
+    except OSError:
+        return 0
 
 
 def _prepare(
@@ -167,12 +187,17 @@ def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:
 
     The file is still opened read-write, because readers register in the shared-memory WAL index. If the index does not exist and
     the drive has no space for it, no other connection can be open. This connection then takes an exclusive lock and keeps the
-    index in private memory.
+    index in private memory. If there is no WAL and no inode for one, it reads the database file alone.
     """
     check_library()
-    is_shared = Path(f"{path}-shm").exists() or _has_space(path)
+    has_inodes = _has_inodes(path)
+    is_shared = Path(f"{path}-shm").exists() or (has_inodes and _has_space(path))
     _OPENED.add(path)
-    connection = apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE)
+    if has_inodes or Path(f"{path}-wal").exists():
+        connection = apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE)
+    else:
+        flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
+        connection = apsw.Connection(f"{path.absolute().as_uri()}?immutable=1", flags=flags)
     _stabilize_plans(connection)
     _set(
         connection,
@@ -230,6 +255,18 @@ def _has_space(path: Path) -> bool:
     except OSError:
         return True  # opening the file will report the error
     return free_bytes >= INDEX_BYTES
+
+
+def _has_inodes(path: Path) -> bool:
+    """Return whether a database's WAL and WAL index exist, or the filesystem has inodes to create them."""
+    try:
+        missing = sum(not Path(f"{path}{end}").exists() for end in ("-wal", "-shm"))
+        if not missing:
+            return True
+        status = os.statvfs(path.parent)
+    except OSError:
+        return True  # opening the file will report the error
+    return not status.f_files or status.f_favail >= missing
 
 
 def descriptors_of(path: Path) -> list[int]:

@@ -16,7 +16,13 @@ from objstore.cluster.control.reader import CACHE_KIB, digest_of, verified_chang
 from objstore.cluster.control.store import Change, Item
 from objstore.model.limits import MIB
 from objstore.sqlite.ballast import BallastFile, open_with_ballast
-from objstore.sqlite.file import PAGE_BYTES, FullErrorTranslator, open_writer
+from objstore.sqlite.file import (
+    PAGE_BYTES,
+    FullErrorTranslator,
+    close_writer,
+    open_writer,
+    wal_size_bytes,
+)
 from objstore.sqlite.format import FileFormat, migrate
 
 __all__ = [
@@ -66,7 +72,7 @@ class ControlWriter:
             self._ballast.close()
             raise
         self._full_errors = FullErrorTranslator(self._connection)
-        self._wal_bytes = 0
+        self._wal_bytes = wal_size_bytes(self._connection)
         self._pruned_at = 0
         self._connection.set_wal_hook(self._on_wal)
 
@@ -76,23 +82,22 @@ class ControlWriter:
             if checkpoint:
                 self._checkpoint(truncate=True)
         with suppress(apsw.Error):
-            self._connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, int(not checkpoint))
-            self._connection.close()
+            close_writer(self._connection)
         self._ballast.close()
 
     def transact(self, write: Callable[[], T]) -> T:
         """Run `write` in a transaction, and return its result after the fsync.
 
-        On a full drive, this releases the ballast file, checkpoints the WAL and retries once. If it raises `apsw.FullError`,
+        On a full drive, this checkpoints the WAL and releases ballast until the write fits. If it raises `apsw.FullError`,
         nothing was written and the file is still usable. After any other error the outcome is unknown.
         """
-        try:
-            result = self._commit(write)
-        except apsw.FullError:
-            if not (self._ballast.release() or self._wal_bytes):
-                raise
-            self._checkpoint()
-            result = self._commit(write)
+        while True:
+            try:
+                result = self._commit(write)
+                break
+            except apsw.FullError:
+                if not self._free_space():
+                    raise
         if self._wal_bytes > CHECKPOINT_BYTES:
             self._checkpoint(truncate=self._wal_bytes > TRUNCATE_BYTES)
         self._ballast.allocate_if_due()
@@ -176,8 +181,17 @@ class ControlWriter:
             raise
         return result
 
+    def _free_space(self) -> bool:
+        """Make the WAL's blocks reusable or, if that fails, release some ballast. Return whether a retry may succeed."""
+        if self._wal_bytes:
+            self._checkpoint()
+            if not self._wal_bytes:
+                return True
+        return self._ballast.release()
+
     def _checkpoint(self, *, truncate: bool = False) -> None:
-        """Checkpoint the WAL, unless a reader prevents the checkpoint or the drive is full."""
+        """Checkpoint the WAL, unless a reader or a full drive prevents that. On a full drive the WAL keeps its blocks."""
+        truncate = truncate and not self._ballast.is_short
         mode = apsw.SQLITE_CHECKPOINT_TRUNCATE if truncate else apsw.SQLITE_CHECKPOINT_RESTART
         with suppress(apsw.BusyError, apsw.FullError), self._full_errors:
             self._connection.wal_checkpoint(mode=mode)

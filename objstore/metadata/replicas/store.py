@@ -55,6 +55,7 @@ from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.ballast import BallastFile, open_with_ballast
+from objstore.sqlite.file import close_writer
 from objstore.sqlite.free_pages import FreePages
 
 __all__ = ["ReplicaStore"]
@@ -368,12 +369,10 @@ class ReplicaStore:
             self._close_file()
 
     def _close_file(self) -> None:
-        """Close the catalog file. After a failure, skip the checkpoint, so that the next open recovers from the WAL."""
+        """Close the catalog file without a checkpoint, so that after a failure the next open recovers from the WAL."""
         self.busy_since = None
-        if self._failure is not None:
-            self._connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
         with contextlib.suppress(apsw.Error):
-            self._connection.close()
+            close_writer(self._connection)
         self._ballast.close()
 
     def _run_rounds(self) -> None:

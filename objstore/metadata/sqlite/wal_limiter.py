@@ -4,8 +4,8 @@ A PASSIVE checkpoint runs above 16 MiB, and a complete one when the writer is id
 full drive are not errors; a drive failure is raised.
 
 After a complete checkpoint (`restart`) the WAL keeps its blocks, so deletes can be written even if another program fills the
-drive; `truncate` releases them. If the drive is too full to checkpoint the WAL into the database file, `free_space` releases the
-space that the `BallastFile` reserves.
+drive; `truncate` releases them, unless the drive is full. If the drive is too full to checkpoint the WAL into the database file,
+`free_space` releases the space that the `BallastFile` reserves. The ballast grows with the WAL, to cover that checkpoint.
 
 Free pages are returned to the filesystem when the writer is idle, and under load after each complete checkpoint (`FreePages`).
 """
@@ -20,8 +20,8 @@ import apsw
 
 from objstore.model.limits import MIB
 from objstore.observability.catalog_stats import CatalogStats
-from objstore.sqlite.ballast import BallastFile
-from objstore.sqlite.file import FullErrorTranslator
+from objstore.sqlite.ballast import BALLAST_BYTES, BallastFile
+from objstore.sqlite.file import FullErrorTranslator, wal_size_bytes
 from objstore.sqlite.free_pages import FreePages
 
 __all__ = ["WalLimiter"]
@@ -30,6 +30,8 @@ CHECKPOINT_BYTES: Final = 16 * MIB
 CHECKPOINT_STEP_BYTES: Final = 4 * MIB
 """After a passive checkpoint, the WAL must grow by this much before the next attempt."""
 TRUNCATE_BYTES: Final = 256 * MIB
+BUSY_BALLAST_BYTES: Final = 2 * CHECKPOINT_BYTES
+"""The size of the ballast once the WAL has been large: enough for one checkpoint of new pages, and for the deletes after it."""
 IDLE_S: Final = 0.5
 """Idle time after which the WAL is fully checkpointed."""
 
@@ -49,8 +51,8 @@ class WalLimiter:
         self._stats = stats
         self._ballast = ballast
         self._free_pages = free_pages
-        self._pages = 0
         self._page_bytes: int = connection.pragma("page_size")
+        self._pages = wal_size_bytes(connection) // self._page_bytes
         self._due_bytes = CHECKPOINT_BYTES
         self.is_checkpointed = True
         """Whether the WAL is fully checkpointed, so that the next commit can write from the start of the WAL file again."""
@@ -124,15 +126,19 @@ class WalLimiter:
         self.reclaim(has_writes)
 
     def truncate(self) -> None:
-        """Checkpoint the whole WAL and truncate it, unless a reader blocks that. Raises `apsw.Error`."""
-        self._reset(apsw.SQLITE_CHECKPOINT_TRUNCATE)
+        """Checkpoint the whole WAL and truncate it, unless a reader blocks that. Raises `apsw.Error`.
+
+        On a full drive the WAL keeps its blocks, because it might not get them back.
+        """
+        keeps = self._ballast.is_short and not self.is_oversized
+        self._reset(apsw.SQLITE_CHECKPOINT_RESTART if keeps else apsw.SQLITE_CHECKPOINT_TRUNCATE)
 
     def restart(self) -> bool:
         """Checkpoint the whole WAL, so that commits reuse its blocks. Return False if empty or blocked. Raises `apsw.Error`."""
         return not self.is_empty and self._reset(apsw.SQLITE_CHECKPOINT_RESTART)
 
     def free_space(self) -> bool:
-        """Make space on a full drive by checkpointing the WAL or, if that fails, by releasing the ballast file.
+        """Make space on a full drive by checkpointing the WAL or, if that fails, by releasing some of the ballast.
 
         Return whether a retry of the failed write may succeed. Raises `apsw.Error`.
         """
@@ -167,5 +173,7 @@ class WalLimiter:
     def _on_wal(self, _connection: apsw.Connection, _database: str, pages_count: int) -> int:
         self._pages = pages_count
         self.is_checkpointed = False
-        self._stats.wal_bytes = pages_count * self._page_bytes
+        self._stats.wal_bytes = wal_bytes = pages_count * self._page_bytes
+        if wal_bytes > BALLAST_BYTES // 2:
+            self._ballast.enlarge(BUSY_BALLAST_BYTES)
         return apsw.SQLITE_OK

@@ -53,6 +53,7 @@ from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.ballast import BallastFile, open_with_ballast
+from objstore.sqlite.file import close_writer
 from objstore.sqlite.free_pages import FreePages
 
 __all__ = ["CatalogWriter"]
@@ -313,7 +314,7 @@ class CatalogWriter:
         self._checkpointer.close()
         if self._failure is None:
             self._maintain_wal(self._wal.truncate)
-            self._connection.close()
+            close_writer(self._connection)
         self._ballast.close()
 
     def _commit(self, batch: Sequence[_Queued], results: Sequence[Answer]) -> None:

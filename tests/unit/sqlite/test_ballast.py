@@ -27,7 +27,9 @@ def test_released_ballast_file_is_reallocated_only_after_the_retry_interval(data
     assert ballast.is_allocated
     assert ballast.wait_s is None
     assert taken_bytes(database) >= SIZE_BYTES
-    assert ballast.release()
+    for left in reversed(range(ballast_module.STEPS)):
+        assert ballast.release()
+        assert taken_bytes(database) == left * SIZE_BYTES // ballast_module.STEPS
     assert not ballast.release()
     assert taken_bytes(database) == 0
     ballast.allocate_if_due()

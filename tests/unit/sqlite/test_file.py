@@ -15,7 +15,15 @@ import pytest
 
 from objstore import machine
 from objstore.model.errors import InvariantError, UnknownFormat
-from objstore.sqlite.file import FullErrorTranslator, check_library, open_reader, open_writer
+from objstore.sqlite.file import (
+    FullErrorTranslator,
+    check_library,
+    close_writer,
+    open_reader,
+    open_writer,
+)
+
+NO_INODES = SimpleNamespace(f_bavail=1000, f_frsize=4096, f_files=100, f_favail=0)
 
 
 @pytest.mark.parametrize("version", ["3.40.1", "3.44.5", "3.45.0", "3.50.6", "3.51.2"])
@@ -162,7 +170,9 @@ def test_reader_on_full_drive_works_without_a_shared_wal_index(tmp_path, monkeyp
     path = tmp_path / "a.sqlite"
     with closing(open_writer(path, application_id=1, cache_kib=64)) as writer:
         writer.execute("CREATE TABLE a (b)")
-    monkeypatch.setattr(os, "statvfs", lambda _path: SimpleNamespace(f_bavail=0, f_frsize=4096))
+    monkeypatch.setattr(
+        os, "statvfs", lambda _path: SimpleNamespace(f_bavail=0, f_frsize=4096, f_files=0)
+    )
     with closing(open_reader(path, cache_kib=64)) as reader:
         assert reader.execute("SELECT count(*) FROM a").get == 0
         assert not path.with_name("a.sqlite-shm").exists()
@@ -231,3 +241,26 @@ def test_page_cache_eviction_is_skipped_if_this_process_may_have_the_database_op
     open_writer(tmp_path / "f.sqlite", application_id=1, cache_kib=64).close()
     assert opened == []
     writer.close()
+
+
+def test_closed_writer_reopens_without_free_inodes(tmp_path, monkeypatch):
+    path = tmp_path / "a.sqlite"
+    writer = open_writer(path, application_id=1, cache_kib=64)
+    writer.execute("CREATE TABLE a (b)")
+    close_writer(writer)
+    monkeypatch.setattr(os, "statvfs", lambda _path: NO_INODES)
+    with closing(open_writer(path, application_id=1, cache_kib=64)) as writer:
+        writer.execute("INSERT INTO a VALUES (1)")
+
+
+def test_file_without_a_wal_is_readable_without_free_inodes(tmp_path, monkeypatch):
+    """Older releases remove the WAL when they stop. Startup must name the cause, and not consider the file lost."""
+    path = tmp_path / "a?.sqlite"
+    with closing(open_writer(path, application_id=1, cache_kib=64)) as writer:
+        writer.execute("CREATE TABLE a (b)")
+    monkeypatch.setattr(os, "statvfs", lambda _path: NO_INODES)
+    with closing(open_reader(path, cache_kib=64)) as reader:
+        assert reader.execute("SELECT count(*) FROM a").get == 0
+        assert list(tmp_path.iterdir()) == [path]
+    with pytest.raises(apsw.FullError, match="inodes"):
+        open_writer(path, application_id=1, cache_kib=64)

@@ -5,14 +5,18 @@ from __future__ import annotations
 from contextlib import closing
 
 from objstore.metadata.sqlite.file import open_catalog_reader
+from objstore.metadata.sqlite.wal_limiter import CHECKPOINT_BYTES, CHECKPOINT_STEP_BYTES, WalLimiter
+from objstore.observability.catalog_stats import CatalogStats
+from objstore.sqlite.ballast import BALLAST_BYTES, BallastFile
+from objstore.sqlite.free_pages import FreePages
 
 
 def write(connection, number, size):
     connection.execute("INSERT OR REPLACE INTO inline VALUES (?,x'',zeroblob(?))", (number, size))
 
 
-def size_of(path):
-    return path.with_name(path.name + "-wal").stat().st_size
+def size_of(path, suffix="-wal"):
+    return path.with_name(path.name + suffix).stat().st_size
 
 
 def test_wal_restart_keeps_and_reuses_the_disk_blocks_of_the_wal_file(path, connection, wal):
@@ -61,3 +65,24 @@ def test_is_checkpointed_tracks_writes_and_checkpoints(connection, wal):
     assert not wal.is_checkpointed
     assert wal.restart()
     assert wal.is_checkpointed
+
+
+def test_ballast_grows_to_cover_the_checkpoint_of_a_busy_wal(path, connection):
+    """A drive usually fills up while it is being written."""
+    with closing(BallastFile(path, BALLAST_BYTES)) as ballast:
+        WalLimiter(connection, CatalogStats(), ballast, FreePages(connection, path))
+        write(connection, 1, 1_000)
+        assert size_of(path, "-room") == BALLAST_BYTES
+        write(connection, 2, BALLAST_BYTES)
+        assert size_of(path, "-room") > CHECKPOINT_BYTES + CHECKPOINT_STEP_BYTES
+
+
+def test_wal_is_not_truncated_while_the_ballast_is_in_use(path, connection):
+    """The program that filled the drive would take the blocks."""
+    with closing(BallastFile(path, BALLAST_BYTES)) as ballast:
+        wal = WalLimiter(connection, CatalogStats(), ballast, FreePages(connection, path))
+        write(connection, 1, 300_000)
+        assert ballast.release()
+        wal.truncate()
+        assert wal.is_empty
+        assert size_of(path) > 300_000

@@ -196,7 +196,7 @@ def test_wal_under_continuous_writes_stays_bounded(tmp_path, monkeypatch):
                 await writer.submit(PARTITION, kit.put(b"small"))
 
     assert run(tmp_path, scenario) == []
-    assert not (tmp_path / "catalog.sqlite-wal").exists()
+    assert (tmp_path / "catalog.sqlite-wal").stat().st_size == 0
 
 
 def test_open_read_transaction_does_not_block_writes(tmp_path, monkeypatch):
