@@ -46,7 +46,7 @@ from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId
-from objstore.sqlite.file import descriptors_of
+from objstore.sqlite.file import NO_SPACE, descriptors_of
 from objstore.storage.headroom import usage_of
 from objstore.storage.layout import SHARDS_NAME, TMP_NAME, read_identity
 from objstore.storage.posix_drive import PosixDrive
@@ -463,7 +463,8 @@ def _probe(data_dir: DataDirectory) -> DriveState:
 def verify_writable(data_dir: DataDirectory, *, is_needed: bool = False) -> None:
     """Verify that a directory is usable by writing and syncing a file. Raises `DriveUnavailable`. This call blocks.
 
-    A filesystem that became read-only after an error does not always show that in its mount flags.
+    A filesystem that became read-only after an error does not always show that in its mount flags. A full one passes if the
+    drive `is_needed`, because it can serve reads and deletes.
     """
     failed = data_dir.failed_mount
     if failed is not None and not failed.may_retry(data_dir.directory, is_needed=is_needed):
@@ -477,6 +478,8 @@ def verify_writable(data_dir: DataDirectory, *, is_needed: bool = False) -> None
         replace_file(probe, b"")
         probe.unlink()
     except OSError as error:
+        if is_needed and error.errno in NO_SPACE:
+            return
         raise DriveUnavailable(
             "directory cannot be written", drive=data_dir.path, reason=str(error)
         ) from error

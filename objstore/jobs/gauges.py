@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
+from time import monotonic
 from typing import Final
 
 import msgspec
@@ -14,6 +15,7 @@ from objstore.jobs.repair import survives
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
+from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.observability.metrics import Gauge
 from objstore.service.imports import ImportReports, ImportStatus
@@ -22,6 +24,9 @@ from objstore.storage.drive import Drive, DriveUsage
 __all__ = ["DriveGauges", "ImportGauges", "RepairGauges"]
 
 _TIMEOUT_S: Final = 5.0
+_REMOTE_S_MAX: Final = 15.0
+_FILL_BYTES_PER_S: Final = 256 * MIB
+"""The assumed highest rate at which a drive fills up."""
 _OFFLINE: Final = DriveUsage(0, 0, 0, 0, 0, 0)
 _DRIVE_GAUGES: Final[tuple[tuple[str, str, Callable[[DriveUsage], float]], ...]] = (
     ("up", "1 if the drive is in service.", lambda usage: float(usage.total_bytes > 0)),
@@ -47,38 +52,62 @@ _DRIVE_GAUGES: Final[tuple[tuple[str, str, Callable[[DriveUsage], float]], ...]]
 
 
 class DriveGauges(Job):
-    """Caches the last response of each drive."""
+    """Caches the usage of each drive. The gauges show the local ones.
+
+    Local drives are polled at every run. A remote drive is polled before it could have become full, and when a local one has.
+    """
 
     name = "drive-gauges"
     scope = Scope.NODE
-    interval_s = 15.0
+    interval_s = 1.0
 
-    def __init__(self, drives: Mapping[DriveId, Drive]) -> None:
+    def __init__(
+        self,
+        local: Mapping[DriveId, Drive],
+        all_drives: Mapping[DriveId, Drive] | None = None,
+        on_remote_low: Callable[[frozenset[DriveId]], None] = lambda _drives: None,
+    ) -> None:
+        """`on_remote_low` gets the IDs of the remote drives that are down to their free-space reserve, after each run."""
         super().__init__()
-        self._drives = drives
-        self._found: dict[DriveId, DriveUsage] = {}
+        self._drives = local if all_drives is None else all_drives
+        self._local = local
+        self._on_remote_low = on_remote_low
+        self._due_s: dict[DriveId, float] = {}
+        self.usages: dict[DriveId, DriveUsage] = {}
+        """The last response of each drive, by slot. An offline drive has a size of 0."""
 
     def gauges(self) -> Iterator[Gauge]:
         for name, meaning, value in _DRIVE_GAUGES:
             yield Gauge(f"objstore_drive_{name}", meaning, partial(self._read, value), "drive")
 
     async def work(self) -> JobState:
-        """Poll each drive once. A drive that does not respond counts as out of service."""
-        slots = list(self._drives)
-        usages = await asyncio.gather(*map(self._usage, slots))
-        self._found = dict(zip(slots, usages, strict=True))
+        """Poll the drives that are due. A drive that does not respond counts as out of service."""
+        now_s, drives = monotonic(), dict(self._drives)
+        due = [slot for slot in drives if now_s >= self._due_s.get(slot, 0.0)]
+        await asyncio.gather(*(self._poll(slot, drives[slot]) for slot in due))
+        self.usages = {slot: self.usages[slot] for slot in drives if slot in self.usages}
+        low = (slot for slot, usage in self.usages.items() if not usage.takes_bytes(0))
+        self._on_remote_low(frozenset(drives[s].drive_id for s in low if s not in self._local))
         return JobState.IDLE
 
-    async def _usage(self, slot: DriveId) -> DriveUsage:
+    async def _poll(self, slot: DriveId, drive: Drive) -> None:
+        before = self.usages.get(slot, _OFFLINE)
         try:
             async with asyncio.timeout(_TIMEOUT_S):
-                return await self._drives[slot].usage()
+                usage = await drive.usage()
         except (ObjstoreError, TimeoutError):
-            before = self._found.get(slot, _OFFLINE)
-            return msgspec.structs.replace(_OFFLINE, errors_count=before.errors_count)
+            usage = msgspec.structs.replace(_OFFLINE, errors_count=before.errors_count)
+        self.usages[slot] = usage
+        if slot not in self._local:
+            fill_s = (usage.free_bytes - usage.reserve_bytes) / _FILL_BYTES_PER_S
+            self._due_s[slot] = monotonic() + (
+                0.0 if usage.shortage else min(fill_s, _REMOTE_S_MAX)
+            )
+        elif usage.shortage != before.shortage:
+            self._due_s.clear()
 
     def _read(self, value: Callable[[DriveUsage], float]) -> dict[str, float]:
-        return {str(slot): value(usage) for slot, usage in self._found.items()}
+        return {str(slot): value(one) for slot, one in self.usages.items() if slot in self._local}
 
 
 class RepairGauges(Job):

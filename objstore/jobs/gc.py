@@ -7,13 +7,15 @@ the trash for the retention period, because downloads in flight still read them.
 from __future__ import annotations
 
 from collections.abc import Collection
+from contextlib import suppress
+from math import ceil
 from typing import Final
 
 from objstore.jobs.job import COUNTED_MAX, NO_BUCKET, Job, JobState, JobStatus, Scope
 from objstore.jobs.queue_scan import QueueScan
 from objstore.metadata.catalog import ANY_TIME_MS, Catalog
 from objstore.metadata.state_machine.commands import ForgetGarbage
-from objstore.model.errors import DriveUnavailable
+from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.names import PartitionId
 from objstore.service.ports import DataStore, Ids
@@ -25,6 +27,8 @@ _BATCH: Final = 256
 _IDLE_S: Final = 5.0
 _BLOCKED_S: Final = 60.0
 _PURGE_EVERY_S: Final = 300.0
+_FULL_RETENTION_S: Final = 5.0
+"""How long a full drive keeps deleted shards, for downloads that are in flight."""
 
 
 class GarbageCollector(Job):
@@ -99,10 +103,20 @@ class TrashPurger(Job):
 
     async def work(self) -> JobState:
         """Purge every drive once; a drive that is offline keeps its trash."""
-        before = Instant(self._clock.now() - int(self._retention_s * MS_PER_SECOND))
         for drive in tuple(self._drives):
-            try:
-                await drive.purge_trash(before)
-            except DriveUnavailable:
-                continue
+            with suppress(DriveUnavailable):
+                await self._purge(drive, self._retention_s)
         return JobState.IDLE
+
+    async def wait_for_work(self) -> None:
+        """Wait for the next run, and meanwhile purge the drives that are full."""
+        steps = ceil(self.interval_s / _FULL_RETENTION_S)
+        for _ in range(steps):
+            await self.pause(self.interval_s / steps)
+            for drive in tuple(self._drives):
+                with suppress(ObjstoreError):
+                    if (await drive.usage()).shortage:
+                        await self._purge(drive, _FULL_RETENTION_S)
+
+    async def _purge(self, drive: Drive, retention_s: float) -> None:
+        await drive.purge_trash(Instant(self._clock.now() - int(retention_s * MS_PER_SECOND)))

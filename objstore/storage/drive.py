@@ -16,15 +16,18 @@ Cancelling a call stops the wait but not the work: a cancelled write may or may 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
+from typing import Final, Protocol
 
 import msgspec
 
 from objstore.model.instant import Instant
+from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 
 __all__ = ["Drive", "DriveIdentity", "DriveUsage", "TrashReport"]
+
+_BLOCK_BYTES: Final = 4 * MIB
 
 
 class DriveIdentity(msgspec.Struct, frozen=True):
@@ -47,6 +50,13 @@ class DriveUsage(msgspec.Struct, frozen=True):
     reserve_files: int
     errors_count: int = 0
     """Number of failed system calls and corrupt shards since the drive was opened."""
+
+    @property
+    def shortage(self) -> str:
+        """What a full drive lacks: `space` or `inodes`. Empty if it has room for a block of the default size."""
+        if not self.takes_bytes(min(_BLOCK_BYTES, self.reserve_bytes)):
+            return "space"
+        return "" if self.takes(0) else "inodes"
 
     def takes(self, size_bytes: int) -> bool:
         """Return whether new shards of this size fit without using the reserved space or inodes."""

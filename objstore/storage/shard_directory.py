@@ -325,18 +325,26 @@ class ShardDirectory:
         for shard_id in shard_ids:
             path = self._path(shard_id)
             try:
-                if at_once:
+                if at_once or not self._move_to_trash(path, now):
                     self._system.unlink(path)
                     self._open_shards.drop((shard_id,))
-                else:
-                    os.utime(path, ns=(now * _NS_PER_MS, now * _NS_PER_MS))
-                    self._system.rename(path, self.trash / path.name)
                 count += 1
             except FileNotFoundError:
                 continue
             except OSError as error:
                 raise self._translated(error) from error
         return count
+
+    def _move_to_trash(self, path: Path, now: Instant) -> bool:
+        """Return False if the drive is too full for another entry in the trash directory."""
+        try:
+            os.utime(path, ns=(now * _NS_PER_MS, now * _NS_PER_MS))
+            self._system.rename(path, self.trash / path.name)
+        except OSError as error:
+            if error.errno not in _FULL:
+                raise
+            return False
+        return True
 
     def purge_trash(
         self, deleted_before: Instant | None, *, now: Instant | None = None

@@ -97,6 +97,7 @@ class ReplicaHost:
         self._hanging: set[ReplicaStore] = set()
         self._scheduling_lag = SchedulingLag()
         self._low = LowDrives()
+        self._low_remote: frozenset[ReplicaId] = frozenset()
         self._stuck: frozenset[PartitionId] = frozenset()
         """Partitions that reject all writes because drives are full."""
         self._unassigned: frozenset[PartitionId] = frozenset()
@@ -195,13 +196,27 @@ class ReplicaHost:
 
     def limit(self, replica: ReplicaId, *, lacks_room: bool) -> None:
         """Record whether a drive is down to its free-space reserve, and recompute which partitions must reject new data."""
-        if not lacks_room and not self._low.replicas:
-            return
-        self._low.note(replica, monotonic(), lacks_room=lacks_room)
-        stuck = (with_majority_in(self._voters, low) for low in self._low.simultaneous())
+        if lacks_room or self._low.replicas:
+            self._low.note(replica, monotonic(), lacks_room=lacks_room)
+            self._reject_growth()
+
+    def limit_remote(self, low: frozenset[ReplicaId]) -> None:
+        """Record which drives of other nodes are down to their free-space reserve."""
+        if low or self._low_remote:
+            self._low_remote = low
+            self._reject_growth()
+
+    def _reject_growth(self) -> None:
+        """Reject new data in partitions that could commit it only by using a drive's reserve, which leader changes need."""
+        offline = self._offline({v for members in self._voters.values() for v in members.voters})
+        lows = (low | self._low_remote for low in [*self._low.simultaneous()] or [frozenset()])
+        stuck = (with_majority_in(self._voters, low.union(offline)) for low in lows if low)
         without = frozenset[PartitionId]().union(*stuck)
         for store in self.stores:
             store.at_reserve = without
+
+    def _offline(self, replicas: Collection[ReplicaId]) -> tuple[ReplicaId, ...]:
+        return tuple(replica for replica in replicas if replica not in self._stores)
 
     def hangs(self, store: Store) -> None:
         """Record that a read of a replica store hangs. That store may not lead until `SUSPECT_S` after the read returns."""

@@ -127,6 +127,16 @@ def test_write_probe_in_unwritable_directory_fails(data_dir):
         verify_writable(data_dir)
 
 
+def test_full_drive_may_return_to_service(data_dir, monkeypatch):
+    """Its data must be readable, also if the filesystem has no inode for the probe."""
+
+    def fail(*_arguments):
+        raise OSError(errno.ENOSPC, "full")
+
+    monkeypatch.setattr("objstore.drives.monitor.replace_file", fail)
+    verify_writable(data_dir, is_needed=True)
+
+
 def test_io_error_marks_the_filesystem_as_failing_but_permission_error_does_not(
     data_dir, monkeypatch
 ):

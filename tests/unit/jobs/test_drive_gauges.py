@@ -47,3 +47,20 @@ def test_errors_of_a_drive_stay_counted_when_it_is_gone():
         {"a": 0},
         {"a": 3},
     )
+
+
+def test_remote_drive_with_much_space_is_polled_again_when_a_local_one_fills_up():
+    """Drives tend to fill up together. The catalog must learn of remote ones, and the gauges show only local ones."""
+    ample, full = DriveUsage(1 << 40, 1 << 40, 100, 0, 0, 0), DriveUsage(1 << 40, 0, 100, 0, 0, 0)
+    local, remote, low = Drive(ample), Drive(ample), []
+    remote.drive_id = "b2"
+    gauges = DriveGauges({"a": local}, {"a": local, "b": remote}, low.append)
+    asyncio.run(gauges.work())
+    remote._usage = full
+    asyncio.run(gauges.work())
+    assert low == [set(), set()]
+    local._usage = full
+    asyncio.run(gauges.work())
+    asyncio.run(gauges.work())
+    assert low[-1] == {"b2"}
+    assert read(gauges, "objstore_drive_free_bytes") == {"a": 0}

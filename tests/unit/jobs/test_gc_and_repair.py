@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import AsyncMock, Mock, call
+
 import anyio
 import anyio.lowlevel
 import msgspec
@@ -24,6 +26,7 @@ from objstore.s3.inputs import (
     NewObject,
     UploadPartInput,
 )
+from objstore.storage.drive import DriveUsage
 from objstore.storage.offline_drive import OfflineDrive
 from tests.kit.fakes.memory_drive import MemoryDrive
 
@@ -351,7 +354,23 @@ def test_purger_looks_again_in_time(monkeypatch, retention_s, pause_s):
 
     monkeypatch.setattr(Job, "pause", sleep)
     anyio.run(TrashPurger([], None, retention_s=retention_s).wait_for_work)
-    assert pauses == [pause_s]
+    assert sum(pauses) == pytest.approx(pause_s)
+
+
+@pytest.mark.parametrize(
+    ("usage", "is_purged"),
+    [
+        (DriveUsage(1000, 500, 100, 100, 50, 1), False),
+        (DriveUsage(1000, 50, 100, 100, 50, 1), True),
+        (DriveUsage(1000, 500, 100, 100, 0, 1), True),
+    ],
+)
+def test_full_drive_gives_up_its_trash_between_two_runs(monkeypatch, usage, is_purged):
+    """Small objects write no shard, so nothing else would free the space for them."""
+    monkeypatch.setattr(Job, "pause", AsyncMock())
+    drive = Mock(usage=AsyncMock(return_value=usage), purge_trash=AsyncMock())
+    anyio.run(TrashPurger([drive], Mock(now=lambda: 60_000), retention_s=3600).wait_for_work)
+    assert drive.purge_trash.call_args == (call(55_000) if is_purged else None)
 
 
 # --- repair ----------------------------------------------------------------------------------------------------------

@@ -408,6 +408,17 @@ def test_write_to_a_nearly_full_drive_empties_the_trash_first(formatted, serve, 
     assert len(files(formatted)) == 1
 
 
+def test_delete_skips_the_trash_if_that_directory_cannot_grow(formatted, serve, make_shard):
+    class Full(System):
+        def rename(self, _source, _target):
+            raise OSError(errno.ENOSPC, "full")
+
+    drive, shard = serve(Full()), make_shard()
+    drive.write([shard])
+    assert drive.delete([shard.header.shard_id], at_once=False, now=Instant(1)) == 1
+    assert files(formatted) == []
+
+
 def test_foreign_folders_in_tmp_and_trash_are_ignored(formatted, serve, make_shard):
     """A NAS re-creates its index folder everywhere. That must not break startup or the purge."""
     indexes = [formatted / name / "@eaDir" for name in ("tmp", "trash")]

@@ -352,6 +352,29 @@ def test_writes_fail_immediately_if_no_new_leader_can_be_assigned(tmp_path, monk
     run(tmp_path, scenario)
 
 
+def test_new_data_needs_a_majority_that_is_online_and_above_its_reserve(tmp_path):
+    """Otherwise small objects would use up the space that the next leader change needs."""
+
+    async def scenario(group, client):
+        await client.put(b"before", b"x")
+        host = group.keeper
+        first, second = (s.replica for s in host.stores if s is not host.at(PARTITION))
+        host.limit_remote(frozenset({first}))
+        await client.put(b"one is low", b"x")
+        host.limit_remote(frozenset({first, second}))
+        with pytest.raises(StorageFull):
+            await client.put(b"two are low", b"x")
+        offline = host.remove(second)
+        host.limit_remote(frozenset({first}))
+        with pytest.raises(StorageFull):
+            await client.put(b"one is low and one is offline", b"x")
+        host.add(offline)
+        host.limit_remote(frozenset())
+        await client.put(b"after", b"x")
+
+    run(tmp_path, scenario)
+
+
 def test_commit_on_a_full_drive_releases_the_ballast_file(tmp_path, drive):
     """The store reserves that space again when it becomes available."""
 
