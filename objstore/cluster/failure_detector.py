@@ -83,7 +83,7 @@ class DetectorSettings:
     phi_suspect: float = 8.0
     phi_down: float = 30.0
     """The suspicion level (phi) at which a peer is DOWN. It is high so that a few lost heartbeats do not reach it."""
-    refused_down_ms: int = 500
+    refused_down_ms: int = 150
     """A peer that refuses connections for this long is DOWN, because its process has exited."""
     lag_max_ms: int = 500
     """Local event loop lag above this makes heartbeats look late, so no peer is marked as failing for the next `grace_ms`."""

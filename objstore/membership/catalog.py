@@ -44,6 +44,7 @@ async def open_catalog(
         peers.others,
         lambda name: peers.watch.health(name) >= Health.DOWN,
     )
+    peers.watch.on_change = lambda _transition: node.coordination.wake()
     stack.push_async_callback(node.close)
     replicas = LocalReplicas(node, patient, sites)
     stack.push_async_callback(replicas.close)

@@ -49,6 +49,9 @@ from objstore.model.errors import Unavailable
 __all__ = ["KnownCluster", "LocalMember", "MemberCredentials"]
 
 _ADDRESS_CHECK_S: Final = 5.0
+_HEARTBEAT_MS: Final = 150
+_ELECTION_MS: Final = 750
+"""etcd replaces a dead leader within twice this time, and no partition gets a new leader before that. Its default is 1,000."""
 RETRY_MIN_S: Final = 0.2
 RETRY_MAX_S: Final = 10.0
 STOP_TIMEOUT_S: Final = 5.0
@@ -318,6 +321,8 @@ class LocalMember:
             f"--initial-advertise-peer-urls={own.member_url}",
             "--initial-cluster-token=objstore",
             "--pre-vote=true",
+            f"--heartbeat-interval={_HEARTBEAT_MS}",
+            f"--election-timeout={_ELECTION_MS}",
             "--auto-compaction-retention=1",
             "--logger=zap",
             "--log-level=warn",

@@ -103,15 +103,16 @@ class Coordinator:
             self._decided_at = float("-inf")
         self.layout = layout
 
-    def record_report(self, report: NodeReport, now: float) -> None:
+    def record_report(self, report: NodeReport, now: float) -> bool:
+        """Record a node's report. Return whether requests may be waiting for a decision that it makes possible."""
         node = report.node_id
         if node in self._reports and now - self._reports[node][0] > CUT_S:
             # The node was down, which explains its broken links so far.
             self._broken_since = {k: at for k, at in self._broken_since.items() if node not in k}
-        is_repeated = node in self._reports and self._reports[node][1] == report
+        _, before = self._reports.get(node, (now, None))
         self._reports[node] = (now, report)
-        if is_repeated and self._settled is not None and not report.handed_over:
-            return
+        if report == before and self._settled is not None and not report.handed_over:
+            return False
         self._settled = None
         for partition, epoch in report.promised.items():
             self.promised[partition] = max(epoch, self.promised.get(partition, Epoch(0)))
@@ -119,6 +120,7 @@ class Coordinator:
         if self._knows_ring(report):
             for partition in report.serving:
                 self._members[partition] = _membership(report, partition, self.layout)
+        return before is None or bool(report.handed_over) or _health(report) != _health(before)
 
     @property
     def is_balanced(self) -> bool:
@@ -172,7 +174,13 @@ class Coordinator:
             return missing
         healthy = candidates.healthy()
         self._balance.observe(healthy, now)
-        return self._replace_removed(picture, healthy) or self._rebalance(picture, healthy, now)
+        # A prepared transfer blocks the writes of its partition, so it never waits for other changes.
+        handed_over, self._ready_transfers = self._ready_transfers, {}
+        prepared = {p: to for p, to in handed_over.items() if p in serving and to in healthy}
+        replaced = self._replace_removed(picture, healthy, candidates)
+        if not replaced:
+            self._plan_transfers(picture, now)
+        return replaced | prepared
 
     def record_assigned(self, partitions: Collection[PartitionId], now: float) -> None:
         """Start the timeout within which the newly assigned leaders of these partitions must begin to serve."""
@@ -269,26 +277,22 @@ class Coordinator:
     # --- planned leadership transfers
 
     def _replace_removed(
-        self, picture: ReplicaView, healthy: Collection[ReplicaId]
+        self, picture: ReplicaView, healthy: Collection[ReplicaId], candidates: _Candidates
     ) -> dict[PartitionId, ReplicaId]:
         """Choose new leaders for the partitions whose current leader is no longer one of their replicas in the metadata ring.
 
-        A partition keeps its leader until all replicas that the ring assigns to it have become voters.
+        A partition keeps its leader until all replicas that the ring assigns to it have become voters. The new leader must
+        also have that change in its own log. Otherwise it would refuse to lead, after the old leader has stopped.
         """
         unwanted = [p for p in self._members if picture.leader_of(p) not in picture.wanted[p]]
         if not unwanted:
             return {}
         reported = replace(picture, members=self._members)
-        return next_steps(reported, unwanted, usable=healthy, kept=self.layout.homes).moves
+        moves = next_steps(reported, unwanted, usable=healthy, kept=self.layout.homes).moves
+        return {p: to for p, to in moves.items() if candidates.can_lead(to, p)}
 
-    def _rebalance(
-        self, picture: ReplicaView, healthy: Collection[ReplicaId], now: float
-    ) -> dict[PartitionId, ReplicaId]:
-        """Plan leadership transfers that even out the number of leaders per drive.
-
-        Return the previously planned transfers whose target replica has caught up, as a map from partition to new leader.
-        """
-        handed_over, self._ready_transfers = self._ready_transfers, {}
+    def _plan_transfers(self, picture: ReplicaView, now: float) -> None:
+        """Plan leadership transfers that even out the number of leaders per drive."""
         if self._balance.is_due(now) and all(p in picture.serving for p in picture.wanted):
             leaders = {partition: picture.leader_of(partition) for partition in self._members}
             voters = {
@@ -298,7 +302,6 @@ class Coordinator:
             self._moves = self._balance.moves(leaders, voters, now) or stripe_swaps(
                 leaders, voters, self._balance.fit(now), self.layout.homes
             )
-        return {p: to for p, to in handed_over.items() if p in picture.serving and to in healthy}
 
 
 class _Candidates:
@@ -344,6 +347,9 @@ class _Candidates:
         best = min(ranks.values(), default=None)
         return tuple(sorted(replica for replica, rank in ranks.items() if rank == best))
 
+    def can_lead(self, replica: ReplicaId, partition: PartitionId) -> bool:
+        return self._rank(replica, partition) is not None
+
     def healthy(self) -> set[ReplicaId]:
         """Return the replicas that may receive a planned leadership transfer: those on fully connected, up-to-date nodes."""
         unfit = {*self._cuts, *self._behind, *self._links.isolated()}
@@ -373,6 +379,10 @@ class _Candidates:
                 confirmed = sum(voter in self._usable for voter in reached)
                 return 2 * confirmed <= len(voters), self._cuts.get(node, _NO_CUTS)
         return None
+
+
+def _health(report: NodeReport) -> object:
+    return report.usable, report.down, report.ring_version
 
 
 def _membership(report: NodeReport, partition: PartitionId, layout: Layout) -> Membership:

@@ -20,7 +20,13 @@ import structlog
 from objstore.cluster.control.store import ControlStore, Precondition
 from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.core import Coordinator, NodeReport
-from objstore.metadata.coordinator.election import Election, ElectionControl, HasFailed, TermStore
+from objstore.metadata.coordinator.election import (
+    PROBE_KEY,
+    Election,
+    ElectionControl,
+    HasFailed,
+    TermStore,
+)
 from objstore.metadata.coordinator.layout import Layout
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.model.errors import NotLeader, ObjstoreError
@@ -33,8 +39,9 @@ TICK_S: Final = 0.5
 WRITE_S: Final = 2.5
 """Timeout of one election and leader assignment attempt. etcd may drop writes during its own election, so it is retried."""
 PROBE_S: Final = 1.5
-PROBE_KEY: Final = "steward-probe"
-"""A control store key that is never written. It is not cached locally, so reading it tests the connection to etcd."""
+RETRY_S: Final = 0.1
+QUICK_RETRIES: Final = 5
+"""An activity that starts to fail is retried this many times after `RETRY_S`, and then only at each tick."""
 
 CoordinatorJob = Callable[[ControlStore], Awaitable[None]]
 
@@ -64,7 +71,12 @@ class CoordinatorDriver:
         self._assignments: LeaderAssignments | None = None
         self._problems: dict[str, str] = {}
         """The last error message of each coordinator activity that is currently failing, such as the election or a job."""
+        self._early: dict[NodeId, tuple[NodeReport, float]] = {}
+        """The reports that arrived before this node was ready to coordinate, with their times of arrival."""
         self._wake_step = asyncio.Event()
+        self._wake_jobs = asyncio.Event()
+        self.wake = self._wake_step.set
+        """Runs the election and the leader assignment now instead of at the next tick."""
 
     @property
     def is_coordinator(self) -> bool:
@@ -83,14 +95,14 @@ class CoordinatorDriver:
         Raises `NotLeader` if this node is not the coordinator or cannot use etcd.
         """
         core, assignments = self._current_core(), self._assignments
-        if core is not None:
-            core.record_report(report, self._clock())
+        if core is None:
+            self._early[report.node_id] = report, self._clock()
+        elif core.record_report(report, self._clock()):
+            self.wake()
         if self._term is None or "step" in self._problems or "probe" in self._problems:
             raise NotLeader("this node is not the coordinator, or cannot use etcd")
         if core is None or assignments is None:
             return {}
-        if report.handed_over:
-            self._wake_step.set()
         return core.moves_from(report.node_id, lambda partition: assignments[partition].leader)
 
     async def run(self, jobs: Sequence[CoordinatorJob] = ()) -> None:
@@ -99,7 +111,7 @@ class CoordinatorDriver:
             group.create_task(self._repeat("step", self.step, WRITE_S, self._wake_step))
             group.create_task(self._repeat("probe", self.probe, PROBE_S, asyncio.Event()))
             run_jobs = partial(self.run_jobs, jobs)
-            group.create_task(self._repeat("duties", run_jobs, None, asyncio.Event()))
+            group.create_task(self._repeat("duties", run_jobs, None, self._wake_jobs))
 
     async def attempt(self, activity: str, work: Awaitable[None]) -> None:
         """Await one attempt of a coordinator activity, such as the election or a job, and record whether it failed."""
@@ -121,6 +133,7 @@ class CoordinatorDriver:
             self._core = self._assignments = None
             if term is not None:
                 _log.info("steward_begins", node=self._node)
+                self._wake_jobs.set()
         if term is not None:
             await self._assign_leaders(term)
 
@@ -134,6 +147,8 @@ class CoordinatorDriver:
             store = TermStore(self._control, self._term)
             for job in jobs:
                 await job(store)
+            if self._assignments is None and self._layout() is not None:
+                self.wake()
 
     async def _repeat(
         self,
@@ -142,11 +157,14 @@ class CoordinatorDriver:
         timeout_s: float | None,
         wake: asyncio.Event,
     ) -> None:
+        failures = 0
         while True:
             wake.clear()
-            await self.attempt(activity, asyncio.wait_for(work(), timeout_s))
+            await self.attempt(activity, _within(timeout_s, work))
+            failures = failures + 1 if activity in self._problems else 0
+            pause_s = RETRY_S if 0 < failures <= QUICK_RETRIES else until_tick(TICK_S)
             with suppress(TimeoutError):
-                async with asyncio.timeout(until_tick(TICK_S)):
+                async with asyncio.timeout(pause_s):
                     await wake.wait()
 
     def _current_core(self) -> Coordinator | None:
@@ -155,6 +173,10 @@ class CoordinatorDriver:
             return None
         if self._core is None:
             self._core = Coordinator(layout)
+            while self._early:
+                _, (report, arrived_at) = self._early.popitem()
+                if self._clock() - arrived_at < TICK_S:
+                    self._core.record_report(report, arrived_at)
         elif layout is not self._core.layout:
             self._core.change_layout(layout)
         return self._core
@@ -169,6 +191,13 @@ class CoordinatorDriver:
             self._assignments = loaded
         assignments = {partition: self._assignments[partition] for partition in core.layout.wanted}
         if leaders := core.missing(assignments, self._clock()):
+            await self.probe()
             await self._assignments.assign(leaders, above=core.promised)
             core.record_assigned(leaders, self._clock())
             _log.info("leaders_named", partitions=len(leaders))
+
+
+async def _within(timeout_s: float | None, work: Callable[[], Awaitable[None]]) -> None:
+    """Run `work` with a timeout. Before Python 3.12, `asyncio.wait_for` can lose a cancellation, which would block a shutdown."""
+    async with asyncio.timeout(timeout_s):
+        await work()

@@ -95,6 +95,11 @@ class Coordination:
             group.create_task(_repeat(self.report, self._report_now))
             group.create_task(_repeat(self._announce, asyncio.Event()))
 
+    def wake(self) -> None:
+        """Act on a new verdict of the failure detector now instead of at the next tick."""
+        self._report_now.set()
+        self.driver.wake()
+
     async def finish_bootstrap(self, store: ControlStore) -> None:
         """Let the coordinator assign leaders once all initial nodes of the cluster have created their replicas."""
         if not self._is_bootstrapped and self._map.ring is not None:

@@ -94,6 +94,7 @@ class NodeHost(ReplicaHost):
                 for partition in map(PartitionId, range(ring.partitions_count))
             }
         )
+        self.on_change_to_report()
 
     async def check_leadership(self, partitions: Sequence[PartitionId]) -> None:
         """Before a read, confirm with a majority of each partition's voters that this node still leads it.

@@ -82,10 +82,10 @@ def test_refused_connections_mark_a_peer_down_sooner_than_missed_heartbeats():
     detector = regular()
     detector.connection_refused("p", 20_100)
     assert step(detector) == (20_100, [(Health.ALIVE, Health.SUSPECT, Reason.REFUSED)])
-    detector.connection_refused("p", 20_400)
-    assert detector.handle_timer(20_400) == []
-    detector.connection_refused("p", 20_600)
-    assert step(detector) == (20_600, [(Health.SUSPECT, Health.DOWN, Reason.REFUSED)])
+    detector.connection_refused("p", 20_200)
+    assert detector.handle_timer(20_200) == []
+    detector.connection_refused("p", 20_250)
+    assert step(detector) == (20_250, [(Health.SUSPECT, Health.DOWN, Reason.REFUSED)])
 
 
 def test_peer_that_returns_after_one_refused_connection_is_not_down():

@@ -104,3 +104,19 @@ def test_unchanged_reports_need_no_new_decision_but_a_failure_does(monkeypatch, 
     assert not any(tick(half / 2, report("b", serving={0: 1})) for half in range(120))
     assert decided == [0.0, 5.0]  # After 5 s, the replicas become eligible for transfers.
     assert any(tick(60 + half / 2, *later) for half in range(8))
+
+
+def test_leader_leaves_a_drained_node_only_for_a_replica_that_knows_of_its_promotion():
+    """A learner refuses to lead, and the partition would have no leader until the takeover times out."""
+    wanted = ("r-d", "r-a", "r-c")
+    coordinator = Coordinator(replace(LAYOUT, electorate=frozenset("acd"), wanted={0: wanted}))
+    promoted = {0: Membership((*VOTERS, "r-d"))}
+
+    def decide(now, own):
+        for node in "abcd":
+            members, serving = own if node == "d" else promoted, {0: 1} if node == "b" else {}
+            coordinator.record_report(report(node, "", members=members, serving=serving), now)
+        return coordinator.missing({0: LeaderAssignment(1, "r-b")}, now)
+
+    assert decide(0.0, {0: Membership(VOTERS, ("r-d",))}) == {}
+    assert decide(0.5, promoted) == {0: "r-d"}

@@ -1,12 +1,17 @@
-"""The coordinator driver with an etcd that drops writes."""
+"""The coordinator driver: it acts on events, and retries writes that etcd drops."""
 
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import aclosing, suppress
 
 from objstore.metadata.coordinator import driver as driver_module
+from objstore.metadata.coordinator.core import NodeReport
 from objstore.metadata.coordinator.driver import CoordinatorDriver
+from objstore.metadata.coordinator.layout import Layout
+from objstore.metadata.replicas.leader_assignments import KEY, decode_assignments
+from objstore.model.errors import NotLeader
+from objstore.tasks import background
 from tests.kit.fakes.followed import following
 from tests.kit.fakes.memory_etcd import MemoryEtcd
 
@@ -43,5 +48,39 @@ def test_write_dropped_by_etcd_is_retried(tmp_path, monkeypatch):
                 work.cancel()
             with suppress(asyncio.CancelledError):
                 await work
+
+    asyncio.run(scenario())
+
+
+def test_failover_waits_for_no_tick(tmp_path, monkeypatch):
+    """Reports can arrive before the new coordinator knows that it has won, and before its first job has run."""
+    monkeypatch.setattr(driver_module, "TICK_S", 1e9)
+    layout = Layout(1, frozenset("abc"), {f"r{n}": n for n in "abc"}, {0: ("ra", "rb", "rc")})
+    layouts = [None]
+
+    async def finish_bootstrap(_store):
+        layouts.append(layout)
+
+    async def scenario():
+        async with following(tmp_path, MemoryEtcd()) as control:
+            driver = CoordinatorDriver(
+                control, "a", layout=lambda: layouts[-1], has_failed=None, clock=float
+            )
+            changes = control.watch(KEY, after_revision=await control.revision())
+
+            def report(node, down):
+                driver.record_report(NodeReport(node, (f"r{node}",), down=(down,), ring_version=1))
+
+            async def next_leader():
+                return decode_assignments((await anext(changes)).value)[0].leader
+
+            for node in "ab":
+                with suppress(NotLeader):
+                    report(node, down="c")
+            async with aclosing(changes), background(lambda: driver.run([finish_bootstrap])):
+                assert await next_leader() == "ra"
+                for node in "bc":
+                    report(node, down="a")
+                assert await next_leader() == "rb"
 
     asyncio.run(scenario())
