@@ -29,6 +29,7 @@ from objstore.api.form import FormUpload
 from objstore.api.request_input import InputReader
 from objstore.api.respond import Send, StreamAborted
 from objstore.api.responder import AuthorizedEvents, Responder
+from objstore.cluster.control.lease import Lease
 from objstore.model.errors import (
     AccessDenied,
     BadRequestError,
@@ -136,6 +137,8 @@ class Pipeline:
         self.recorder: AccessRecorder | None = None
         self.require_current: Callable[[], None] = lambda: None
         """Raises `Unavailable` while this node's copy of keys and policies is known to be outdated."""
+        self.lease: Lease | None = None
+        """The serving lease of a cluster node."""
         self.extra_headers: ExtraHeaders = _no_headers
         """Returns response headers that depend on the bucket's configurations. Uploads to a bucket that has none skip it."""
 
@@ -177,6 +180,12 @@ class Pipeline:
                 seconds = self._clock.monotonic_s() - started_s
                 await self.recorder.request(exchange, self.host_id, seconds)
 
+    async def ensure_current(self) -> None:
+        """Return when this node has every acknowledged change of buckets, keys and policies. Raises `Unavailable`."""
+        self.require_current()
+        if self.lease is not None and not self.lease.is_held():
+            await self.lease.wait(self.require_current)
+
     def drain(self) -> None:
         """Refuse new requests from now on; the ones in flight finish."""
         self.is_draining = True
@@ -198,7 +207,7 @@ class Pipeline:
 
         The handler's output is left in the exchange. The result is the extra response headers.
         """
-        self.require_current()
+        await self.ensure_current()
         now = self._clock.now()
         known: Caller | None = exchange.scope.get(CALLER)
         proof: Authenticated | Anonymous = _UNSIGNED
@@ -258,7 +267,7 @@ class Pipeline:
         self, context: AuthorizationContext, proof: Authenticated | Anonymous
     ) -> BucketRecord:
         """Return the current bucket record if a long request may go on. A console session cannot be checked again."""
-        self.require_current()
+        await self.ensure_current()
         now, bucket = self._clock.now(), await self._registry.find(context.request.bucket or "")
         is_revoked = isinstance(proof, Authenticated) and not self._identities.secret_of(
             proof.access_key

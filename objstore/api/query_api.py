@@ -148,7 +148,7 @@ class QueryApi:
         body: bytes,
         parameters: Parameters,
     ) -> Mapping[str, Any]:
-        self._pipeline.require_current()
+        await self._pipeline.ensure_current()
         now = self._edge.clock.now()
         parts = SignedParts(scope["method"], b"/", scope["query_string"], scope["headers"])
         proof = self._authenticators[service].authenticate_read(parts, body, now=now)

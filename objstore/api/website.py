@@ -95,7 +95,7 @@ class Websites:
     async def serve(self, exchange: Exchange) -> int:
         exchange.operation_name = _NAMES.get(exchange.scope["method"], "WebsiteOther")
         exchange.request = request = self._parse(exchange.scope)
-        self._pipeline.require_current()
+        await self._pipeline.ensure_current()
         website = await self._configuration(exchange, request)
         operation = _OPERATIONS.get(request.method)
         if operation is None:

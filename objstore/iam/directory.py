@@ -1,8 +1,8 @@
 """The IAM directory: an in-memory view of access keys and permissions, kept up to date from the control store.
 
-Requests are served from memory. Every process watches the control store. A change returns when all processes of the node have
-applied it (`propagate`), and other nodes follow through their watches. Actions that change IAM records read and write the control
-store itself (`load`, `save`), never this cache.
+Requests are served from memory. Every process watches the control store. A change returns when every serving process has applied
+it (`objstore.server.propagation`). Actions that change IAM records read and write the control store itself (`load`, `save`),
+never this cache.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import json
 import random
 import re
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar
 
@@ -136,8 +136,6 @@ class Directory:
         """Returns the secret of an access key from the settings."""
         self.now: Callable[[], Instant] = lambda: _NEVER
         """The clock by which service accounts expire."""
-        self.propagate: Callable[[Write], Awaitable[None]] | None = None
-        """Waits until all processes of this node have applied a write. Set on nodes with workers."""
 
     # --- lookups in memory
 
@@ -552,8 +550,6 @@ class Directory:
         if written is None:
             raise _changed(record.name)
         self._view.learn(Change(key, value, written))
-        if self.propagate is not None:
-            await self.propagate(Write(key, written))
 
     async def update(
         self, account: CanonicalId, kind: Kind, held: LoadedEntity[Thing], **changes: object
@@ -569,8 +565,6 @@ class Directory:
         if not await self._control.delete(key, expected_revision=revision):
             raise _changed(name)
         self._view.learn(Change(key, None, revision + 1))
-        if self.propagate is not None:
-            await self.propagate(Write(key, revision, is_delete=True))
 
     async def rename(
         self, account: CanonicalId, kind: Kind, held: LoadedEntity[Entity], changed: Entity

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 import structlog
 from msgspec import Struct
@@ -46,6 +46,7 @@ from objstore.server.gateway.instruments import check_instruments
 from objstore.server.http.listener import AsgiApp
 from objstore.server.initial_buckets import BucketDirectories, create_configured_buckets
 from objstore.server.jobs import node_jobs, open_scrub
+from objstore.server.propagation import propagate_from_main
 from objstore.server.recorded_settings import (
     missing_key_protection,
     record_settings,
@@ -56,6 +57,7 @@ from objstore.service.targets import TargetRegistry
 from objstore.storage.format import SHARD_PAYLOAD_BYTES_MAX
 
 if TYPE_CHECKING:
+    from objstore.server.backends.cluster import ClusterBackend
     from objstore.server.workers.group import WorkerGroup
 
 __all__ = ["Node", "open_node"]
@@ -122,6 +124,7 @@ async def open_node(
 
         console = LazyConsole()
         endpoints, workers = await _open_endpoints(process, backend, path, repairer, console)
+        await _propagate_changes(process, backend, path, workers)
         backend.serve_peers(path)
         gather = None if workers is None else workers.gather
         history = History(
@@ -303,6 +306,16 @@ async def _open_endpoints(
     workers.router.register(TRUSTED_TIME, lambda _: path.parts.trusted_time())
     await process.stack.enter_async_context(workers)
     return endpoints, workers
+
+
+async def _propagate_changes(
+    process: Process, backend: Backend, path: RequestPath, workers: WorkerGroup | None
+) -> None:
+    leases = None if backend.peers is None else cast("ClusterBackend", backend).leases
+    propagate_from_main(path, workers, leases)
+    if leases is not None:
+        await process.start(leases.renew)
+        process.readiness.add_check("lease", leases.problem)
 
 
 def _job_activity(runner: JobRunner, backend: Backend) -> JobActivity:

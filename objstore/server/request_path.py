@@ -12,6 +12,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from objstore.api.access_recorder import AccessRecorder
+from objstore.cluster.control.lease import Lease
+from objstore.cluster.control.propagating_store import PropagatingStore
 from objstore.cluster.control.store import ControlStore, MirroredStore
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
@@ -80,6 +82,8 @@ class Stores:
     root_keys: RootKeys
     distance: Callable[[DriveId], int] | None = None
     """Ranks drives for reads, if some are remote."""
+    lease: Lease | None = None
+    """The serving lease of a cluster node."""
 
 
 class RequestPath(NamedTuple):
@@ -88,6 +92,7 @@ class RequestPath(NamedTuple):
     data: DataStore
     parts: GatewayParts
     gateway: Gateway
+    control: PropagatingStore
 
 
 async def new_ids(directories: Sequence[Path], clock: Clock) -> Ids:
@@ -113,9 +118,10 @@ async def open_request_path(
         distance=stores.distance,
     )
     await process.stack.enter_async_context(data)
+    control = PropagatingStore(stores.control)
     parts = GatewayParts(
         settings=stores.settings,
-        control=stores.control,
+        control=control,
         catalog=stores.catalog,
         data=data,
         ids=ids,
@@ -130,6 +136,7 @@ async def open_request_path(
     process.readiness.on_drain(gateway.feed.begin_drain)
     if isinstance(stores.control, MirroredStore):
         gateway.pipeline.require_current = stores.control.require_current
+    gateway.pipeline.lease = stores.lease
     await process.start(
         process.metrics.sample_loop_lag, gateway.directory.follow, stores.rings.follow
     )
@@ -137,7 +144,7 @@ async def open_request_path(
     gateway.feed.is_read_only = process.mode is not Mode.SERVER
     if process.mode is Mode.SERVER:
         await process.stack.enter_async_context(_attach_access_log(gateway).delivering())
-    return RequestPath(data, parts, gateway)
+    return RequestPath(data, parts, gateway, control)
 
 
 def _attach_access_log(gateway: Gateway) -> AccessLogBuffer:

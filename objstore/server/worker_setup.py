@@ -12,7 +12,6 @@ from objstore.server.workers.announcements import register_announcements
 from objstore.server.workers.damage_reports import register_damage_reports
 from objstore.server.workers.denials import gather_from_workers
 from objstore.server.workers.group import WorkerGroup
-from objstore.server.workers.iam_changes import propagate_to_workers
 from objstore.server.workers.messages import Assignment
 from objstore.server.workers.supervisor import WorkerSetup
 
@@ -48,6 +47,5 @@ def make_workers(
     )
     workers = WorkerGroup(setup)
     gather_from_workers(router, gateway.refused, workers.serving)
-    propagate_to_workers(router, gateway.directory, workers)
     process.readiness.add_notice("workers", workers.notice)
     return workers

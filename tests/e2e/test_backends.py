@@ -180,6 +180,7 @@ def test_backend(backend, workers, code):
         check_jobs(store)
         check_failing_job(store, code / "fail")
         check_bucket_recovery(store, code, options)
+        check_bucket_changes(store)
         check_spread_bucket(store)
         check_notifications(store)
         check_lifecycle(store)
@@ -297,13 +298,14 @@ def check_encryption(store, folder):
 
 
 def check_iam_changes(store):
-    """Every process of a node applies an IAM change before the response leaves, whichever of them received it."""
+    """Every process of every node applies an IAM change before the response leaves, whichever of them received it."""
     iam = scatter(store.client(0, "iam"))
     iam.create_user(UserName="ann")
     key = iam.create_access_key(UserName="ann")["AccessKey"]
-    s3 = scatter(store.client(0, keys=(key["AccessKeyId"], key["SecretAccessKey"])))
+    keys = key["AccessKeyId"], key["SecretAccessKey"]
+    clients = [scatter(store.client(node, keys=keys)) for node in reversed(store.nodes)]
 
-    def outcome():
+    def outcome(s3):
         try:
             s3.list_buckets()
         except ClientError as error:
@@ -311,7 +313,7 @@ def check_iam_changes(store):
         return "allowed"
 
     def outcomes():
-        return {outcome() for _ in range(12)}
+        return {outcome(clients[number % len(clients)]) for number in range(12)}
 
     policy = {"UserName": "ann", "PolicyArn": "arn:aws:iam::aws:policy/AmazonS3ReadOnlyAccess"}
     assert outcomes() == {"AccessDenied"}
@@ -321,6 +323,22 @@ def check_iam_changes(store):
     assert outcomes() == {"AccessDenied"}
     iam.delete_access_key(UserName="ann", AccessKeyId=key["AccessKeyId"])
     assert outcomes() == {"InvalidAccessKeyId"}
+
+
+def check_bucket_changes(store):
+    """The next request sees a change of a bucket, whichever node and process receives it."""
+    first, last = (scatter(store.client(node)) for node in (0, store.nodes[-1]))
+    allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:ListBucket"}
+    policy = json.dumps({"Statement": allow | {"Resource": "arn:aws:s3:::brief"}})
+    first.create_bucket(Bucket="brief")
+    assert "brief" in {bucket["Name"] for bucket in last.list_buckets()["Buckets"]}
+    first.delete_public_access_block(Bucket="brief")
+    for _ in range(5):
+        first.put_bucket_policy(Bucket="brief", Policy=policy)
+        http_get(f"{store.url(store.nodes[-1])}/brief")
+        first.delete_bucket_policy(Bucket="brief")
+        with pytest.raises(OSError, match="403"):
+            http_get(f"{store.url(store.nodes[-1])}/brief")
 
 
 def replicas(store):

@@ -104,6 +104,7 @@ class MinioAdminApi:
             bucket = query.get("bucket") if route.is_on_bucket else None
             audit.note_access(f"admin:{route.action}", BUCKET_ARN + bucket[0] if bucket else "*")
             audit.note_parameters({"Status": query.get("status", [""])[0]}.get)
+        await self._pipeline.ensure_current()
         caller, secret = self._authenticate(scope, body)
         audit.note_caller(caller)
         if route is None:
@@ -111,6 +112,7 @@ class MinioAdminApi:
         key = None
         if route.decrypts:
             key = await self._derive(secret, salt_of(body))
+            await self._pipeline.ensure_current()
             caller, _ = self._authenticate(
                 scope, body
             )  # the key may have been revoked during the wait
@@ -133,7 +135,6 @@ class MinioAdminApi:
 
     def _authenticate(self, scope: MutableMapping[str, Any], body: bytes) -> tuple[Caller, str]:
         """Return the caller and its secret key."""
-        self._pipeline.require_current()
         now, identities = self._edge.clock.now(), self._edge.identities
         parts = SignedParts(
             scope["method"], scope["raw_path"], scope["query_string"], scope["headers"]

@@ -7,8 +7,8 @@ Guarantees
     * The mirror is replaced only by a state that contains all of its changes (`lineage`). It is checked at every connection to
       etcd, so an etcd that is empty, rolled back, or of another cluster is neither followed nor written to.
 
-The mirror can lag. Safety must not depend on its being current, except through a compare-and-set. `PeerSync` bounds the lag of
-a node that is cut off from etcd. The file has the format of `SqliteControlStore`.
+The mirror can lag. Safety must not depend on its being current, except through a compare-and-set. `PeerSync` bounds the lag, and
+`ServingLeases` keeps a lagging node from serving. The file has the format of `SqliteControlStore`.
 """
 
 from __future__ import annotations
@@ -134,6 +134,8 @@ class EtcdMirror:
         self._writing = asyncio.Lock()
         self._applied = 0
         """The mirror has all of etcd's changes up to this revision, which can be higher than the last one stored in its file."""
+        self._last_write = 0
+        """The revision of the last known write. The position can be higher, because other programs may share etcd."""
         self._session = ""
         self._link = Link.DETACHED
         self._position = Position()
@@ -158,6 +160,7 @@ class EtcdMirror:
         """Called when the etcd server that responds belongs to an old etcd cluster, which a disaster recovery has replaced."""
         with suppress(CorruptRecord):
             self._position = self._read_position()
+            self._last_write = max(self._sessions().values(), default=0)
 
     async def __aenter__(self) -> Self:
         return self
@@ -185,6 +188,18 @@ class EtcdMirror:
     @property
     def position(self) -> Position:
         return self._position._replace(link=int(self._link))
+
+    @property
+    def newest(self) -> Position:
+        """The position that another mirror must reach to have every change of this one."""
+        return self._position._replace(revision=min(self._position.revision, self._last_write))
+
+    async def reach(self, position: Position) -> None:
+        """Wait until the mirror is at or beyond a position. Raises `Unavailable` after `CATCH_UP_S`."""
+        await self._until(lambda: self._position.order >= position.order)
+
+    def last_change(self, prefix: str, *, after_revision: int) -> int:
+        return self._reader.last_change(prefix, after_revision=after_revision)
 
     @property
     def is_behind(self) -> bool:
@@ -592,12 +607,14 @@ class EtcdMirror:
     async def _append(self, changes: Sequence[Change]) -> None:
         self._set_state(_CHANGING)
         await self._replica.append(*changes)
+        self._last_write = changes[-1].revision
         self._advance(changes[-1].revision)
 
     async def _replace(self, known: Snapshot, found: Snapshot) -> None:
         self._set_state(_CHANGING)
         await self._replica.install_snapshot(found.items, found.revision)
         self._reloads += known.items != found.items
+        self._last_write = max((item.revision for item in found.items.values()), default=0)
         self._advance(found.revision)
 
     def _advance(self, revision: int) -> None:

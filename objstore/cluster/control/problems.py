@@ -11,6 +11,7 @@ __all__ = [
     "ETCD_CUT_OFF",
     "ETCD_FULL",
     "ETCD_UNREACHABLE",
+    "NO_LEASE",
     "ROLLED_BACK",
     "explained",
     "public_error",
@@ -36,6 +37,10 @@ ROLLED_BACK: Final = (
 BEHIND: Final = (
     "this node lacks changes to buckets, users or keys that another node or etcd has, and serves no requests until it has "
     "them: check its connections to etcd and to the other nodes, and see `objstore-node cluster status`"
+)
+NO_LEASE: Final = (
+    "this node cannot confirm its copy of buckets, users and keys with a majority of the nodes or with etcd, and serves no "
+    "requests until it can: start the other nodes or repair the network, and see `objstore-node cluster status`"
 )
 
 

@@ -77,6 +77,15 @@ class ControlReader:
         ).fetchall()
         return [verified_change(*row) for row in rows]
 
+    def last_change(self, prefix: str, *, after_revision: int) -> int:
+        """Return the revision of the last change under a prefix, or of a later snapshot. 0 if none follows `after_revision`."""
+        last: int | None = self._connection.execute(
+            "SELECT revision FROM changes WHERE revision>? AND (key=? OR key>=? AND key<?) "
+            "ORDER BY revision DESC LIMIT 1",
+            (after_revision, SNAPSHOT_KEY, prefix, prefix + _KEY_END),
+        ).get
+        return last or 0
+
 
 def digest_of(key: str, value: bytes | None) -> bytes:
     """Return the checksum that is stored with a key and its value. `value` is None for a delete."""

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, ClassVar
 import structlog
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror
+from objstore.cluster.control.lease import LEASE_WORD
 from objstore.cluster.control.proxy_store import register_control_store
 from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.store import ControlStore
@@ -43,10 +44,12 @@ from objstore.membership.mark_out import MarkOutJob
 from objstore.membership.redundancy import RedundancyHandler
 from objstore.membership.restored_buckets import RestoredBuckets
 from objstore.membership.root_keys import record_root_key, shared_root_keys
+from objstore.membership.serving_leases import ServingLeases
 from objstore.membership.standalone_migration import forget_control
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.statistics import ReplicaStatistics
+from objstore.model.instant import MS_PER_SECOND
 from objstore.model.limits import INLINE_BYTES_REPLICATED
 from objstore.model.names import BucketId
 from objstore.model.startup import StartupError
@@ -84,6 +87,7 @@ class ClusterBackend(Backend):
     node: CatalogNode
     etcd: ClusterControl
     diagnosis: Diagnosis
+    leases: ServingLeases
     redundancy: RedundancyHandler = field(init=False)
     changes: RingChanges = field(init=False)
     """`serve_peers` sets these two."""
@@ -114,6 +118,7 @@ class ClusterBackend(Backend):
 
     def share_with_workers(self, router: Router, page: SharedPage) -> None:
         register_control_store(router, page, self.control)
+        self.leases.publish = lambda end_s: page.__setitem__(LEASE_WORD, int(end_s * MS_PER_SECOND))
         register_drive_failures(router, self.directories)
         self.node.register(router)
 
@@ -168,6 +173,10 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     diagnosis = Diagnosis(process.readiness)
     peers, etcd, owner = await join_cluster_node(process, settings, secrets[0], diagnosis.serve)
     control = etcd.home.control
+    leases = ServingLeases(
+        owner.node, control, peers.others, lambda: peers.roster.records, process.clock.monotonic_s
+    )
+    leases.register(peers.router)
     retrying = RetryingControlStore(control)
     process.readiness.step = "opening the directories"
     directories = await _open_directories(process, settings, retrying, owner)
@@ -216,6 +225,8 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
         node=replicas.node,
         etcd=etcd,
         diagnosis=diagnosis,
+        leases=leases,
+        lease=leases.lease,
     )
 
 

@@ -128,11 +128,11 @@ def mount_console(
 
 
 def _while_current(app: ASGIApp, gateway: Gateway) -> ASGIApp:
-    """Respond with 503 while this node's copy of keys and policies is known to be outdated."""
+    """Respond with 503 while this node's copy of keys and policies may be outdated."""
 
     async def guarded(scope: Scope, receive: Receive, send: Send) -> None:
         try:
-            gateway.pipeline.require_current()
+            await gateway.pipeline.ensure_current()
         except Unavailable as error:
             body = {"code": "ServiceUnavailable", "message": error.message}
             await ConsoleMiddleware(JsonResponse(body, 503))(scope, receive, send)

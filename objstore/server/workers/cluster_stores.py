@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from objstore.cluster.control.lease import LEASE_WORD, Lease
 from objstore.cluster.control.proxy_store import ControlStoreProxy
 from objstore.cluster.live_sequence import LiveSequence
 from objstore.cluster.peers.secret import read_secrets
@@ -15,6 +16,7 @@ from objstore.drives.cluster_drives import ClusterDrives
 from objstore.membership.join import asked_by_worker
 from objstore.membership.member_watch import MemberWatch
 from objstore.metadata.nodes.worker_catalog import MainProcessNode, WorkerCatalog
+from objstore.model.instant import MS_PER_SECOND
 from objstore.replication.data_rings import read_rings
 from objstore.rpc.client import RemoteNode
 from objstore.server.request_path import Process
@@ -57,4 +59,5 @@ async def open_cluster_stores(
         rings=await read_rings(control),
         root_keys=assignment.root_keys,
         directories=directories,
+        lease=Lease(lambda: context.page[LEASE_WORD] / MS_PER_SECOND, process.clock.monotonic_s),
     )

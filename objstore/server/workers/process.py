@@ -37,6 +37,7 @@ from objstore.server.http.listener import Listener
 from objstore.server.http.tls import load_tls
 from objstore.server.process.allocator import keep_freed_memory, settle_objects
 from objstore.server.process.event_loop import new_event_loop
+from objstore.server.propagation import propagate_through_main
 from objstore.server.request_path import Process, new_ids, open_request_path
 from objstore.server.workers.announcements import AnnouncedWrites
 from objstore.server.workers.channel import ChannelReceiver
@@ -44,7 +45,6 @@ from objstore.server.workers.damage_reports import DamageReports
 from objstore.server.workers.denials import gather_from_main
 from objstore.server.workers.drive_updates import SET_DIRECTORIES
 from objstore.server.workers.endpoints import NodeEndpoints
-from objstore.server.workers.iam_changes import propagate_through_main
 from objstore.server.workers.messages import ASSIGNMENT, COUNTS, DRAIN, RELOAD, SERVING, Assignment
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_worker_stores
 
@@ -132,7 +132,7 @@ async def _open(
     reports = DamageReports(context.main)
     await process.start(reports.send)
     ids = await new_ids(stores.settings.storage.dirs, clock)
-    *_, gateway = await open_request_path(
+    path = await open_request_path(
         process,
         stores,
         ids=ids,
@@ -140,8 +140,9 @@ async def _open(
         host_id=assignment.host_id,
         trusted_time=partial(TRUSTED_TIME.call, context.main, None),
     )
+    gateway = path.gateway
     gather_from_main(router, gateway.refused, context.main)
-    propagate_through_main(router, gateway.directory, context.main)
+    propagate_through_main(router, path, context.main)
     gateway.quotas.under_way = AnnouncedWrites(context.main, context.name)
     await process.start(JobRunner([ShareCounterJob(gateway.fetches)]).run)
     app = gateway.application(stores.settings, NodeEndpoints(context.main))

@@ -5,23 +5,28 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror
+from objstore.cluster.control.propagating_store import PropagatingStore
 from objstore.cluster.control.store import CLUSTER_KEY, Change
+from objstore.cluster.nodes import STORAGE, NodeRecord
 from objstore.cluster.peers.peer import BEAT, Beat
 from objstore.membership.control_repair import ControlRepair
 from objstore.membership.control_store import ControlHealth
 from objstore.membership.control_sync import PeerSync
+from objstore.membership.serving_leases import ServingLeases
 from objstore.model.errors import Unavailable
+from objstore.model.features import SUPPORTED_LEVEL
 from objstore.model.instant import Instant
+from objstore.model.names import NodeId
 from objstore.observability.health import Readiness
 from objstore.rpc.client import Buffer
 from objstore.rpc.router import Router
-from objstore.tasks import background
+from objstore.tasks import background, gather
 from tests.kit.fakes.memory_etcd import MemoryEtcd
 from tests.kit.fakes.router_client import RouterClient
 
@@ -58,7 +63,8 @@ class _Route:
 class _Link:
     """`MirrorPeer`."""
 
-    def __init__(self, target: MirrorNode) -> None:
+    def __init__(self, source: MirrorNode, target: MirrorNode) -> None:
+        self._source = source
         self.address = self.node_id = target.name
         self.control_position: tuple[int, ...] = ()
         self._target = target
@@ -68,14 +74,22 @@ class _Link:
         return self._target.is_running
 
     async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes:
+        self._source.calls.append(method)
+        await self._cross(deadline_s)
         return await self._client().call(method, body, deadline_s=deadline_s)
 
     async def exchange(
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> tuple[bytes, memoryview]:
+        await self._cross(deadline_s)
         if self._target.drops_bulk:
             raise Unavailable("the bulk connection failed")
         return await self._client().exchange(method, body, payload, deadline_s=deadline_s)
+
+    async def _cross(self, deadline_s: float) -> None:
+        if self._target in self._source.cut_from or self._source in self._target.cut_from:
+            await asyncio.sleep(deadline_s)
+            raise Unavailable("no response")
 
     def _client(self) -> RouterClient:
         if not self.is_connected:
@@ -84,7 +98,7 @@ class _Link:
 
 
 class MirrorNode:
-    """The attributes `mirror`, `router` and `readiness` belong to its last start."""
+    """The attributes `mirror`, `store`, `leases`, `router` and `readiness` belong to its last start."""
 
     def __init__(self, cluster: MirrorCluster, name: str) -> None:
         self.name = name
@@ -92,6 +106,9 @@ class MirrorNode:
         self.path = cluster.directory / f"{name}.sqlite"
         self.drops_bulk = False
         """Whether it responds to heartbeats only."""
+        self.cut_from: set[MirrorNode] = set()
+        """The nodes to and from which all packets are dropped."""
+        self.calls: list[str] = []
         self._cluster = cluster
         self._life: AsyncExitStack | None = None
 
@@ -105,18 +122,27 @@ class MirrorNode:
             EtcdMirror(self.path, self.route, jitter=random.Random(self.name), on_fatal=_fail)
         )
         self.router, self.readiness = Router(), Readiness()
-        links: list[Any] = [_Link(node) for node in self._cluster.nodes if node is not self]
+        links: list[Any] = [_Link(self, node) for node in self._cluster.nodes if node is not self]
         repair = ControlRepair(self.route)
         sync = PeerSync(self.mirror, links, repair, lambda _node: True)
         health = ControlHealth(self.mirror, repair, self.route.check_space)
         repair.register(self.router)
         sync.register(self.router)
         self.router.register(BEAT, self._beat)
+        now_s = asyncio.get_running_loop().time
+        self.leases = ServingLeases(
+            self.name, self.mirror, links, self._cluster.members.values, now_s
+        )
+        self.leases.register(self.router)
+        self.store = PropagatingStore(self.mirror)
+        self.store.propagate = self.leases.propagate
         health.report_to(self.readiness)
         self.readiness.become_ready()
         await life.enter_async_context(
             background(sync.run, health.watch_space, partial(_send_heartbeats, links))
         )
+        if self._cluster.members:
+            await life.enter_async_context(background(self.leases.renew))
         self._life = life
 
     async def stop(self) -> None:
@@ -138,12 +164,19 @@ class MirrorCluster:
         self.directory = directory
         self.etcd = MemoryEtcd()
         self.nodes = [MirrorNode(self, f"n{number}") for number in range(count)]
+        self.members: dict[str, NodeRecord] = {}
+        """The node records. Without them, no node renews a serving lease."""
 
 
 @asynccontextmanager
-async def mirror_cluster(directory: Path, count: int = 3) -> AsyncIterator[MirrorCluster]:
+async def mirror_cluster(
+    directory: Path, count: int = 3, *, has_leases: bool = False
+) -> AsyncIterator[MirrorCluster]:
     """Run a bootstrapped cluster. Use it in virtual time."""
     cluster = MirrorCluster(directory, count)
+    for node in cluster.nodes if has_leases else ():
+        record = NodeRecord(NodeId(node.name), roles=(STORAGE,), level=SUPPORTED_LEVEL)
+        cluster.members[node.name] = record
     await cluster.etcd.put(CLUSTER_KEY, b"cluster")
     async with AsyncExitStack() as stack:
         for node in cluster.nodes:
@@ -154,10 +187,13 @@ async def mirror_cluster(directory: Path, count: int = 3) -> AsyncIterator[Mirro
 
 
 async def _send_heartbeats(links: Sequence[_Link]) -> None:
-    while True:
-        for link, beat in (await BEAT.broadcast(links, None)).responses.items():
-            link.control_position = beat.control_position
-        await asyncio.sleep(0.5)
+    async def send(link: _Link) -> None:
+        while True:
+            with suppress(Unavailable):
+                link.control_position = (await BEAT.call(link, None)).control_position
+            await asyncio.sleep(0.5)
+
+    await gather(map(send, links))
 
 
 def _fail(error: Exception) -> None:

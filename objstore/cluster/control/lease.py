@@ -1,0 +1,41 @@
+"""The check of a node's serving lease, which each process makes before a request. `ServingLeases` renews the lease."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from objstore.cluster.control.problems import NO_LEASE, public_error
+
+__all__ = ["LEASE_WORD", "Lease"]
+
+LEASE_WORD: Final = 1
+"""Index of the shared memory word with the end of the lease, in milliseconds of the monotonic clock."""
+WAIT_S: Final = 10.0
+"""How long a request waits for a renewal. A paused process or a brief network fault thus causes a delay and no error."""
+_POLL_S: Final = 0.02
+
+
+class Lease:
+    """A lease whose end only moves forward. Both callbacks return seconds of the same monotonic clock."""
+
+    def __init__(self, read_end_s: Callable[[], float], now_s: Callable[[], float]) -> None:
+        self._read_end_s = read_end_s
+        self._now_s = now_s
+        self._end_s = 0.0
+
+    def is_held(self) -> bool:
+        now_s = self._now_s()
+        if now_s >= self._end_s:
+            self._end_s = self._read_end_s()
+        return now_s < self._end_s
+
+    async def wait(self, check: Callable[[], None]) -> None:
+        """Wait until the lease is held, or raise `Unavailable`. `check` can raise to end the wait early."""
+        deadline_s = self._now_s() + WAIT_S
+        while not self.is_held():
+            if self._now_s() >= deadline_s:
+                raise public_error(NO_LEASE)
+            await asyncio.sleep(_POLL_S)
+            check()

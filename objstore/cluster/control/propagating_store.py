@@ -1,0 +1,49 @@
+"""The control store of a gateway: a write returns only when it applies to the next request on every serving process and node."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeAlias
+
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.control.view import Write
+
+__all__ = ["Propagate", "PropagatingStore"]
+
+Propagate: TypeAlias = Callable[[Write], Awaitable[None]]
+
+_NOT_AWAITED: Final = ("bucket-configurations/", "shares/fetched/", "imports/")
+"""Items that take effect only through a later write of the bucket record, and statistics. Every other write is awaited."""
+
+
+class PropagatingStore:
+    """A `ControlStore` that calls `propagate` after each successful write."""
+
+    def __init__(self, store: ControlStore) -> None:
+        self.propagate: Propagate | None = None
+        """None while this process is the only one that serves the store."""
+        self.revision, self.get, self.list = store.revision, store.get, store.list
+        self.watch = store.watch
+        self._store = store
+
+    @property
+    def generation(self) -> int:
+        return self._store.generation
+
+    async def put(
+        self, key: str, value: bytes, *, expected_revision: int | None = None
+    ) -> int | None:
+        revision = await self._store.put(key, value, expected_revision=expected_revision)
+        if revision is not None:
+            await self._await(Write(key, revision))
+        return revision
+
+    async def delete(self, key: str, *, expected_revision: int | None = None) -> bool:
+        is_deleted = await self._store.delete(key, expected_revision=expected_revision)
+        if is_deleted:
+            await self._await(Write(key, expected_revision or 0, is_delete=True))
+        return is_deleted
+
+    async def _await(self, write: Write) -> None:
+        if self.propagate is not None and not write.key.startswith(_NOT_AWAITED):
+            await self.propagate(write)

@@ -1,0 +1,251 @@
+"""Serving leases, which make an acknowledged control store change apply on every node that serves.
+
+A node serves only while it holds a lease. It renews the lease by asking a majority of the nodes with drives, itself included, for
+the position of their mirrors, and counts a response only after all its processes have reached that position.
+
+A node that has written a change asks every node to confirm it. Each confirmation also reports the leases that the confirming node
+has granted. The writer responds when a majority has confirmed, and every other lease that may predate the change has expired. The
+two majorities share a node, so no such lease is missed. A node that has been offline for `LEASE_S` holds none and delays nothing.
+
+A node that reaches no majority renews its lease with a write to etcd. A writer sees that item in its own mirror.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import structlog
+
+from objstore.cluster.control.etcd_mirror import EtcdMirror
+from objstore.cluster.control.lease import Lease
+from objstore.cluster.control.mirror_messages import Position
+from objstore.cluster.control.problems import NO_LEASE
+from objstore.cluster.control.propagating_store import Propagate
+from objstore.cluster.control.view import Write
+from objstore.cluster.nodes import REMOVED, NodeRecord
+from objstore.iam.records import PREFIX as IAM
+from objstore.model.errors import ObjstoreError
+from objstore.rpc.client import RemoteNode
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router, is_unknown_method
+from objstore.tasks import cancel_and_wait
+
+__all__ = ["LEASES", "LEASE_S", "ServingLeases"]
+
+LEASE_S: Final = 1.8
+"""The longest time for which a failed node delays a change."""
+LEASES: Final = "leases/"
+"""Key prefix of the leases that are renewed through etcd. The node ID follows it."""
+_USABLE_S: Final = 0.95 * LEASE_S
+"""The holder ends its lease early, because the clocks of two machines run at slightly different rates."""
+_ROUND_S: Final = 0.5
+_ETCD_ROUND: Final = 3
+"""After a renewal, round 1 asks the fewest peers that suffice, and later rounds ask all. This round also uses etcd."""
+_NOT_READY_S: Final = 3.0
+"""A node is not ready if it has had no lease for this long."""
+_LEASE_LEVEL: Final = 3
+"""Releases below this feature level neither hold nor grant leases."""
+
+_GRANT: Final = Method[str, tuple[int, ...]]("control.lease", LEASE_S)
+"""Takes the ID of the calling node, and returns the position that it must reach."""
+_CONFIRM: Final = Method[tuple[int, ...], dict[str, float]]("control.confirm", 5.0)
+"""Returns when the node has applied a position. The response has the seconds left of each lease that it has granted."""
+
+_log = structlog.get_logger("objstore.control")
+
+
+class ServingLeases:
+    """Renews the lease of one node, grants those of its peers, and waits for them after a change. Use it from one event loop."""
+
+    def __init__(
+        self,
+        node_id: str,
+        mirror: EtcdMirror,
+        peers: Sequence[RemoteNode],
+        members: Callable[[], Collection[NodeRecord]],
+        now_s: Callable[[], float],
+    ) -> None:
+        """`now_s` is a monotonic clock that the worker processes share."""
+        self.lease = Lease(lambda: self._end_s, now_s)
+        self.apply_iam: Propagate | None = None
+        """Waits until all local processes have applied an IAM change. Their other caches follow the mirror without delay."""
+        self.publish: Callable[[float], None] = lambda _end_s: None
+        self._node_id = node_id
+        self._mirror = mirror
+        self._peers = peers
+        self._members = members
+        self._now_s = now_s
+        self._started_s = now_s()
+        self._end_s = 0.0
+        self._rounds = 0
+        """Rounds that have begun since the last renewal."""
+        self._received: dict[str, float] = {}
+        """By peer: when this node asked for the last grant that counts."""
+        self._granted: dict[str, float] = {}
+        self._seen: dict[str, tuple[int, float]] = {}
+        """By key: the revision of a lease in etcd, and when this node first saw it."""
+        self._applying = asyncio.Lock()
+        self._applied = 0
+
+    def register(self, router: Router) -> None:
+        router.register(_GRANT, self._grant)
+        router.register(_CONFIRM, self._confirm)
+
+    def problem(self) -> str:
+        """Return why the node is not ready, or an empty string."""
+        return NO_LEASE if self._now_s() > self._end_s + _NOT_READY_S else ""
+
+    # --- changes
+
+    async def propagate(self, _write: Write) -> None:
+        """Return when every node has applied all changes of the local mirror, or cannot serve without them."""
+        position, loop = self._mirror.newest, asyncio.get_running_loop()
+        ends_s = await self._etcd_leases()
+        confirmed = {self._node_id}
+
+        def note(granted: dict[str, float]) -> None:
+            for node, left_s in granted.items():
+                ends_s[node] = max(ends_s.get(node, 0.0), self._now_s() + left_s)
+
+        async def ask(peer: RemoteNode) -> None:
+            node = peer.node_id
+            with suppress(ObjstoreError):
+                note(await _CONFIRM.call(peer, tuple(position)))
+                confirmed.add(node)
+
+        note(self._outstanding())
+        calls = {loop.create_task(ask(peer)) for peer in self._peers if peer.is_connected}
+        try:
+            await self._apply_locally()
+            while True:
+                end_s = max((s for node, s in ends_s.items() if node not in confirmed), default=0)
+                left_s = end_s - self._now_s()
+                if left_s <= 0 and (not calls or self._is_majority(confirmed)):
+                    return
+                if calls:
+                    _, calls = await asyncio.wait(
+                        calls,
+                        timeout=left_s if left_s > 0 else None,
+                        return_when=asyncio.FIRST_COMPLETED,
+                    )
+                else:
+                    await asyncio.sleep(left_s)
+        finally:
+            await cancel_and_wait(calls)
+
+    async def _confirm(self, position: tuple[int, ...]) -> dict[str, float]:
+        await self._mirror.reach(Position.of(position))
+        granted = self._outstanding()
+        await self._apply_locally()
+        return granted
+
+    async def _grant(self, node_id: str) -> tuple[int, ...]:
+        self._granted[node_id] = self._now_s()
+        return tuple(self._mirror.newest)
+
+    def _outstanding(self) -> dict[str, float]:
+        """Return the seconds left of each granted lease. The previous run of this node may have granted one to every member."""
+        oldest_s = self._now_s() - LEASE_S
+        self._granted = {node: at_s for node, at_s in self._granted.items() if at_s > oldest_s}
+        earlier = self._members() if self._started_s > oldest_s else ()
+        granted = {str(member.node_id): self._started_s for member in earlier} | self._granted
+        return {node: at_s - oldest_s for node, at_s in granted.items()}
+
+    async def _etcd_leases(self) -> dict[str, float]:
+        """Return, by node, the latest possible end of a lease from etcd: it began before this node saw its item."""
+        for item in await self._mirror.list(LEASES):
+            if self._seen.get(item.key, (0, 0.0))[0] != item.revision:
+                self._seen[item.key] = item.revision, self._now_s()
+        return {key.removeprefix(LEASES): at_s + LEASE_S for key, (_, at_s) in self._seen.items()}
+
+    async def _apply_locally(self) -> None:
+        async with self._applying:
+            revision = await self._mirror.revision()
+            if self.apply_iam is None or revision == self._applied:
+                return
+            after = self._applied if self._applied < revision else 0  # A recovery renumbers.
+            if changed := self._mirror.last_change(IAM, after_revision=after):
+                await self.apply_iam(Write(IAM, changed))
+            self._applied = revision
+
+    # --- the lease of this node
+
+    async def renew(self) -> None:
+        """Keep the lease until cancelled."""
+        busy: set[RemoteNode | None] = set()
+        had_problem = False
+        self._end_s = (
+            self._now_s()
+        )  # Expired, but not yet a reason to report the node as not ready.
+        async with asyncio.TaskGroup() as group:
+            while True:
+                self._rounds += 1
+                for source in self._sources():
+                    if source not in busy:
+                        busy.add(source)
+                        renewal = group.create_task(self._renew_at(source))
+                        renewal.add_done_callback(partial(_release, busy, source))
+                if self._is_majority({self._node_id}):
+                    await self._extend(self._now_s())
+                await asyncio.sleep(_ROUND_S)
+                if (has_problem := bool(self.problem())) and not had_problem:
+                    _log.error("serving_lease_lost", cause=NO_LEASE)
+                had_problem = has_problem
+
+    def _voters(self) -> dict[str, NodeRecord]:
+        return {m.node_id: m for m in self._members() if m.has_drives and m.out != REMOVED}
+
+    def _is_majority(self, nodes: Collection[str]) -> bool:
+        voters = self._voters()
+        return 2 * sum(node in voters for node in nodes) > len(voters)
+
+    def _sources(self) -> Sequence[RemoteNode | None]:
+        """Return the peers to ask in this round. None stands for etcd."""
+        voters = self._voters()
+        peers = [peer for peer in self._peers if peer.is_connected and peer.node_id in voters]
+        if self._rounds == 1:
+            peers.sort(key=lambda peer: -self._received.get(peer.node_id, 0.0))
+            return peers[: len(voters) // 2 + 1 - (self._node_id in voters)]
+        has_etcd = self._mirror.is_following or self._mirror.find_relay() is not None
+        return [*peers, None] if has_etcd and self._rounds >= _ETCD_ROUND else peers
+
+    async def _renew_at(self, source: RemoteNode | None) -> None:
+        asked_s = self._now_s()
+        with suppress(ObjstoreError, TimeoutError):
+            if source is None:
+                await self._mirror.put(LEASES + self._node_id, b"")
+                await self._extend(asked_s)
+                return
+            node = source.node_id
+            async with asyncio.timeout(LEASE_S):
+                await self._mirror.reach(await self._position_at(source))
+            self._received[node] = max(asked_s, self._received.get(node, 0.0))
+            granted = {self._node_id}
+            for node, at_s in sorted(self._received.items(), key=lambda pair: -pair[1]):
+                granted.add(node)
+                if self._is_majority(granted):
+                    await self._extend(at_s)
+                    return
+
+    async def _position_at(self, peer: RemoteNode) -> Position:
+        try:
+            return Position.of(await _GRANT.call(peer, self._node_id))
+        except ObjstoreError as error:
+            member = self._voters().get(peer.node_id)
+            if is_unknown_method(error) and member is not None and member.level < _LEASE_LEVEL:
+                return Position()  # The guarantee begins when the upgrade is complete.
+            raise
+
+    async def _extend(self, asked_s: float) -> None:
+        await self._apply_locally()
+        if asked_s + _USABLE_S > self._end_s:
+            self._end_s, self._rounds = asked_s + _USABLE_S, 0
+            self.publish(self._end_s)
+
+
+def _release(busy: set[RemoteNode | None], source: RemoteNode | None, _task: object) -> None:
+    busy.discard(source)

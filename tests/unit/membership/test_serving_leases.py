@@ -1,0 +1,187 @@
+"""Once a change is acknowledged, a node either has it or holds no lease. Offline nodes delay a change for one lease at most."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+
+import msgspec
+import pytest
+
+from objstore.cluster.control.view import Write
+from objstore.membership.serving_leases import LEASE_S, LEASES
+from objstore.model.errors import Unavailable
+from objstore.rpc.router import Router
+from objstore.tasks import background
+from tests.kit.fakes.mirror_cluster import mirror_cluster
+from tests.kit.fakes.virtual_time import run_in_virtual_time
+
+KEY = "buckets/photos"
+
+
+def play(tmp_path, scenario, count=3):
+    async def main():
+        async with mirror_cluster(tmp_path, count, has_leases=True) as cluster:
+            await cluster.nodes[0].store.put(KEY, b"public")
+            await asyncio.sleep(2 * LEASE_S)
+            await scenario(cluster, *cluster.nodes)
+
+    run_in_virtual_time(main())
+
+
+def serves(node):
+    return node.is_running and node.leases.lease.is_held()
+
+
+async def change(cluster, writer, value):
+    """Write, check the guarantee at the moment of the response, and return the virtual seconds that it took."""
+    loop = asyncio.get_running_loop()
+    started_s = loop.time()
+    await writer.store.put(KEY, value)
+    stale = [node.name for node in cluster.nodes if serves(node) and node.values()[KEY] != value]
+    assert stale == []
+    return loop.time() - started_s
+
+
+def test_a_change_waits_for_a_node_that_gets_it_late(tmp_path):
+    async def scenario(cluster, first, _second, late):
+        assert await change(cluster, first, b"1") < 0.1
+        late.route.is_cut = True
+        for value in (b"2", b"3", b"4", b"5", b"6"):
+            await change(cluster, first, value)
+            assert late.values()[KEY] == value
+
+    play(tmp_path, scenario)
+
+
+def test_an_isolated_node_delays_one_change_and_then_refuses_requests(tmp_path):
+    async def scenario(cluster, first, second, isolated):
+        isolated.route.is_cut, isolated.cut_from = True, {first, second}
+        assert await change(cluster, second, b"private") < LEASE_S + 0.1
+        assert await change(cluster, first, b"still private") < 0.1
+        with pytest.raises(Unavailable, match="cannot confirm"):
+            await isolated.leases.lease.wait(lambda: None)
+        assert "cluster status" in isolated.leases.problem()
+        isolated.cut_from = set()
+        await asyncio.sleep(10)
+        await isolated.leases.lease.wait(lambda: None)
+        assert (isolated.values()[KEY], isolated.leases.problem()) == (b"still private", "")
+
+    play(tmp_path, scenario)
+
+
+def test_a_restarted_node_remembers_that_it_may_have_granted_a_lease(tmp_path):
+    async def scenario(cluster, first, second, cut):
+        cut.route.is_cut, cut.cut_from = True, {first}
+        await asyncio.sleep(5)
+        assert serves(cut)
+        cut.cut_from = {first, second}
+        await second.stop()
+        await second.start()
+        await change(cluster, first, b"private")
+
+    play(tmp_path, scenario)
+
+
+def test_a_majority_serves_without_etcd_and_a_single_node_with_it(tmp_path):
+    async def scenario(cluster, first, second, third):
+        await third.stop()
+        first.route.is_cut = second.route.is_cut = True
+        await asyncio.sleep(20)
+        assert (serves(first), serves(second)) == (True, True)
+        assert not any(key.startswith(LEASES) for key in cluster.etcd.items)
+        await second.stop()
+        first.route.is_cut = False
+        await asyncio.sleep(20)
+        assert serves(first)
+        assert await change(cluster, first, b"private") < 0.1
+
+    play(tmp_path, scenario)
+
+
+def test_a_lease_from_etcd_is_awaited_too(tmp_path):
+    async def scenario(cluster, first, second, cut):
+        cut.cut_from = {first, second}
+        await asyncio.sleep(10)
+        assert serves(cut)
+        cut.route.is_cut = True
+        await change(cluster, first, b"private")
+        assert await change(cluster, first, b"still private") < 0.1
+
+    play(tmp_path, scenario)
+
+
+def test_a_node_confirms_and_renews_only_after_its_processes_have_an_iam_change(tmp_path):
+    async def scenario(_cluster, first, _second, slow):
+        applied, resume = [], asyncio.Event()
+
+        async def apply_iam(write):
+            applied.append(write)
+            await resume.wait()
+
+        slow.leases.apply_iam = apply_iam
+        revision = await first.store.put("iam/ann", b"key")
+        assert (applied[-1], serves(slow)) == (Write("iam/", revision), False)
+        resume.set()
+        await slow.leases.lease.wait(lambda: None)
+        applied.clear()
+        await first.store.put(KEY, b"private")
+        assert applied == []
+
+    play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize(("level", "is_serving"), [(2, True), (3, False)])
+def test_only_an_older_release_may_grant_by_not_knowing_the_method(tmp_path, level, is_serving):
+    async def scenario(cluster, new, *others):
+        for node in others:
+            node.router = Router()
+            record = cluster.members[node.name]
+            cluster.members[node.name] = msgspec.structs.replace(record, level=level)
+        new.route.is_cut = True
+        await asyncio.sleep(10)
+        assert serves(new) == is_serving
+
+    play(tmp_path, scenario)
+
+
+def test_an_idle_node_asks_no_more_peers_than_a_majority_needs(tmp_path):
+    async def scenario(_cluster, first, *_others):
+        first.calls.clear()
+        await asyncio.sleep(10)
+        assert first.calls.count("control.lease") == 2 * 20
+
+    play(tmp_path, scenario, count=5)
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("OBJSTORE_LEASE_RUNS", "4"))))
+def test_no_node_serves_an_old_value_under_random_cuts(tmp_path, seed):
+    """The writer keeps etcd and a majority. The other nodes lose and regain any of their links."""
+    rng, acknowledged = random.Random(seed), [0]
+
+    async def scenario(cluster, *nodes):
+        minority = nodes[len(nodes) // 2 + 1 :]
+
+        async def disturb():
+            while True:
+                node = rng.choice(minority)
+                node.route.is_cut = rng.random() < 0.6
+                node.cut_from = {other for other in nodes if rng.random() < 0.6}
+                await asyncio.sleep(rng.uniform(0, 3))
+
+        async def read():
+            while True:
+                for node in filter(serves, nodes):
+                    assert int((await node.mirror.list(KEY))[0].value) >= acknowledged[0]
+                await asyncio.sleep(0.1)
+
+        await change(cluster, nodes[0], b"0")
+        async with background(disturb, read):
+            for number in range(1, 20):
+                writer = rng.choice(nodes[: -len(minority)])
+                assert await change(cluster, writer, b"%d" % number) < 2 * LEASE_S
+                acknowledged[0] = number
+                await asyncio.sleep(rng.uniform(0, 2))
+
+    play(tmp_path, scenario, count=3 + seed % 2 * 2)
