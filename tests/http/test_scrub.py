@@ -22,6 +22,7 @@ from objstore.storage.posix_drive import PosixDrive
 from tests.kit.clients.scrub import ScrubClient
 from tests.kit.machines import corruptions as damage
 from tests.kit.s3_twin.arena import quick_directory
+from tests.kit.waiting import until
 
 BODY = Random(1).randbytes(200_000)
 CODED = Random(2).randbytes(600_000)
@@ -222,6 +223,30 @@ def test_shards_are_repaired_and_faults_of_drives_are_not_damage(store, on_verif
                 assert counts(result) == ("incomplete", 0, 0, 0)
                 skipped = str(result["skipped"])
         assert (await client.call("GET", "scrub"))["last_complete"] == complete
+
+    play(story)
+
+
+def test_pass_that_overlaps_the_replacement_of_a_catalog_file_is_complete(store, monkeypatch):
+    play, directories = store(3)
+    scrub_slice = replicas.ReplicaScrub.scrub_slice
+
+    async def story(web, client):
+        async def lose_file_first(*arguments):
+            monkeypatch.setattr(replicas.ReplicaScrub, "scrub_slice", scrub_slice)
+            (directories[0] / "catalog.sqlite").unlink()
+            await until(lambda: client.call("GET", "cluster"), accept=has_offline_drive)
+            return await scrub_slice(*arguments)
+
+        def has_offline_drive(cluster):
+            return not all(drive["is_up"] for drive in cluster["drives"])
+
+        await web.ask("PUT", "/box")
+        await client.put("copies", BODY)
+        await client.replicated(directories)
+        monkeypatch.setattr(replicas.ReplicaScrub, "scrub_slice", lose_file_first)
+        result = await client.run()
+        assert (result["result"], result["skipped"], result["objects"]) == ("complete", [], 1)
 
     play(story)
 

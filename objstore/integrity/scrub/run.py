@@ -6,6 +6,8 @@ harmless: verifying and repairing are idempotent.
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+from copy import copy
 from time import monotonic
 from typing import Final
 
@@ -31,6 +33,19 @@ _SLICE_BYTES_MAX: Final = 32 * MIB
 """The position advances by whole slices, so a slice holds only a few seconds of work, or one extent."""
 _SURVEY_S: Final = 30.0
 """Drives come and go during a pass, so the list of catalog files is refreshed."""
+_REPLACEMENT_S: Final = 5.0
+"""How long a pass waits for an offline drive to return with a new catalog file."""
+_REPLACEMENT_POLL_S: Final = 0.25
+_PROGRESS: Final = (
+    "files_done",
+    "partition",
+    "position",
+    "objects",
+    "size_bytes",
+    "skipped",
+    "unverified",
+)
+"""The fields of a pass's record that are reset when a step is repeated."""
 
 _log = structlog.get_logger("objstore.scrub")
 
@@ -53,6 +68,7 @@ class ScrubPass:
         self._saved_s = monotonic()
         self._survey: Survey | None = None
         self._surveyed_s = 0.0
+        self._stays_offline: set[DriveId] = set()
 
     async def run(self) -> None:
         """Return when the pass has ended, or has been paused or cancelled."""
@@ -85,12 +101,42 @@ class ScrubPass:
     async def _run_phase(self) -> None:
         record = self._record
         if record.phase is Phase.FILES:
-            await self._check_files()
+            await self._run_step(self._check_files)
         elif record.phase is Phase.REPLACE:
             await replace_files(self._nodes, record, self._report, self._throttle)
         elif record.phase is Phase.OBJECTS or (record.bucket and record.damaged):
-            while (partition := await self._next_partition()) is not None:
-                await self._scrub_slice(partition)
+            while await self._run_step(self._scrub_next_slice):
+                pass
+
+    async def _run_step(self, step: Callable[[], Awaitable[bool | None]]) -> bool | None:
+        """Run a step. If it skipped something while a catalog file was being replaced, repeat it with the new file."""
+        record = self._record
+        before = {name: copy(getattr(record, name)) for name in _PROGRESS}
+        result = await step()
+        if record.skipped == before["skipped"] or not await self._was_file_replaced():
+            return result
+        for name, value in before.items():
+            setattr(record, name, value)
+        self._survey = None
+        return await self._run_step(step)
+
+    async def _was_file_replaced(self) -> bool:
+        """Return whether all drives are online, and one has a new catalog file. Wait once for each drive that is offline."""
+        known = () if self._survey is None else self._survey.files
+        until_s = monotonic() + _REPLACEMENT_S
+        while offline := (survey := await self._nodes.survey(self._bucket_id)).missing().keys():
+            if monotonic() >= until_s or offline <= self._stays_offline:
+                self._stays_offline.update(offline)
+                return False
+            await self._throttle.wait(_REPLACEMENT_POLL_S)
+        return any(drive not in known for drive in survey.files)
+
+    async def _scrub_next_slice(self) -> bool:
+        """Return False if no slice is left."""
+        partition = await self._next_partition()
+        if partition is not None:
+            await self._scrub_slice(partition)
+        return partition is not None
 
     async def _check_files(self) -> None:
         record, survey = self._record, await self._current_survey()
