@@ -12,6 +12,7 @@ import pytest
 from objstore.cli.cluster import backup_source
 from objstore.metadata.nodes import copy_sources
 from objstore.metadata.partitioning import partition_of
+from objstore.metadata.replicas.trust import ReplicaTrust
 from tests.kit.machines.corruptions import catalog_rows, damage_row
 from tests.model.client import ROOT
 from tests.model.store import SHAPES, Store
@@ -139,17 +140,26 @@ def test_different_records_damaged_in_each_replica_are_repaired_from_each_other(
     with store.stopped():
         for key, directory in zip(KEYS, store.directories, strict=False):
             damage(directory, key)
-    assert sorted(s3(store, "GET", key).status for key in KEYS[:3]) == [200, 200, 500]
+    assert are_readable(store, KEYS)
     store.wait_until(lambda: records(store) == intact, "the scrub has repaired the replicas")
     assert are_readable(store, KEYS)
     assert discarded_files(store) == []
 
 
-def test_record_damaged_only_in_the_leader_has_its_file_replaced(store):
+def test_record_damaged_only_in_the_leader_has_its_file_replaced(store, monkeypatch):
     assert store.admin_command("scrub", "pause").code == 0
+    found = []
+    note = ReplicaTrust.note_unreadable
+
+    def recorded(self, *arguments, **more):
+        found.append(arguments)
+        return note(self, *arguments, **more)
+
+    monkeypatch.setattr(ReplicaTrust, "note_unreadable", recorded)
     for directory in store.directories:
         damage(directory, KEYS[0])
-        if s3(store, "GET", KEYS[0]).status == 500:
+        assert are_readable(store, KEYS[:1]), "another replica serves the record at once"
+        if found:
             break
         damage(directory, KEYS[0])  # A follower. Inverting the same bit restores its record.
     store.wait_until(lambda: discarded_files(store), "the leader has discarded its file")

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from time import monotonic
 from typing import Final
 
-from objstore.consensus import ReplicaId
+from objstore.consensus import Epoch, ReplicaId
 from objstore.metadata.coordinator.core import NodeReport
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.quorum_read import Claim, Promises, QuorumReadCheck
@@ -35,6 +35,10 @@ IDLE_TICK_S: Final = 0.5
 """The tick while no store is busy or full. A stall or a full drive counts only after a longer time, so it is noticed as soon."""
 RECONCILE_S: Final = 0.4
 """The shortest interval between two attempts to move partitions toward their target members."""
+RESIGN_S: Final = 5.0
+"""How long a read that found a damaged row waits for another leader."""
+RESIGN_AGAIN_S: Final = 600.0
+"""A replica resigns at most once in this time, so that a row that is damaged in all replicas does not keep leaders moving."""
 
 
 class NodeHost(ReplicaHost):
@@ -48,6 +52,8 @@ class NodeHost(ReplicaHost):
         self._map = partitions
         self._node_id = node_id
         self._down: frozenset[NodeId] = frozenset()
+        self._resigned: dict[tuple[ReplicaId, PartitionId], tuple[Epoch, float]] = {}
+        """The epoch in which a local leader last asked to be replaced because of a damaged row, and when."""
         self.quorum_reads = QuorumReadCheck(partitions.remote_node_of, self.promises_of)
         self.on_change_to_report: Callable[[], None] = lambda: None
         """Called when the state of a local leader changes, so that the coordinator gets a status report immediately."""
@@ -117,6 +123,26 @@ class NodeHost(ReplicaHost):
         ):
             raise NotLeader("a quorum of replicas did not confirm this leader", partition=partition)
 
+    def _mark_unreadable(
+        self, store: ReplicaStore, partition: PartitionId, error: Exception
+    ) -> bool:
+        """Also ask the coordinator for another leader, and return whether the read should wait for one.
+
+        This leader serves the other rows until it is replaced, which may take long if etcd is down.
+        """
+        if super()._mark_unreadable(store, partition, error):
+            return True
+        others = set(self._voters[partition].voters) - {store.replica}
+        if len(self._offline(others)) == len(others):
+            return False
+        key, epoch, now = (store.replica, partition), self._map.names[partition].epoch, monotonic()
+        if key not in self._resigned or now > self._resigned[key][1] + RESIGN_AGAIN_S:
+            self._resigned[key] = epoch, now
+            self._mark_epoch_used(partition, epoch)
+            self.on_change_to_report()
+        resigned_epoch, since = self._resigned[key]
+        return resigned_epoch == epoch and now < since + RESIGN_S
+
     # --- other nodes
 
     def rejoined(self, replicas: Collection[ReplicaId]) -> None:
@@ -164,11 +190,16 @@ class NodeHost(ReplicaHost):
         """Build this node's next status report for the coordinator."""
         names, ring, unaligned = self._map.names, self._map.ring, self.unaligned()
         local, known, wanted = self._stores.keys(), self._voters, self._members.wanted
+        used = {p: epoch for p, epoch in self._used_epochs.items() if epoch >= names[p].epoch}
         return NodeReport(
             self._node_id,
             tuple(sorted(self._may_lead())),
-            {partition: names[partition].epoch for partition in self._serving},
-            {p: epoch for p, epoch in self._used_epochs.items() if epoch >= names[p].epoch},
+            {
+                partition: names[partition].epoch
+                for partition in self._serving
+                if partition not in used
+            },
+            used,
             self.down,
             {p: known[p] for p in unaligned if p in known},
             self._take_handed_over(),
