@@ -20,6 +20,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
+from itertools import count
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -27,6 +28,7 @@ import aiofiles.os
 import structlog
 
 from objstore import machine
+from objstore.cluster.etcd.ballast import hold_ballast, release_ballast_if_full
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.exit_diagnosis import STEADY_S, ExitDiagnosis, FailedStarts, host_problem
 from objstore.cluster.etcd.initial_members import (
@@ -49,6 +51,7 @@ from objstore.model.errors import Unavailable
 __all__ = ["KnownCluster", "LocalMember", "MemberCredentials"]
 
 _ADDRESS_CHECK_S: Final = 5.0
+_CHECKS_PER_BALLAST: Final = 6
 _HEARTBEAT_MS: Final = 150
 _ELECTION_MS: Final = 750
 """etcd replaces a dead leader within twice this time, and no partition gets a new leader before that. Its default is 1,000."""
@@ -269,6 +272,7 @@ class LocalMember:
         return self._files.begin_joining(members)
 
     async def _run_once(self, start: list[str]) -> None:
+        await asyncio.to_thread(release_ballast_if_full, self._files.directory)
         clock = asyncio.get_running_loop().time
         started_s = clock()
         diagnosis = ExitDiagnosis()
@@ -338,7 +342,7 @@ class LocalMember:
         return options
 
     async def _await_service(self) -> None:
-        """Wait until the local etcd serves a quorum read. Then keep its URL in etcd's member list correct until cancelled."""
+        """Wait until the local etcd serves a quorum read. Then maintain its URL in the member list and its ballast."""
         with self._client([self._own]) as client:
             while True:
                 with suppress(Unavailable):
@@ -350,8 +354,10 @@ class LocalMember:
             self._last_warning = None
             self.serving.set()
             _log.info("etcd_serves", member=str(self._own))
-            while True:
+            for checks in count(1):
                 await asyncio.sleep(_ADDRESS_CHECK_S)
+                if checks % _CHECKS_PER_BALLAST == 0:
+                    await asyncio.to_thread(hold_ballast, self._files.directory)
                 with suppress(Unavailable):
                     await correct_address(client, self._own)
 

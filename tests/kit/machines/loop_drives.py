@@ -16,9 +16,10 @@ import shutil
 import subprocess
 import time
 from collections.abc import Collection
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import TemporaryDirectory, mkstemp
 from types import TracebackType
 from typing import Final, Self
 
@@ -33,7 +34,11 @@ _FILLER: Final = "somebody-elses-file"
 class LoopDrives:
     """Some directories, each the root of a small filesystem."""
 
-    def __init__(self, base: Path, *, count: int, size_mib: int = _SIZE_MIB) -> None:
+    def __init__(
+        self, base: Path, *, count: int, size_mib: int = _SIZE_MIB, inodes: int = 0
+    ) -> None:
+        """`inodes` is the number of inodes of each filesystem, or 0 for the default."""
+        self._options = ("-N", str(inodes)) if inodes else ()
         self._base = base
         self._size_mib = size_mib
         self._frozen: set[int] = set()
@@ -45,7 +50,7 @@ class LoopDrives:
                 directory.mkdir()
                 with self._image(number).open("wb") as image:
                     image.truncate(self._size_mib << 20)
-                _run("mkfs.ext4", "-q", "-m0", str(image.name))
+                _run("mkfs.ext4", "-q", "-m0", *self._options, str(image.name))
                 self.mount(number)
                 shutil.rmtree(directory / "lost+found")
         except BaseException:
@@ -130,9 +135,17 @@ class LoopDrives:
                         raise
                     size //= 2
 
+    def use_up_inodes(self, number: int) -> None:
+        """Create empty files until the filesystem has no inode left."""
+        directory = self.directories[number]
+        for _ in range(os.statvfs(directory).f_favail):
+            with suppress(OSError):
+                os.close(mkstemp(prefix=_FILLER, dir=directory)[0])
+
     def make_room(self, number: int) -> None:
         """Give the room back."""
-        (self.directories[number] / _FILLER).unlink()
+        for path in self.directories[number].glob(f"{_FILLER}*"):
+            path.unlink()
 
     def wipe(self, number: int) -> None:
         """Remove everything in the directory, as a person with a wrong command does."""
