@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from dataclasses import replace
 
 import pytest
@@ -12,7 +12,7 @@ import pytest
 from objstore.cluster.control.store import Precondition
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.messages import DeleteReply
+from objstore.cluster.etcd.messages import DeleteReply, MembersReply, StatusReply
 from objstore.cluster.etcd.server_pool import EtcdSettings, EtcdTls
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.model.errors import ControlStoreUnfit, HistoryForgotten, Unavailable
@@ -335,6 +335,36 @@ def test_a_lost_member_is_passed_over_and_a_lost_majority_is_told(etcd_program, 
             servers[1].resume()
             await until_served(store)
             assert (await store.get("w/b")).value == b"2"
+
+    with EtcdMembers(etcd_program, tmp_path) as members:
+        asyncio.run(scenario(members.servers))
+
+
+@pytest.mark.parametrize("is_in_flight", [False, True])
+def test_a_write_does_not_wait_for_a_dead_leader(etcd_program, tmp_path, is_in_flight):
+    """A follower forwards writes to the dead leader until the election, and would respond only after its own timeout."""
+
+    async def is_leader(server):
+        with closing(
+            EtcdClient(replace(BRISK, endpoints=[server.url], attempt_s=60, call_s=60))
+        ) as client:
+            members = await client.read("/v3/cluster/member/list", {}, MembersReply)
+            status = await client.read("/v3/maintenance/status", {}, StatusReply)
+        return status.leader == members.header.member_id
+
+    async def scenario(servers):
+        (leader,) = [server for server in servers if await is_leader(server)]
+        followers = [server for server in servers if server is not leader]
+        async with opened(*followers, attempt_s=60, call_s=60) as store:
+            await until_served(store)
+            if not is_in_flight:
+                leader.kill()
+                assert await store.put("a", b"1", expected_revision=0)
+                return
+            send = store._client.write
+            store._client.write = lambda *arguments: (leader.kill(), send(*arguments))[1]
+            with pytest.raises(Unavailable, match="another leader: the outcome is unknown"):
+                await store.put("a", b"1", expected_revision=0)
 
     with EtcdMembers(etcd_program, tmp_path) as members:
         asyncio.run(scenario(members.servers))

@@ -41,6 +41,7 @@ class Header(msgspec.Struct, frozen=True):
     cluster_id: int = 0
     revision: int = 0
     member_id: int = 0
+    raft_term: int = 0
 
 
 class _KeyValue(msgspec.Struct, frozen=True):

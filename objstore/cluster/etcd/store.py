@@ -3,6 +3,7 @@
 Guarantees
     * Reads are linearizable. A write is acknowledged after a majority of the servers has made it durable.
     * A write is sent once. A lost connection or a missed deadline raises `Unavailable`, and the outcome is unknown.
+    * A transaction waits for a running etcd election before it is sent, and fails soon after an election that has dropped it.
     * A listing shows one revision, however many pages it takes.
     * A watch survives lost connections and server restarts. It resumes from the last revision that it delivered, without gaps or
       repeats; this works because every write has its own revision. It raises `HistoryForgotten` if etcd has compacted the
@@ -18,7 +19,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import AsyncGenerator, AsyncIterator, MutableSequence, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any, Final, Self
 
 from objstore.cluster.control.store import Change, Item, Precondition, Stamp, check_value
@@ -26,6 +27,7 @@ from objstore.cluster.etcd.client import EtcdClient, WatchStream
 from objstore.cluster.etcd.messages import DeleteReply, PutReply, RangeReply, TxnReply, range_end
 from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.model.errors import HistoryForgotten, Unavailable, check
+from objstore.tasks import background
 
 __all__ = ["EtcdControlStore"]
 
@@ -36,6 +38,7 @@ _TXN: Final = "/v3/kv/txn"
 PAGE_ITEMS: Final = 500
 LIST_ATTEMPTS: Final = 3
 """Maximum number of attempts at a listing, which must restart if etcd compacts its revision between two pages."""
+SLOW_WRITE_S: Final = 0.25
 BACK_OFF_MIN_S: Final = 0.1
 BACK_OFF_MAX_S: Final = 3.0
 
@@ -199,10 +202,37 @@ class EtcdControlStore:
         if after is not None:
             request["compare"].append(self._compare(after.key, "GREATER", after.revision - 1))
             request["failure"] = [{"request_range": {"key": self._key(after.key)}}]
-        reply = await self._client.write(_TXN, request, TxnReply)
+        reply = await self._send_to_live_leader(request)
         if after is not None and not reply.succeeded and reply.found_revision < after.revision:
             raise HistoryForgotten("etcd lacks an earlier write", revision=after.revision)
         return reply
+
+    async def _send_to_live_leader(self, request: dict[str, Any]) -> TxnReply:
+        """Send a transaction, without waiting for the call's timeout if etcd's leader dies.
+
+        A member forwards a write to the leader that it knows, and never reports that the write was lost. A read, in contrast,
+        ends when a new leader is elected. So a read comes first, and further reads watch for an election during a slow write.
+        """
+        term = await self._term()
+
+        async def expire_after_election() -> None:
+            while True:
+                await asyncio.sleep(SLOW_WRITE_S)
+                with suppress(Unavailable):
+                    if await self._term() != term:
+                        # If the write has survived, the member has applied it by now.
+                        limit.reschedule(asyncio.get_running_loop().time() + SLOW_WRITE_S)
+                        return
+
+        try:
+            async with asyncio.timeout(None) as limit, background(expire_after_election):
+                return await self._client.write(_TXN, request, TxnReply)
+        except TimeoutError as error:
+            raise Unavailable("etcd has elected another leader: the outcome is unknown") from error
+
+    async def _term(self) -> int:
+        reply = await self._client.read(_RANGE, {"key": self._prefix}, RangeReply)
+        return reply.header.raft_term
 
     async def _list(self, prefix: str, after: str, limit: int) -> tuple[int, Sequence[Item]]:
         """List items at one consistent revision, and return that revision with them."""

@@ -21,7 +21,6 @@ from objstore.cluster.control.store import ControlStore, Precondition
 from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.core import Coordinator, NodeReport
 from objstore.metadata.coordinator.election import (
-    PROBE_KEY,
     Election,
     ElectionControl,
     HasFailed,
@@ -39,6 +38,8 @@ TICK_S: Final = 0.5
 WRITE_S: Final = 2.5
 """Timeout of one election and leader assignment attempt. etcd may drop writes during its own election, so it is retried."""
 PROBE_S: Final = 1.5
+PROBE_KEY: Final = "steward-probe"
+"""A control store key that is never written. It is not cached locally, so reading it tests the connection to etcd."""
 RETRY_S: Final = 0.1
 QUICK_RETRIES: Final = 5
 """An activity that starts to fail is retried this many times after `RETRY_S`, and then only at each tick."""
@@ -191,7 +192,6 @@ class CoordinatorDriver:
             self._assignments = loaded
         assignments = {partition: self._assignments[partition] for partition in core.layout.wanted}
         if leaders := core.missing(assignments, self._clock()):
-            await self.probe()
             await self._assignments.assign(leaders, above=core.promised)
             core.record_assigned(leaders, self._clock())
             _log.info("leaders_named", partitions=len(leaders))

@@ -19,7 +19,6 @@ from objstore.model.versioned import RecordCodec
 
 __all__ = [
     "COORDINATOR_KEY",
-    "PROBE_KEY",
     "CoordinatorRecord",
     "Election",
     "ElectionControl",
@@ -29,12 +28,6 @@ __all__ = [
 ]
 
 COORDINATOR_KEY: Final = "steward"
-PROBE_KEY: Final = "steward-probe"
-"""A control store key that is never written. It is not cached locally, so reading it needs etcd and a leader of etcd.
-
-The coordinator reads it before it writes. If etcd's leader has just died, a read ends with etcd's election, whereas a write is
-forwarded to the dead leader and ends only with a timeout.
-"""
 
 HasFailed = Callable[[NodeId], Awaitable[bool]]
 """A function that returns whether a majority of the electing nodes considers the given coordinator down."""
@@ -146,7 +139,6 @@ class Election:
         holder = self._node if item is None else coordinator_in(item.value)
         if holder != self._node and not await self._has_failed(holder):
             return None
-        await self._control.get(PROBE_KEY)
         data = _CODEC.encode(CoordinatorRecord(self._node))
         taken = await self._control.put(COORDINATOR_KEY, data, expected_revision=revision)
         if taken is not None:
