@@ -9,10 +9,12 @@ import msgspec
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.jobs.clock_guard import ClockGuard
-from objstore.model.instant import MS_PER_SECOND
+from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.s3.dates import iso_date
 
 __all__ = ["ClockStatus", "clock_operations"]
+
+_OUTVOTED = "the system clock differs from the time of the cluster, which this node uses instead. Correct the clock"
 
 
 class ClockStatus(msgspec.Struct, frozen=True):
@@ -30,9 +32,12 @@ class ClockStatus(msgspec.Struct, frozen=True):
 
 def clock_operations(guard: ClockGuard) -> Iterator[Operation]:
     def status(silent: Sequence[str] = ()) -> ClockStatus:
-        state = guard.state()
-        times = iso_date(state.wall), iso_date(state.estimate)
-        return ClockStatus(*times, state.offset_ms / MS_PER_SECOND, guard.notice(), list(silent))
+        state, correction_ms = guard.state(), guard.correction_ms()
+        system = Instant(state.wall + correction_ms)
+        problem = guard.notice() or (_OUTVOTED if correction_ms else "")
+        offset_s = (system - state.estimate) / MS_PER_SECOND
+        times = iso_date(system), iso_date(state.estimate)
+        return ClockStatus(*times, offset_s, problem, list(silent))
 
     async def get(_principal: AdminPrincipal, _: Nothing) -> ClockStatus:
         return status()

@@ -76,6 +76,8 @@ class KeyService:
         self.ring = KeyRing(control, settings)
         self.region = region
         self.default_key_id = key_arn(settings.kms_default_key, region)
+        self.has_auto_encryption: Callable[[], bool] = lambda: settings.auto_encryption
+        """In a cluster, the setting of another node also counts."""
         self.creation_error = ""
         """If set, no key or version is created, because this process lacks the server's protection for it."""
         self._control = control

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 import structlog
@@ -60,6 +60,8 @@ class ClockGuard(Job):
     ) -> None:
         """`node_id` is None on a gateway, which saves nothing and starts from the time of its peers."""
         super().__init__()
+        self.correction_ms: Callable[[], int] = int
+        """How far the system clock is ahead of `clock`, which on a cluster node is the cluster time."""
         self._clock = clock
         self._boot_clock = clock if isinstance(clock, BootClock) else None
         self._control = control
@@ -131,7 +133,7 @@ class ClockGuard(Job):
         yield Gauge(
             "objstore_clock_offset_seconds",
             "How far the system clock is ahead of the trusted time; negative if it is behind.",
-            lambda: self.state().offset_ms / MS_PER_SECOND,
+            lambda: (self.state().offset_ms + self.correction_ms()) / MS_PER_SECOND,
         )
 
     def _from_wall_clock(self) -> ClockState:

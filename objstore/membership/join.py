@@ -11,6 +11,7 @@ from typing import Final
 import structlog
 
 from objstore import __version__
+from objstore.cluster.cluster_time import CorrectedClock
 from objstore.cluster.peers.bulk_stream import Allocator
 from objstore.cluster.peers.credentials import credentials_of
 from objstore.cluster.peers.handshake import Handshake
@@ -31,7 +32,7 @@ from objstore.observability.health import Readiness
 from objstore.storage import AlignedBuffers
 from objstore.tasks import Loop
 
-__all__ = ["asked_by_worker", "find_cluster", "listening", "nodes_notice"]
+__all__ = ["asked_by_worker", "find_cluster", "listening", "nodes_notice", "report_wait"]
 
 _FIRST_CONTACT_S: Final = 3.0
 _LONE_START_S: Final = 3.0
@@ -54,7 +55,7 @@ async def listening(
     secrets = read_secret_file(cluster.cluster_secret_file)
     if problem := secret_file_notice(cluster.cluster_secret_file):
         _log.warning("cluster_secret_open", cause=problem)
-    sockets = await bind_peer_address(roster.address, partial(_report_wait, readiness))
+    sockets = await bind_peer_address(roster.address, partial(report_wait, readiness))
     local = _local_node(cluster, secrets, roster.node_id, clock, roster.founders)
     async with Peers(local, sockets, take=_buffers(), roster=roster) as peers:
         yield peers
@@ -80,7 +81,7 @@ async def find_cluster(peers: Peers, readiness: Readiness) -> Loop:
         waiting = "; ".join(causes) or waiting
         if not waiting:
             return seeds.follow
-        _report_wait(readiness, waiting)
+        report_wait(readiness, waiting)
         await asyncio.sleep(_SURVEY_S)
 
 
@@ -91,7 +92,7 @@ def _may_be_their_fault(causes: Sequence[str], roster: Roster) -> bool:
     return is_secret and not roster.knows_cluster and 2 * len(set(causes)) <= len(others)
 
 
-def _report_wait(readiness: Readiness, cause: str) -> None:
+def report_wait(readiness: Readiness, cause: str) -> None:
     if cause != readiness.step:
         _log.warning("cluster_not_joined", cause=cause)
     readiness.step = cause
@@ -117,6 +118,7 @@ def _local_node(
     clock: Clock,
     founders: Sequence[str],
 ) -> LocalNode:
+    """Peers see the system clock, so that `cluster status` shows its error."""
     about = Handshake(
         node_id=node_id,
         session=clock.now(),
@@ -124,8 +126,10 @@ def _local_node(
         zone=cluster.zone,
         version=__version__,
         nodes=tuple(founders),
+        corrects_clock=isinstance(clock, CorrectedClock),
     )
-    return LocalNode([credentials_of(secret) for secret in secrets], about, clock)
+    system = clock.system if isinstance(clock, CorrectedClock) else clock
+    return LocalNode([credentials_of(secret) for secret in secrets], about, system)
 
 
 def nodes_notice(peers: Peers) -> str:

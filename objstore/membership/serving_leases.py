@@ -32,7 +32,7 @@ from objstore.model.errors import ObjstoreError
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router, is_unknown_method
-from objstore.tasks import cancel_and_wait
+from objstore.tasks import cancel_and_wait, until_tick
 
 __all__ = ["LEASES", "LEASE_S", "ServingLeases"]
 
@@ -191,7 +191,7 @@ class ServingLeases:
                         renewal.add_done_callback(partial(_release, busy, source))
                 if self._is_majority({self._node_id}):
                     await self._extend(self._now_s())
-                await asyncio.sleep(_ROUND_S)
+                await asyncio.sleep(until_tick(_ROUND_S))
                 if (has_problem := bool(self.problem())) and not had_problem:
                     _log.error("serving_lease_lost", cause=NO_LEASE)
                 had_problem = has_problem

@@ -87,6 +87,7 @@ class Node(Struct, frozen=True):
     targets: TargetRegistry
     run_job: Callable[[str, str], Coroutine[None, None, None]]
     """Offline: runs the job with a name, on one subject, until cancelled."""
+    clock: Clock
 
 
 @asynccontextmanager
@@ -103,6 +104,7 @@ async def open_node(
     """
     require_sound_table()
     check_instruments(settings.log)
+    clock = _corrected(clock) if settings.cluster.join else clock
     started_at, metrics, readiness = clock.now(), Metrics(), readiness or Readiness()
     async with AsyncExitStack() as stack:
         process = Process(stack, clock, metrics, readiness, mode)
@@ -160,7 +162,15 @@ async def open_node(
             backend.replica_statistics,
             path.gateway.targets,
             runner.run_only,
+            clock,
         )
+
+
+def _corrected(clock: Clock) -> Clock:
+    """A clock that is not a machine's, such as a test's, is used as it is."""
+    from objstore.cluster.cluster_time import CorrectedClock, MachineClock
+
+    return CorrectedClock(clock) if isinstance(clock, MachineClock) else clock
 
 
 async def _open_store(process: Process, settings: Settings) -> Backend:
@@ -243,7 +253,11 @@ async def _open_clock_guard(process: Process, backend: Backend) -> ClockGuard:
     guard = ClockGuard(process.clock, backend.control, node_id, peers.others if peers else ())
     await guard.load()
     if peers is not None:
+        from objstore.cluster.cluster_time import CorrectedClock
+
         guard.register(peers.router)
+        if isinstance(process.clock, CorrectedClock):
+            guard.correction_ms = process.clock.error_ms
     process.readiness.add_notice("clock", guard.notice)
     return guard
 

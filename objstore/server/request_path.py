@@ -141,10 +141,21 @@ async def open_request_path(
         process.metrics.sample_loop_lag, gateway.directory.follow, stores.rings.follow
     )
     await gateway.directory.loaded()
+    if stores.settings.cluster.join and not stores.settings.kms.auto_encryption:
+        await _follow_auto_encryption(process, gateway)
     gateway.feed.is_read_only = process.mode is not Mode.SERVER
     if process.mode is Mode.SERVER:
         await process.stack.enter_async_context(_attach_access_log(gateway).delivering())
     return RequestPath(data, parts, gateway, control)
+
+
+async def _follow_auto_encryption(process: Process, gateway: Gateway) -> None:
+    from objstore.membership.auto_encryption import AutoEncryptionWatch  # noqa: PLC0415 - only clusters need it
+
+    watch = AutoEncryptionWatch(gateway.parts.control)
+    await process.start(watch.follow)
+    await watch.loaded()
+    gateway.keys.has_auto_encryption = watch.is_on
 
 
 def _attach_access_log(gateway: Gateway) -> AccessLogBuffer:

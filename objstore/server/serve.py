@@ -40,6 +40,7 @@ from objstore.config.settings import ListenSettings, Settings
 from objstore.config.sockets import bind
 from objstore.drives.file_limit import raise_file_limit
 from objstore.lazy_imports import MAIN_PROCESS_MODULES, REQUEST_MODULES, preload
+from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness, health_app
 from objstore.observability.metrics import Gauge, Metrics
@@ -92,6 +93,9 @@ class ServedNode(Protocol):
 
     @property
     def metrics(self) -> Metrics: ...
+
+    @property
+    def clock(self) -> Clock: ...
 
     @property
     def console(self) -> LazyConsole: ...
@@ -173,6 +177,8 @@ async def _serve(
                 signals.has_started()
                 gate.open(node.app)
                 listener.hand_over(node.app)
+                if settings.cluster.join:
+                    listener.use_clock(node.clock)
                 await console.start(node.console, tls)
                 settle_objects()
                 reloads.append(partial(_after_reload, tls, node))

@@ -86,7 +86,7 @@ class DataKeys:
                 request = replace(request, bucket_key=default.bucket_key)
         if request.mode is EncryptionMode.KMS and names_default_key(request.key_id):
             request = replace(request, key_id=self._keys.default_key_id)
-        if request.mode is None and self._keys.settings.auto_encryption:
+        if request.mode is None and self._keys.has_auto_encryption():
             request = replace(request, mode=EncryptionMode.S3)
         return None if request.mode is None else request
 
@@ -100,7 +100,7 @@ class DataKeys:
         self, bucket: BucketRecord, request: EncryptionRequest | None, writer: Identity
     ) -> DataKey | None:
         has_default = bucket.configurations and bucket.has_configuration(ENCRYPTION.subresource)
-        if not (request or has_default or self._keys.settings.auto_encryption):
+        if not (request or has_default or self._keys.has_auto_encryption()):
             return None
         chosen = await self.choose(bucket, request)
         if chosen is None:

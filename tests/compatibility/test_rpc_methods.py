@@ -150,6 +150,7 @@ ADDED = {
         [pack(["n", ["r"], {0: 1}, {}, ["m"], {}, {}, 1, [2], 3])],
         [pack({0: "r"})],
     ),
+    "clock.cluster": (Method, [b""], [pack([5, 6, True])]),
     "control.lease": (Method, [pack("n")], [pack([0, 0, 7, 0])]),
     "control.confirm": (Method, [pack([0, 0, 7, 0])], [pack({"n": 1.5})]),
     "worker.await-iam-write": (Method, [pack(["iam/key", 7, True])], [b""]),

@@ -47,7 +47,8 @@ _AUTHORITY_INFO: Final = b"objstore cluster authority 1"
 _ID_INFO: Final = b"objstore cluster id 1"
 _AUTHORITY: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "objstore cluster")])
 _NODE: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "objstore node")])
-_FROM: Final = datetime(2000, 1, 1, tzinfo=UTC)
+_FROM: Final = datetime(1970, 1, 1, tzinfo=UTC)
+"""A machine without a hardware clock starts at this date."""
 _FOR_EVER: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 """The certificate expiry date that means "never expires" (RFC 5280, 4.1.2.5)."""
 

@@ -55,7 +55,7 @@ LENGTH_BYTES: Final = 4
 CLOCK_ALARM_MS: Final = 1_000
 """Clock skew between two nodes above this is reported to the operator, because it makes timestamps wrong."""
 _CLOCK_SKEW_MAX_MS: Final = 60_000
-"""A node with this much clock skew cannot join, because signature expiry and object ages would be wrong."""
+"""This much clock skew prevents a connection, unless both sides correct their clocks (`objstore.cluster.cluster_time`)."""
 
 
 class ConnectionKind(Enum):
@@ -110,6 +110,8 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Whether the connection is rejected because `cluster recover` declared the calling node lost. That node must then stop."""
     cluster: str = ""
     """The node's cluster ID, or empty if it has none yet. Older nodes do not send it."""
+    corrects_clock: bool = False
+    """Whether the sender uses the cluster time when its system clock is wrong. Commands and release 0.1.0 do not."""
 
     @property
     def name(self) -> str:
@@ -197,7 +199,7 @@ class ClockReading:
 
     def objection(self, own: Handshake, other: Handshake) -> str:
         """Return an error message if the two nodes' clocks differ too much to form a cluster, or else an empty string."""
-        if abs(self.ahead_ms) < _CLOCK_SKEW_MAX_MS:
+        if abs(self.ahead_ms) < _CLOCK_SKEW_MAX_MS or (own.corrects_clock and other.corrects_clock):
             return ""
         how = "ahead of" if self.ahead_ms > 0 else "behind"
         return (

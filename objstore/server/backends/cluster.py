@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 import structlog
 
+from objstore.cluster.cluster_time import CLOCK_WORD, CorrectedClock
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.lease import LEASE_WORD
 from objstore.cluster.control.proxy_store import register_control_store
@@ -31,6 +32,7 @@ from objstore.drives.directories import DataDirectories, DataDirectory
 from objstore.drives.monitor import DriveMonitor
 from objstore.drives.published import PublishedDirectory
 from objstore.integrity.cluster_check import ClusterCheck
+from objstore.membership.auto_encryption import record_auto_encryption
 from objstore.membership.catalog import open_catalog
 from objstore.membership.changes import RingChanges
 from objstore.membership.control_store import ClusterControl
@@ -49,7 +51,7 @@ from objstore.membership.standalone_migration import forget_control
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.statistics import ReplicaStatistics
-from objstore.model.instant import MS_PER_SECOND
+from objstore.model.instant import MS_PER_SECOND, Clock
 from objstore.model.limits import INLINE_BYTES_REPLICATED
 from objstore.model.names import BucketId
 from objstore.model.startup import StartupError
@@ -88,6 +90,7 @@ class ClusterBackend(Backend):
     etcd: ClusterControl
     diagnosis: Diagnosis
     leases: ServingLeases
+    clock: Clock
     redundancy: RedundancyHandler = field(init=False)
     changes: RingChanges = field(init=False)
     """`serve_peers` sets these two."""
@@ -119,6 +122,8 @@ class ClusterBackend(Backend):
     def share_with_workers(self, router: Router, page: SharedPage) -> None:
         register_control_store(router, page, self.control)
         self.leases.publish = lambda end_s: page.__setitem__(LEASE_WORD, int(end_s * MS_PER_SECOND))
+        if isinstance(self.clock, CorrectedClock):
+            self.clock.publish_to(partial(page.__setitem__, CLOCK_WORD))
         register_drive_failures(router, self.directories)
         self.node.register(router)
 
@@ -201,6 +206,8 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     monitor = DriveMonitor(directories, etcd.home, replicas, on_return=on_return)
     await process.start(drives.follow, monitor.run)
     await record_root_key(retrying, directories.node_id, root_keys.access_key)
+    is_set = settings.kms.auto_encryption
+    await record_auto_encryption(retrying, directories.node_id, is_set=is_set)
     diagnosis.settings = shared_settings(settings, root_keys)
     differences = await diagnosis.differing_settings()
     for problem in differences:
@@ -226,6 +233,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
         etcd=etcd,
         diagnosis=diagnosis,
         leases=leases,
+        clock=process.clock,
         lease=leases.lease,
     )
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import aiofiles.os
 
+from objstore.cluster.cluster_time import ClusterTime, CorrectedClock
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.nodes import own_node
@@ -28,7 +29,7 @@ from objstore.membership.control_store import ClusterControl, open_cluster_contr
 from objstore.membership.etcd_node import needed_program
 from objstore.membership.expulsion import enforce_expulsion
 from objstore.membership.gateways import deregister_gateway, keep_gateway_registered
-from objstore.membership.join import find_cluster, listening, nodes_notice
+from objstore.membership.join import find_cluster, listening, nodes_notice, report_wait
 from objstore.membership.local_drives import (
     DriveOwner,
     had_catalog_replica,
@@ -72,7 +73,7 @@ async def join_cluster_node(
         peers = await stack.enter_async_context(listening(cluster, roster, clock, readiness))
         peers.refresh(cluster_id)
         on_listening(peers)
-        await process.start(await find_cluster(peers, readiness))
+        await _find_cluster_and_time(process, peers)
         expulsion = await stack.enter_async_context(enforce_expulsion(peers, node_id, paths))
         readiness.add_notice("nodes", partial(nodes_notice, peers))
         program = await needed_program(cluster, roster) if paths else None
@@ -100,6 +101,19 @@ async def join_cluster_node(
         stack.push_async_callback(deregister_gateway, control, node_id)
         await process.start(partial(keep_gateway_registered, control, node_id, cluster))
     return peers, etcd, DriveOwner(control.cluster, node_id)
+
+
+async def _find_cluster_and_time(process: Process, peers: Peers) -> None:
+    """Find the other nodes, and take their time before anything is written."""
+    readiness, clock = process.readiness, process.clock
+    time = ClusterTime(clock, peers.others) if isinstance(clock, CorrectedClock) else None
+    if time is not None:
+        time.register(peers.router)
+        readiness.add_notice("system-clock", time.notice)
+    await process.start(await find_cluster(peers, readiness))
+    if time is not None:
+        await time.start(partial(report_wait, readiness))
+        await process.start(time.run)
 
 
 def _serve_recovery(

@@ -19,6 +19,8 @@ from uvicorn.config import Config
 from uvicorn.server import ServerState
 
 from objstore.config.settings import ListenSettings
+from objstore.model.instant import Clock
+from objstore.server.http.head import HeadDate
 from objstore.server.http.protocol import ConnectionLimits, HttpProtocol
 from objstore.server.http.rejections import refuse_http
 
@@ -114,6 +116,10 @@ class Listener:
         for bound in sockets:
             bound.setblocking(False)
             self._watch(bound)
+
+    def use_clock(self, clock: Clock) -> None:
+        """Take the `Date` header from the node's clock. Some SDKs adjust the time of their signatures to that header."""
+        self._limits.date = HeadDate(clock)
 
     def adopt(self, connection: socket.socket, connections_max: int) -> None:
         """Serve an accepted connection, with this process's current connection limit."""

@@ -92,6 +92,8 @@ async def _run(
         configure_logs(settings.log)
         process = Process(stack, SystemClock(), Metrics(), Readiness())
         await process.start(partial(_exit_with, link))
+        if assignment.place is not None:
+            process = await _with_cluster_time(process, page)
         worker = await _open(
             process, assignment, WorkerContext(link, page, cluster_id, name), router
         )
@@ -102,6 +104,7 @@ async def _run(
             else None
         )
         listener = Listener(worker.app, listen, tls=tls)
+        listener.use_clock(process.clock)
         stack.enter_context(closing(channel)).start(listener)
         _register(router, worker, listener, lambda: reload_certificate(tls, settings), drained)
         settle_objects()
@@ -110,6 +113,17 @@ async def _run(
         asyncio.get_running_loop().run_in_executor(None, preload, REQUEST_MODULES)
         await process.start(listener.sweep)
         await drained.wait()
+
+
+async def _with_cluster_time(process: Process, page: PageReader) -> Process:
+    from objstore.cluster.cluster_time import CLOCK_WORD, CorrectedClock  # noqa: PLC0415 - only clusters need it
+
+    if not page[CLOCK_WORD]:
+        return process
+    clock = CorrectedClock(SystemClock())
+    clock.set_base(page[CLOCK_WORD])
+    await process.start(partial(clock.follow, lambda: page[CLOCK_WORD]))
+    return process._replace(clock=clock)
 
 
 async def _exit_with(main_process: FramedConnection) -> None:

@@ -31,7 +31,7 @@ class MasterKeyCheck:
                 await self._keys.unwrap(encryption.key, encryption.context)
         elif default is not None and default.mode is not None:
             await self._require_usable(default.key_id)
-        elif self._keys.settings.auto_encryption:
+        elif self._keys.has_auto_encryption():
             await self._require_usable("")
 
     async def _require_usable(self, key_id: str) -> None:

@@ -95,3 +95,10 @@ def test_data_from_a_client_that_is_not_a_node_is_rejected(data) -> None:
         ConnectionKind.BULK,
         b"12345678",
     )
+
+
+@pytest.mark.parametrize(("own", "other"), [(True, True), (True, False), (False, True)])
+def test_clock_skew_is_tolerated_only_if_both_sides_correct_their_clocks(own, other) -> None:
+    reading = ClockReading(Instant(0), Instant(1), Instant(86_400_000))
+    sides = Handshake(corrects_clock=own), Handshake(corrects_clock=other)
+    assert bool(reading.objection(*sides)) != (own and other)

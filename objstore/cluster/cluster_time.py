@@ -1,0 +1,216 @@
+"""Cluster time: a node whose system clock disagrees with the majority of the nodes uses their time instead.
+
+Every part of a cluster node reads a `CorrectedClock`. Timestamps, data IDs, signatures, sessions and the age limits of all jobs
+therefore stay right when one system clock is wrong. If the majority of the system clocks jumps, all nodes follow. Trusted time
+(`objstore.model.trusted_time`) protects data against that case.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from statistics import median_low
+from typing import Final, NamedTuple, Protocol, runtime_checkable
+
+import structlog
+
+from objstore.cluster.peers.peer import BEAT
+from objstore.model.errors import ObjstoreError
+from objstore.model.instant import MS_PER_SECOND, Clock, Instant
+from objstore.model.trusted_time import BootClock
+from objstore.rpc.client import RemoteNode
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router, is_unknown_method
+from objstore.tasks import gather, until_tick
+
+__all__ = ["CLOCK_WORD", "ClusterTime", "CorrectedClock", "MachineClock"]
+
+CLOCK_WORD: Final = 2
+"""Index of the shared memory word with `CorrectedClock.base_ms` of the main process; 0 if that has no such clock."""
+_TOLERANCE_MS: Final = 10_000
+"""A system clock that is closer to the cluster time is used as it is."""
+_START_TOLERANCE_MS: Final = 60_000
+"""The spread of clocks with which a cluster can still start. Release 0.1.0 accepted the same."""
+_CALL_S: Final = 2.0
+_COMPARE_S: Final = 5.0
+_CHECK_S: Final = 1.0
+"""How soon a jump of the local clock leads to a comparison."""
+_UNCONFIRMED_S: Final = 0.2
+_REMEDY: Final = "synchronize it with NTP (`timedatectl set-ntp true`)"
+
+_log = structlog.get_logger("objstore.clock")
+
+
+@runtime_checkable
+class MachineClock(Clock, BootClock, Protocol):
+    """The clocks of a real machine."""
+
+
+class CorrectedClock:
+    """A `Clock` that returns the system time while that is close to the cluster time, and otherwise the cluster time."""
+
+    def __init__(self, system: MachineClock) -> None:
+        self.system = system
+        self.monotonic_s, self.uptime = system.monotonic_s, system.uptime
+        self.base_ms = system.now() - self.monotonic_ms()
+        """The cluster time minus the monotonic time, as of the last comparison. A jump of the system clock does not move it."""
+        self._publish: Callable[[int], None] = lambda _base_ms: None
+
+    def set_base(self, base_ms: int) -> None:
+        self.base_ms = base_ms
+        self._publish(max(base_ms, 1))
+
+    def publish_to(self, publish: Callable[[int], None]) -> None:
+        """Pass `base_ms` on to the workers, now and after each comparison."""
+        self._publish = publish
+        self.set_base(self.base_ms)
+
+    def monotonic_ms(self) -> int:
+        return int(self.monotonic_s() * MS_PER_SECOND)
+
+    def now(self) -> Instant:
+        system = self.system.now()
+        agreed = self.base_ms + int(self.monotonic_s() * MS_PER_SECOND)
+        return system if abs(system - agreed) < _TOLERANCE_MS else Instant(agreed)
+
+    def error_ms(self) -> int:
+        """Return how far the system clock is ahead, or 0 while it is used as it is."""
+        error_ms = self.system.now() - self.base_ms - self.monotonic_ms()
+        return 0 if abs(error_ms) < _TOLERANCE_MS else error_ms
+
+    async def follow(self, read_base_ms: Callable[[], int]) -> None:
+        """In a worker: copy the cluster time of the main process until cancelled."""
+        while True:
+            with suppress(ObjstoreError):  # The worker is about to exit.
+                self.base_ms = read_base_ms()
+            await asyncio.sleep(until_tick(_CHECK_S))
+
+
+class _Reading(NamedTuple):
+    """The clocks of one node, in milliseconds."""
+
+    system: int
+    corrected: int
+    is_confirmed: bool
+    """Whether other nodes have agreed on the corrected time since the node started."""
+
+    def minus(self, monotonic_ms: int) -> _Reading:
+        return _Reading(
+            self.system - monotonic_ms, self.corrected - monotonic_ms, self.is_confirmed
+        )
+
+
+_READ: Final = Method[None, _Reading]("clock.cluster", _CALL_S)
+
+
+def _agree(own: _Reading, others: Sequence[_Reading], nodes_count: int) -> int | None:
+    """Return the cluster time, or None if a starting node cannot determine it yet."""
+    systems = [reading.system for reading in (own, *others)]
+    median = median_low(systems)
+
+    def count_within(tolerance_ms: int) -> int:
+        return sum(abs(system - median) < tolerance_ms for system in systems)
+
+    if 2 * count_within(_TOLERANCE_MS) > nodes_count:
+        return own.system if abs(own.system - median) < _TOLERANCE_MS else median
+    if own.is_confirmed:
+        return own.corrected
+    if confirmed := [reading.corrected for reading in others if reading.is_confirmed]:
+        return median_low(confirmed)
+    # At a cold start, the majority of those that respond decides.
+    return median if others and 2 * count_within(_START_TOLERANCE_MS) > len(systems) else None
+
+
+class ClusterTime:
+    """Keeps the clock of a main process at the time of the majority."""
+
+    def __init__(self, clock: CorrectedClock, peers: Sequence[RemoteNode]) -> None:
+        self._clock = clock
+        self._peers = peers
+        self._is_confirmed = False
+        self._logged_error = False
+
+    def register(self, router: Router) -> None:
+        async def read(_request: None) -> _Reading:
+            return self._own()
+
+        router.register(_READ, read)
+
+    def notice(self) -> str:
+        """Return a text for the operator while the system clock is wrong."""
+        if not (error_ms := self._clock.error_ms()):
+            return ""
+        return f"the system clock is {_distance(error_ms)} the time of the cluster, which this node uses instead: {_REMEDY}"
+
+    async def start(self, report_wait: Callable[[str], None]) -> None:
+        """Take the time of the cluster. Wait while a peer contradicts this node and no majority decides between them."""
+        while cause := await self.compare():
+            report_wait(cause)
+            await asyncio.sleep(_UNCONFIRMED_S)
+
+    async def run(self) -> None:
+        """Repeat the comparison until cancelled."""
+        due_s = 0.0
+        while True:
+            await asyncio.sleep(until_tick(_CHECK_S) if self._is_confirmed else _UNCONFIRMED_S)
+            now_s = self._clock.monotonic_s()
+            if now_s >= due_s or not self._is_confirmed or self._clock.error_ms():
+                due_s = now_s + _COMPARE_S
+                await self.compare()
+
+    async def compare(self) -> str:
+        """Set the clock from the peers that respond. Return the conflict that prevents this, or an empty string."""
+        clock, peers = self._clock, [peer for peer in self._peers if peer.is_connected]
+        readings = zip(peers, await gather(map(self._read, peers)), strict=True)
+        others = {peer.address: reading for peer, reading in readings if reading is not None}
+        own = self._own().minus(clock.monotonic_ms())
+        agreed = _agree(own, [*others.values()], len(self._peers) + 1)
+        self._is_confirmed = agreed is not None
+        clock.set_base(own.system if agreed is None else agreed)
+        self._log_change()
+        for address, reading in others.items() if agreed is None else ():
+            if abs(ahead_ms := reading.system - own.system) >= _START_TOLERANCE_MS:
+                return (
+                    f"the clock of {address} is {_distance(ahead_ms)} the clock of this node, and no majority agrees with "
+                    f"either: start more nodes, or find the wrong clock and {_REMEDY}"
+                )
+        return ""
+
+    def _own(self) -> _Reading:
+        return _Reading(self._clock.system.now(), self._clock.now(), self._is_confirmed)
+
+    async def _read(self, peer: RemoteNode) -> _Reading | None:
+        """Return the clocks of a peer relative to the local monotonic clock, or None if it does not respond in time."""
+        asked_ms = self._clock.monotonic_ms()
+        try:
+            reading = await _read_clocks(peer)
+        except ObjstoreError:
+            return None
+        now_ms = self._clock.monotonic_ms()
+        is_timely = now_ms - asked_ms <= _CALL_S * MS_PER_SECOND  # This process may have paused.
+        return reading.minus((asked_ms + now_ms) // 2) if is_timely else None
+
+    def _log_change(self) -> None:
+        error_ms = self._clock.error_ms()
+        if error_ms and not self._logged_error:
+            _log.error("system_clock_wrong", ahead_ms=error_ms)
+        elif self._logged_error and not error_ms:
+            _log.info("system_clock_right")
+        self._logged_error = bool(error_ms)
+
+
+async def _read_clocks(peer: RemoteNode) -> _Reading:
+    try:
+        return await _READ.call(peer, None)
+    except ObjstoreError as error:
+        if not is_unknown_method(error):
+            raise
+    # A node of release 0.1.0, which connects only if the two system clocks are close.
+    system = (await BEAT.call(peer, None, timeout_s=_CALL_S)).clock
+    return _Reading(system, system, is_confirmed=False)
+
+
+def _distance(ahead_ms: int) -> str:
+    """Round to 10 seconds, so that measurement error rarely changes the text."""
+    return f"{round(abs(ahead_ms), -4) // MS_PER_SECOND:,} s {'ahead of' if ahead_ms > 0 else 'behind'}"
