@@ -26,6 +26,7 @@ from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.limits import PRESIGNED_EXPIRES_S_MAX
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord
+from objstore.model.trusted_time import ReadTrustedTime
 from objstore.observability import audit
 from objstore.policy.caller import Temporary
 from objstore.s3.dates import iso_date
@@ -91,6 +92,7 @@ class ShareViews:
         fetches: ShareCounters,
         base_of: Callable[[Scope], str],
         find_version: FindVersion,
+        trusted_time: ReadTrustedTime,
     ) -> None:
         """`base_of` returns the S3 endpoint URL for a client."""
         self._find_version = find_version
@@ -98,6 +100,7 @@ class ShareViews:
         self._registry = registry
         self._fetches = fetches
         self._base_of = base_of
+        self._trusted_time = trusted_time
 
     async def create(self, principal: AdminPrincipal, asked: NewShare) -> ShownShare:
         """Share an object that the caller may read."""
@@ -202,8 +205,9 @@ class ShareViews:
         account = principal.caller.identity.canonical_id
         shares = self._directory.shares(account)
         await self._fetches.forget_all_but(account, {one.name for one in shares})
+        now = (await self._trusted_time()).earliest
         for one in shares:
-            if one.expires <= principal.now:
+            if one.expires <= now:
                 await self._remove(principal, one.name)
         if len(shares) >= _SHARES_MAX:
             raise ConsoleError(

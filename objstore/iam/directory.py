@@ -1,8 +1,8 @@
 """The IAM directory: an in-memory view of access keys and permissions, kept up to date from the control store.
 
 Requests are served from memory. Every process watches the control store. A change returns when every serving process has applied
-it (`objstore.server.propagation`). Actions that change IAM records read and write the control store itself (`load`, `save`),
-never this cache.
+it (`PropagatingStore`). Actions that change IAM records read and write the control store itself (`load`, `save`), never this
+cache.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ the trash for the retention period, because downloads in flight still read them.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from math import ceil
 from typing import Final
@@ -94,8 +94,17 @@ class TrashPurger(Job):
     name = "trash-purger"
     scope = Scope.NODE
 
-    def __init__(self, drives: Collection[Drive], clock: Clock, *, retention_s: float) -> None:
+    def __init__(
+        self,
+        drives: Collection[Drive],
+        clock: Clock,
+        *,
+        retention_s: float,
+        trusted_now: Callable[[], Instant] | None = None,
+    ) -> None:
+        """The retention period ends by `trusted_now`, so that a jump of the clock does not empty the trash."""
         super().__init__()
+        self._trusted_now = trusted_now
         self._drives = drives
         self._clock = clock
         self._retention_s = retention_s
@@ -103,9 +112,10 @@ class TrashPurger(Job):
 
     async def work(self) -> JobState:
         """Purge every drive once; a drive that is offline keeps its trash."""
+        read_time = self._trusted_now or self._clock.now
         for drive in tuple(self._drives):
             with suppress(DriveUnavailable):
-                await self._purge(drive, self._retention_s)
+                await _purge(drive, read_time(), self._retention_s)
         return JobState.IDLE
 
     async def wait_for_work(self) -> None:
@@ -116,7 +126,8 @@ class TrashPurger(Job):
             for drive in tuple(self._drives):
                 with suppress(ObjstoreError):
                     if (await drive.usage()).shortage:
-                        await self._purge(drive, _FULL_RETENTION_S)
+                        await _purge(drive, self._clock.now(), _FULL_RETENTION_S)
 
-    async def _purge(self, drive: Drive, retention_s: float) -> None:
-        await drive.purge_trash(Instant(self._clock.now() - int(retention_s * MS_PER_SECOND)))
+
+async def _purge(drive: Drive, now: Instant, retention_s: float) -> None:
+    await drive.purge_trash(Instant(now - int(retention_s * MS_PER_SECOND)))

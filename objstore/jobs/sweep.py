@@ -15,7 +15,7 @@ sweep. No state is kept between sweeps, so a crash loses only the work in progre
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Final, TypeVar
 
 import structlog
@@ -69,6 +69,8 @@ class SweepSettings(Struct, frozen=True, kw_only=True):
     """The start of a standalone server. No earlier write is still in flight, so its orphans need not reach `age_s`."""
     judges_copies: bool = True
     """Whether all repairs run in this process. Only then can the sweep distinguish a new copy from a surplus one."""
+    trusted_now: Callable[[], Instant] | None = None
+    """The earliest trusted time. It exposes a clock that was already ahead when the process started."""
     references_max: int = REFERENCES_MAX
     slice_rows: int = _SLICE_ROWS
 
@@ -194,13 +196,14 @@ class Sweeper(Job):
         return report
 
     def _limit(self) -> Instant:
-        """Return T. A clock that was set forward while the process runs must not fence current uploads."""
-        run_s = self._clock.monotonic_s() - self._opened_s
+        """Return T. A clock that is ahead must not fence current uploads, because a fence is never lowered."""
+        settings, run_s = self._settings, self._clock.monotonic_s() - self._opened_s
         expected = self._opened_at + int(run_s * MS_PER_SECOND)
         now = self._clock.now()
-        limit = min(now, expected) - int(self._settings.age_s * MS_PER_SECOND)
+        earliest = min(now, expected, settings.trusted_now() if settings.trusted_now else now)
+        limit = earliest - int(settings.age_s * MS_PER_SECOND)
         if now >= expected - _BACK_MS_MAX:
-            limit = max(limit, self._settings.begun_at)
+            limit = max(limit, min(settings.begun_at, earliest))
         return Instant(max(0, limit))
 
     # --- the fence

@@ -223,13 +223,17 @@ class ServingLeases:
             node = source.node_id
             async with asyncio.timeout(LEASE_S):
                 await self._mirror.reach(await self._position_at(source))
-            self._received[node] = max(asked_s, self._received.get(node, 0.0))
-            granted = {self._node_id}
-            for node, at_s in sorted(self._received.items(), key=lambda pair: -pair[1]):
-                granted.add(node)
-                if self._is_majority(granted):
-                    await self._extend(at_s)
-                    return
+            await self._count_grant(node, asked_s)
+
+    async def _count_grant(self, node_id: str, asked_s: float) -> None:
+        """Extend the lease from the oldest of the most recent grants that form a majority."""
+        self._received[node_id] = max(asked_s, self._received.get(node_id, 0.0))
+        granted = {self._node_id}
+        for node, at_s in sorted(self._received.items(), key=lambda pair: -pair[1]):
+            granted.add(node)
+            if self._is_majority(granted):
+                await self._extend(at_s)
+                return
 
     async def _position_at(self, peer: RemoteNode) -> Position:
         try:

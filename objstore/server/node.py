@@ -46,13 +46,13 @@ from objstore.server.gateway.instruments import check_instruments
 from objstore.server.http.listener import AsgiApp
 from objstore.server.initial_buckets import BucketDirectories, create_configured_buckets
 from objstore.server.jobs import node_jobs, open_scrub
-from objstore.server.propagation import propagate_from_main
 from objstore.server.recorded_settings import (
     missing_key_protection,
     record_settings,
     with_recorded_settings,
 )
 from objstore.server.request_path import Mode, Process, RequestPath, new_ids, open_request_path
+from objstore.server.workers.propagation import propagate_from_main
 from objstore.service.targets import TargetRegistry
 from objstore.storage.format import SHARD_PAYLOAD_BYTES_MAX
 

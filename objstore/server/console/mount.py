@@ -96,7 +96,7 @@ def mount_console(
 
     sessions = Sessions(
         cookies=Cookies(gateway.directory.sealer.derive(_COOKIE_KEY), binding),
-        revoked=RevokedSessions(parts.control),
+        revoked=RevokedSessions(parts.control, parts.trusted_time),
         identities=gateway.identities,
         clock=parts.clock,
         server=partial(_about, settings, is_cluster=_has_nodes(store_operations)),
@@ -204,6 +204,7 @@ def _share_operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operati
         gateway.fetches,
         base_of,
         gateway.services.lists.find_version,
+        parts.trusted_time,
     )
     yield Operation(
         method="GET", path="shares", meaning="List share links.", serve=shares.working, gives=Shares

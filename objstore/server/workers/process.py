@@ -37,7 +37,6 @@ from objstore.server.http.listener import Listener
 from objstore.server.http.tls import load_tls
 from objstore.server.process.allocator import keep_freed_memory, settle_objects
 from objstore.server.process.event_loop import new_event_loop
-from objstore.server.propagation import propagate_through_main
 from objstore.server.request_path import Process, new_ids, open_request_path
 from objstore.server.workers.announcements import AnnouncedWrites
 from objstore.server.workers.channel import ChannelReceiver
@@ -46,6 +45,7 @@ from objstore.server.workers.denials import gather_from_main
 from objstore.server.workers.drive_updates import SET_DIRECTORIES
 from objstore.server.workers.endpoints import NodeEndpoints
 from objstore.server.workers.messages import ASSIGNMENT, COUNTS, DRAIN, RELOAD, SERVING, Assignment
+from objstore.server.workers.propagation import propagate_through_main
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_worker_stores
 
 __all__ = ["run"]

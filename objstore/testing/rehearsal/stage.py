@@ -40,7 +40,7 @@ class Stage:
 
     def __init__(self, settings: Settings, clock: StageClock, scratch: Path) -> None:
         self._settings = settings
-        self._clock = clock
+        self.clock = clock
         self._snapshots = scratch / "snapshots"
         self._node: asyncio.Future[Node] = asyncio.get_running_loop().create_future()
         self._change: asyncio.Future[Change | None] | None = None
@@ -92,7 +92,7 @@ class Stage:
         """Open the node, and again after each change, until there is no further one. In one task, as its task groups want it."""
         while True:
             try:
-                async with open_node(self._settings, readiness, clock=self._clock) as node:
+                async with open_node(self._settings, readiness, clock=self.clock) as node:
                     self._change = asyncio.get_running_loop().create_future()
                     self._node.set_result(node)
                     change = await self._change
@@ -151,7 +151,7 @@ class Stage:
         """Advance the clock, and return when no lifecycle action is due. Raises `ValueError` if one failed."""
         async with self._changing:
             day_s = self._settings.s3.lifecycle_day_s
-            await advance_in_steps(await self.opened(), self._clock, total_ms, day_s=day_s)
+            await advance_in_steps(await self.opened(), self.clock, total_ms, day_s=day_s)
 
     def _empty(self) -> None:
         for directory in self._settings.storage.dirs:

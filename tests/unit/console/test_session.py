@@ -14,6 +14,7 @@ from objstore.console.revoked_sessions import RevokedSessions
 from objstore.console.session import LoginThrottle
 from objstore.model.errors import Unavailable
 from objstore.model.instant import Instant
+from objstore.model.trusted_time import TrustedTime
 
 SESSION = Session("id", "ann-key", Instant(1), Instant(2))
 RELEASED_COOKIE = (
@@ -80,6 +81,20 @@ def test_ended_sessions_are_forgotten_when_they_would_have_ended_anyway(tmp_path
                 True,
                 True,
             ]
+
+    asyncio.run(story())
+
+
+def test_a_clock_that_is_ahead_does_not_revive_an_ended_session(tmp_path) -> None:
+    async def trusted_time() -> TrustedTime:
+        return TrustedTime(Instant(100), Instant(9_000))
+
+    async def story() -> None:
+        async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
+            ended = RevokedSessions(control, trusted_time)
+            await ended.add("first", expires=Instant(500), now=Instant(100))
+            await ended.add("second", expires=Instant(9_500), now=Instant(9_000))
+            assert await ended.has("first")
 
     asyncio.run(story())
 
