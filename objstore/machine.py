@@ -28,11 +28,13 @@ import fcntl
 import mmap
 import os
 import resource
+import socket
 import sys
 import tempfile
 import termios
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -44,6 +46,7 @@ __all__ = [
     "ThreadPool",
     "descriptors",
     "forget_pages",
+    "full_segments",
     "give_back",
     "is_linux",
     "reserve",
@@ -168,6 +171,17 @@ def resident_bytes() -> int:
     except OSError:
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
     return int(pages) * os.sysconf("SC_PAGE_SIZE")
+
+
+@contextmanager
+def full_segments(connected: socket.socket) -> Iterator[None]:
+    """Combine the writes of a block into full TCP segments. TLS writes 16 KiB at a time, and each write would wake the peer."""
+    cork = getattr(socket, "TCP_CORK", None)
+    if cork is not None:
+        connected.setsockopt(socket.IPPROTO_TCP, cork, 1)
+    yield
+    if cork is not None:
+        connected.setsockopt(socket.IPPROTO_TCP, cork, 0)
 
 
 def unacknowledged_bytes(descriptor: int) -> int:

@@ -13,7 +13,7 @@ from typing import Final
 
 from objstore.model.digests import DigestSet
 from objstore.service.ports import Buffer
-from objstore.storage.threads import ThreadCall
+from objstore.threads import ThreadCall
 
 __all__ = ["HASH_BATCH_BYTES", "RunningDigests"]
 

@@ -32,8 +32,8 @@ from objstore.storage.layout import IDENTITY_NAME, complete_drive, read_identity
 from objstore.storage.open_shards import GENERATION_MAX
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM, System
-from objstore.storage.threads import ThreadCall, Threads
 from objstore.storage.trash_lock import lock_for_purge
+from objstore.threads import ThreadCall, Threads
 
 __all__ = ["DriveSettings", "PosixDrive", "is_served"]
 

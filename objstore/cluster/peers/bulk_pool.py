@@ -13,10 +13,12 @@ import asyncio
 import socket
 import ssl
 from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack
+from functools import partial
 from time import monotonic
 from typing import Final, NamedTuple
 
-from objstore import machine, tracing
+from objstore import tracing
 from objstore.cluster.peers.bulk_stream import (
     IDLE_S,
     Allocator,
@@ -31,6 +33,7 @@ from objstore.cluster.peers.local_node import HandshakeRejected, LocalNode
 from objstore.model.errors import CorruptRecord, SlowDown, Unavailable, error_from_parts
 from objstore.rpc.client import Buffer
 from objstore.rpc.tcp import HANDSHAKE_S
+from objstore.threads import ThreadCall, Threads
 
 __all__ = ["CONNECTIONS_MAX", "BulkPool", "BulkResponse"]
 
@@ -66,7 +69,7 @@ class BulkPool:
         self._retry_timeout_s = retry_timeout_s
         self._expected = expected
         self._slots = asyncio.Semaphore(CONNECTIONS_MAX)
-        self._threads = machine.ThreadPool(CONNECTIONS_MAX, thread_name_prefix="bulk")
+        self._threads = Threads(CONNECTIONS_MAX, "bulk")
         self._idle: list[tuple[float, BulkStream]] = []
         self._busy: set[BulkStream] = set()
         self._is_closed = False
@@ -76,26 +79,33 @@ class BulkPool:
     ) -> BulkResponse:
         """Send a request with its payload and return the response. Raises the remote error, `Unavailable` or `SlowDown`."""
         try:
-            async with asyncio.timeout(self._retry_timeout_s):
+            async with asyncio.timeout(self._retry_timeout_s if self._slots.locked() else None):
                 await self._slots.acquire()
         except TimeoutError:
             raise SlowDown from None
         if self._is_closed:
             self._slots.release()
             raise Unavailable("the node is no longer a peer; nothing was sent", peer=self._address)
-        loop = asyncio.get_running_loop()
         request = BulkRequest(method, body, sum(map(len, payload)), tracing.traceparent())
-        work = self._threads.submit(self._exchange, request, payload, monotonic() + deadline_s)
+        work = partial(self._exchange, request, payload, monotonic() + deadline_s)
         # Release the slot when the thread finishes, even if the caller was cancelled earlier.
-        work.add_done_callback(lambda _: loop.call_soon_threadsafe(self._slots.release))
-        return await asyncio.wrap_future(work)
+        call = ThreadCall(work, lambda _: self._slots.release())
+        try:
+            self._threads.submit(call)
+        except RuntimeError:  # no thread can be started
+            self._slots.release()
+            raise
+        return await call.future
 
     async def close(self) -> None:
         """Abort the requests in flight and wait for their threads. Later requests raise `Unavailable`."""
         self._is_closed = True
         for stream in tuple(self._busy):
             stream.abort()
-        await asyncio.to_thread(self._threads.shutdown)
+        self._threads.close(cancels=False)
+        async with AsyncExitStack() as slots:
+            for _ in range(CONNECTIONS_MAX):
+                await slots.enter_async_context(self._slots)
         for _, stream in self._idle:
             stream.close()
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Sequence
+from queue import SimpleQueue
 from threading import Thread, current_thread
-from typing import cast
+from typing import TypeAlias
 
 import structlog
 
@@ -33,6 +34,7 @@ from objstore.rpc.tcp import HANDSHAKE_S
 
 __all__ = ["BulkService"]
 
+_Reply: TypeAlias = tuple[BulkReply, Sequence[Buffer]]
 
 _log = structlog.get_logger("objstore.peers")
 
@@ -52,7 +54,7 @@ class BulkService:
         self._loop = asyncio.get_running_loop()
         self._threads: set[Thread] = set()
         self._streams: set[BulkStream] = set()
-        self._handlers: set[asyncio.Task[None]] = set()
+        self._handlers: set[asyncio.Task[_Reply]] = set()
         self._is_closing = False
 
     async def take(self, connected: socket.socket, credentials: Credentials) -> None:
@@ -120,28 +122,34 @@ class BulkService:
         request, payload = stream.receive(BulkRequest, self._allocate)
         if caller in self._local.expelled:
             raise ConnectionRefusedError("the caller was expelled from the cluster")
-        try:
-            handling = self._handle(request, payload)
-            body, parts = asyncio.run_coroutine_threadsafe(handling, self._loop).result()
-        except ObjstoreError as error:
-            stream.send(BulkReply(b"", 0, error.to_parts()))
-        except Exception as error:  # noqa: BLE001 - the caller must receive every error
-            bug = InvariantError(f"{request.method}: {error!r}")
-            stream.send(BulkReply(b"", 0, bug.to_parts()))
-        else:
-            stream.send(BulkReply(body, sum(map(len, parts))), parts)
+        finished: SimpleQueue[asyncio.Task[_Reply]] = SimpleQueue()
+        self._loop.call_soon_threadsafe(self._start, request, payload, finished)
+        del payload  # The handler may release its buffer before the response is sent.
+        handler = finished.get()
+        stream.send(*(_error_reply(Draining()) if handler.cancelled() else handler.result()))
 
     # --- on the event loop again
 
-    async def _handle(
-        self, request: BulkRequest, payload: memoryview
-    ) -> tuple[bytes, Sequence[Buffer]]:
+    def _start(
+        self, request: BulkRequest, payload: memoryview, finished: SimpleQueue[asyncio.Task[_Reply]]
+    ) -> None:
+        handler = self._loop.create_task(self._handle(request, payload))
+        self._handlers.add(handler)
+        handler.add_done_callback(self._handlers.discard)
+        handler.add_done_callback(finished.put)
+
+    async def _handle(self, request: BulkRequest, payload: memoryview) -> _Reply:
         if self._is_closing:
-            raise Draining
-        task = cast("asyncio.Task[None]", asyncio.current_task())
-        self._handlers.add(task)
+            return _error_reply(Draining())
         try:
             with tracing.remote_span(request.method, request.traceparent):
-                return await self._router.handle_bulk(request.method, request.body, payload)
-        finally:
-            self._handlers.discard(task)
+                body, parts = await self._router.handle_bulk(request.method, request.body, payload)
+        except ObjstoreError as error:
+            return _error_reply(error)
+        except Exception as error:  # noqa: BLE001 - the caller must receive every error
+            return _error_reply(InvariantError(f"{request.method}: {error!r}"))
+        return BulkReply(body, sum(map(len, parts))), parts
+
+
+def _error_reply(error: ObjstoreError) -> _Reply:
+    return BulkReply(b"", 0, error.to_parts()), ()

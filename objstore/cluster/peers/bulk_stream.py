@@ -12,12 +12,13 @@ from __future__ import annotations
 import select
 import socket
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from time import monotonic
 from typing import Final, TypeVar
 
 import msgspec
 
+from objstore import machine
 from objstore.cluster.peers.credentials import Credentials
 from objstore.cluster.peers.handshake import (
     LENGTH_BYTES,
@@ -118,9 +119,10 @@ class BulkStream:
         content = msgspec.msgpack.encode(frame)
         if len(content) > _FRAME_BYTES_MAX:
             raise CorruptRecord("a frame exceeds the maximum size", size=len(content))
-        self._socket.sendall(len(content).to_bytes(LENGTH_BYTES, "big") + content)
-        for part in payload:
-            self._socket.sendall(part)
+        with machine.full_segments(self._socket) if payload else nullcontext():
+            self._socket.sendall(len(content).to_bytes(LENGTH_BYTES, "big") + content)
+            for part in payload:
+                self._socket.sendall(part)
 
     def receive(
         self, kind: type[_Frame], take: Allocator, until_s: float | None = None

@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from objstore.storage.threads import ThreadCall, Threads
+from objstore.threads import ThreadCall, Threads
 
 
 def submit(threads, work, on_end=None):
