@@ -136,6 +136,20 @@ class PartitionLog(Candidate):
             return False
         return self._has_effects() or (self._role is LEADER and self._has_something_to_send())
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether this replica is a voter whose whole log is committed and has been passed to the caller for applying.
+
+        A restarted follower must first catch up with a leader, because its disk may have been rolled back. A leader waits until a
+        majority knows its commit index, so that the replicas of a partition settle at about the same time.
+        """
+        last = self._log.last_index
+        if self._applied != last or self._out is not None or self._snapshot is not None:
+            return False
+        if self._role is LEADER:
+            return self._is_commit_known
+        return not self._may_be_stale and self._membership.is_voter(self.replica)
+
     def _has_effects(self) -> bool:
         """Return whether there is work to persist, send or apply. Ignores append requests that the leader has not built yet."""
         if (

@@ -162,6 +162,21 @@ class Leader(Follower):
         """Whether this replica is leader and has committed the no-op entry that starts its epoch (`DESIGN.md` rule 3)."""
         return self._role is LEADER and self._commit >= self._no_op_index
 
+    @property
+    def _is_commit_known(self) -> bool:
+        """Whether a majority of the voters has reported the current commit index."""
+        knowing = [
+            peer for peer, each in self._progress.items() if each.commit_known >= self._commit
+        ]
+        return has_majority(self._membership.voters, (self.replica, *knowing))
+
+    def send_commit_index(self, now: Instant) -> None:
+        """Send the commit index to followers now. Otherwise it goes with the next entry or retransmission."""
+        for progress in self._progress.values():
+            if progress.state is REPLICATE and progress.commit_known < self._commit:
+                progress.needs_heartbeat = True
+                self._wake(now)
+
     # --- replication
 
     def _reset_progress(self, *, probe_next: int) -> None:

@@ -43,3 +43,7 @@ class RemoteNode(Client, BulkClient, Protocol):
 
     @property
     def is_connected(self) -> bool: ...
+
+    def send(self, method: str, body: bytes) -> None:
+        """Send a request over the framed connection without waiting for a response. It may be lost."""
+        ...

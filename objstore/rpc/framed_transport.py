@@ -37,6 +37,7 @@ from objstore.model.errors import (
 from objstore.model.limits import MIB
 from objstore.rpc.frame_stream import FrameStream
 from objstore.rpc.frames import (
+    ONE_WAY,
     PROTOCOL_VERSION,
     Answer,
     Cancel,
@@ -46,7 +47,7 @@ from objstore.rpc.frames import (
     Request,
 )
 from objstore.rpc.method import Method
-from objstore.rpc.router import Deferred
+from objstore.rpc.router import Deferred, Immediate
 from objstore.rpc.tcp import handed_over
 
 __all__ = ["FramedConnection", "Handler", "TransportLimits", "connect", "shake_hands"]
@@ -68,6 +69,8 @@ class TransportLimits:
     """The limit on waiting local calls, and separately on the peer's requests in flight."""
     unsent_bytes_max: int = 64 * MIB
     """The size of the send buffer beyond which `submit` raises `SlowDown`."""
+    one_way_bytes_max: int = 8 * MIB
+    """The size of the send buffer beyond which `send` drops its message."""
     handshake_s: float = 10.0
 
 
@@ -143,6 +146,11 @@ class FramedConnection:
             del self._waiting[request_id]
             raise
         return response
+
+    def send(self, method: str, body: bytes) -> None:
+        """Send a request that gets no response. It is dropped if the stream has ended or the other side is far behind."""
+        if self._stream.unsent_bytes <= self._limits.one_way_bytes_max:
+            self._stream.send(Request(ONE_WAY, method, body))
 
     def _expect(
         self, decode: Callable[[bytes], R], timeout_s: float
@@ -259,6 +267,9 @@ class FramedConnection:
         except Exception as error:  # noqa: BLE001 - the caller gets every error
             self._send_response(request, _failure(request, error))
             return
+        if isinstance(pending, Immediate):
+            self._send_response(request, Answer(request.request_id, pending.body))
+            return
         if not isinstance(pending, Deferred):
             task = asyncio.ensure_future(pending)  # noqa: TID251 - `run` cancels and awaits it
             pending = Deferred(task, bytes)
@@ -283,6 +294,9 @@ class FramedConnection:
 
     def _send_response(self, request: Request, response: Frame) -> None:
         """Send at once. While the other side is behind with reading, the request keeps its slot, which bounds the buffer."""
+        if request.request_id == ONE_WAY:
+            self._release(request)
+            return
         try:
             self._stream.send(response)
         except CorruptRecord as error:  # This does not affect the stream or its other requests.

@@ -20,6 +20,7 @@ from objstore.model.limits import MIB
 
 __all__ = [
     "FRAME_BYTES_MAX",
+    "ONE_WAY",
     "PROTOCOL_VERSION",
     "Answer",
     "Cancel",
@@ -34,6 +35,8 @@ __all__ = [
 PROTOCOL_VERSION: Final = 1
 FRAME_BYTES_MAX: Final = 16 * MIB
 """Larger than every message there is: a command holds an inline body or a list of 10,000 parts. Streams may allow less."""
+ONE_WAY: Final = 0
+"""The ID of a request that needs no response. Version 0.1.0 responds anyway, and the sender ignores that."""
 _LENGTH: Final = struct.Struct(">I")
 _LENGTH_BYTES: Final = _LENGTH.size
 

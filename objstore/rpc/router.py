@@ -12,7 +12,7 @@ from objstore.model.errors import InvariantError, ObjstoreError, Unavailable
 from objstore.rpc.client import Buffer
 from objstore.rpc.method import BulkMethod, Codec, Method, SizedMethod
 
-__all__ = ["Deferred", "Router", "is_unknown_method"]
+__all__ = ["Deferred", "Immediate", "Router", "is_unknown_method"]
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")
@@ -32,6 +32,16 @@ class Deferred(Struct, Generic[Response], frozen=True):
         return self.encode((yield from self.future.__await__()))
 
 
+class Immediate(Struct, frozen=True):
+    """A response body that is already known. A transport can send it without awaiting it."""
+
+    body: bytes
+
+    def __await__(self) -> Generator[Any, None, bytes]:
+        yield from ()
+        return self.body
+
+
 class Router:
     """The methods that one process serves. Methods can be registered while it serves."""
 
@@ -39,7 +49,7 @@ class Router:
         self._framed: dict[str, _Route] = {}
         self._bulk: dict[str, _Route] = {}
         self._sized: set[str] = set()
-        self._deferred: dict[str, Callable[[Buffer], Deferred[Any]]] = {}
+        self._taskless: dict[str, Callable[[Buffer], Deferred[Any] | Immediate]] = {}
 
     def register(
         self,
@@ -60,7 +70,21 @@ class Router:
         """Like `register`, for a handler that only queues work and returns its future. It runs without a task."""
         self.register(method, handler)
         decode, encode = method.request.decode, method.response.encode
-        self._deferred[method.name] = lambda body: Deferred(handler(decode(body)), encode)
+        self._taskless[method.name] = lambda body: Deferred(handler(decode(body)), encode)
+
+    def register_immediate(
+        self,
+        method: Method[Request, Response] | SizedMethod[Request, Response],
+        handler: Callable[[Request], Response],
+    ) -> None:
+        """Like `register`, for a handler that never waits. It runs as soon as its request is read."""
+
+        async def handle(request: Request) -> Response:
+            return handler(request)
+
+        self.register(method, handle)
+        decode, encode = method.request.decode, method.response.encode
+        self._taskless[method.name] = lambda body: Immediate(encode(handler(decode(body))))
 
     def register_bulk(
         self,
@@ -75,12 +99,12 @@ class Router:
         """Return a router with the same handlers, to which those of a single connection can be added."""
         copy = Router()
         copy._framed, copy._bulk = self._framed.copy(), self._bulk.copy()
-        copy._sized, copy._deferred = self._sized.copy(), self._deferred.copy()
+        copy._sized, copy._taskless = self._sized.copy(), self._taskless.copy()
         return copy
 
     def handle(self, name: str, body: Buffer) -> Awaitable[bytes]:
         """Serve a request of a framed connection. The transport turns any exception into an error response."""
-        start = self._deferred.get(name)
+        start = self._taskless.get(name)
         return self._run(name, body) if start is None else start(body)
 
     async def _run(self, name: str, body: Buffer) -> bytes:

@@ -54,11 +54,13 @@ ROW_SLICE = {
     "objects": 1,
     "inline_bytes": 0,
 }
+SETTLED_INDEXES = (7).to_bytes(8, "little") + bytes(255 * 8)
 ADDED = {
     "clock.accept": (Method, [b""], [b""]),
     "clock.estimate": (Method, [b""], [pack(1_800_000_000_000)]),
     "clock.trusted": (Method, [b""], [pack([1_800_000_000_000, 1_800_000_000_001])]),
     "replicas.intact": (Method, [pack(7)], [pack(["d"])]),
+    "replicas.settled": (Method, [b""], [SETTLED_INDEXES]),
     "drive.trash-bytes": (BulkMethod, [pack(["d"])], [pack(7)]),
     "control.updates": (
         SizedMethod,
@@ -164,6 +166,7 @@ ROWS = ADDED | {
     for name, sides in rows.items()
 }
 RAW_VALUES = {
+    ("replicas.settled", "response"): [SETTLED_INDEXES],
     ("catalogue.surviving", "response"): [12],
     ("cluster.known", "response"): ["c1", ""],
     ("control.get", "request"): ["key"],

@@ -122,6 +122,11 @@ class Peer:
             raise Unavailable("not connected; nothing was sent", peer=self.address)
         return self._connection.call(method, body, deadline_s=deadline_s)
 
+    def send(self, method: str, body: bytes) -> None:
+        """Send an RPC request that gets no response. It is dropped if the peer is not connected."""
+        if self._connection is not None:
+            self._connection.send(method, body)
+
     def exchange(
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> Awaitable[BulkResponse]:

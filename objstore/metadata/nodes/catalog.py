@@ -1,8 +1,8 @@
 """The cluster catalog: sends each request to the leader of its partition, on this node or another.
 
-A call that finds no leader, or loses its connection, is retried with the same operation ID until the retry timeout, so a client
-sees only latency. A listing of a bucket that spans several partitions requests a page from each node that leads some of them, and
-merges the pages.
+A read first tries the replicas on this node (`local_reads`). A call that finds no leader, or loses its connection, is retried
+with the same operation ID until the retry timeout, so a client sees only latency. A listing of a bucket that spans several
+partitions requests a page from each node that leads some of them, and merges the pages.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from objstore.metadata.nodes.local_partitions import (
     Submitted,
     Votes,
 )
+from objstore.metadata.nodes.local_reads import UNREAD, LocalReads
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.quorum_read import Claim
 from objstore.metadata.nodes.requests import Walk, position_bytes, position_of, result_decoder
@@ -51,14 +52,17 @@ RETRY_S: Final = 0.05
 """The longest wait between attempts while a partition has no serving leader."""
 RPC_BYTES_MAX: Final = 256 * 1024
 """A catalog request above this size uses the bulk transport, because it would delay heartbeats on the RPC connection."""
-FRAMED_ROWS_MAX: Final = 16
-"""A listing page with at most this many entries stays below `RPC_BYTES_MAX`."""
+FRAMED_ROWS_MAX: Final = {"list_current": 400, "list_versions": 400, "list_uploads": 16}
+"""The largest page of each listing that is sure to fit into an RPC frame. The row of an upload includes its metadata."""
 
 
 class ClusterCatalog(RoutedCatalog):
     """`Catalog` over the partition leaders of all nodes."""
 
-    def __init__(self, partitions: PartitionMap, host: NodeHost, local: LocalPartitions) -> None:
+    def __init__(
+        self, partitions: PartitionMap, host: NodeHost, local: LocalPartitions, reads: LocalReads
+    ) -> None:
+        self._local_reads = reads
         self.retry_timeout_s = RETRY_TIMEOUT_S
         self._map = partitions
         self._host = host
@@ -87,13 +91,21 @@ class ClusterCatalog(RoutedCatalog):
     def _dispatch(self, read: Read, arguments: Mapping[str, Any]) -> Coroutine[Any, Any, Any]:
         partitions = read.partitions(arguments)
         if read.route is Route.LOCAL:
-            return self._read_local(read, partitions, arguments)
-        attempt = self._read_one if len(partitions) == 1 else self._read_many
-        if read.route is Route.WALK:
-            attempt = self._walk
+            return self._read_led(read, partitions, arguments)
+        attempt = self._walk if read.route is Route.WALK else self._read
         return self._retrying(partitions, partial(attempt, read, partitions, arguments))
 
-    async def _read_local(
+    async def _read(
+        self, read: Read, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
+    ) -> Any:
+        if read.route is not Route.CURSORS:
+            result = await self._local_reads.read(read.name, partitions, arguments)
+            if result is not UNREAD:
+                return result
+        from_leaders = self._read_one if len(partitions) == 1 else self._read_many
+        return await from_leaders(read, partitions, arguments)
+
+    async def _read_led(
         self, read: Read, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
     ) -> Any:
         """Run a catalog read on partitions that this node leads, without confirming leadership and without retries."""
@@ -108,7 +120,7 @@ class ClusterCatalog(RoutedCatalog):
         if node is None:
             return await self._local_partitions.read(read.name, partitions, arguments)
         request = PartitionRequest(read.name, tuple(partitions), encode(arguments))
-        call = READ.call(node, request, framed_bytes_max=0 if read.is_large else RPC_BYTES_MAX)
+        call = READ.call(node, request, framed_bytes_max=_framed_bytes_max(read, arguments))
         return result_decoder(read.name).decode(await self._unless_moved(partitions, call))
 
     async def _walk(
@@ -128,7 +140,7 @@ class ClusterCatalog(RoutedCatalog):
         self, read: Read, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
     ) -> Any:
         """Call each node that leads some of the partitions, and merge the results."""
-        nodes, weights = self._bucket_read(read.name, partitions)
+        nodes, weights = self._bucket_read(read, partitions)
         if not isinstance(read.merge, PageKind):
             return read.merge(await nodes.call(dict.fromkeys(range(len(weights)), arguments)))
 
@@ -143,7 +155,7 @@ class ClusterCatalog(RoutedCatalog):
         return await merged_page(read.merge, weights, fetch, arguments["after"], arguments["limit"])
 
     def _bucket_read(
-        self, name: str, partitions: Sequence[PartitionId]
+        self, read: Read, partitions: Sequence[PartitionId]
     ) -> tuple[BucketRead[Any], Sequence[int]]:
         """Prepare a read of a bucket's partitions that makes one call to each node that leads some of them.
 
@@ -160,24 +172,24 @@ class ClusterCatalog(RoutedCatalog):
         # If at most one node is left out, the responses include a majority of every three voters.
         if ring is None or len({member.node for member in ring.members}) > len(by_node) + 1:
             claims = []
-        nodes = [partial(self._gather, node, name, group) for node, group in by_node.items()]
+        nodes = [partial(self._gather, node, read, group) for node, group in by_node.items()]
         return BucketRead(nodes, claims), [len(group) for group in by_node.values()]
 
     async def _gather(
         self,
         node: RemoteNode | None,
-        name: str,
+        read: Read,
         partitions: Sequence[PartitionId],
         arguments: Mapping[str, Any],
         claims: Sequence[Claim],
     ) -> tuple[Any, Votes]:
+        name = read.name
         if node is None:
             return await self._local_partitions.gather(name, partitions, arguments, claims)
         request = GatherRequest(
             PartitionRequest(name, tuple(partitions), encode(arguments)), claims
         )
-        is_large = arguments.get("limit", 0) > (0 if name == "changes" else FRAMED_ROWS_MAX)
-        call = GATHER.call(node, request, framed_bytes_max=0 if is_large else RPC_BYTES_MAX)
+        call = GATHER.call(node, request, framed_bytes_max=_framed_bytes_max(read, arguments))
         response = await self._unless_moved(partitions, call)
         return result_decoder(name).decode(response.result), response.votes
 
@@ -222,3 +234,10 @@ class ClusterCatalog(RoutedCatalog):
                 raise timeout_error(failure)
             waiting = self._host if all(map(self._map.is_local, partitions)) else self._map
             await waiting.wait_for_change(min(left_s, RETRY_S))
+
+
+def _framed_bytes_max(read: Read, arguments: Mapping[str, Any]) -> int:
+    """Return the size up to which a request uses the framed connection: 0 if its response may be too large for a frame."""
+    rows_max = FRAMED_ROWS_MAX.get(read.name)
+    is_large = read.is_large if rows_max is None else arguments["limit"] > rows_max
+    return 0 if is_large else RPC_BYTES_MAX

@@ -11,6 +11,7 @@ from objstore.consensus import Epoch, ReplicaId
 from objstore.metadata.coordinator.core import NodeReport
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.quorum_read import Claim, Promises, QuorumReadCheck
+from objstore.metadata.nodes.settled_board import SettledBoard
 from objstore.metadata.replicas.events import (
     Lead,
     LeaderChanged,
@@ -55,6 +56,7 @@ class NodeHost(ReplicaHost):
         self._resigned: dict[tuple[ReplicaId, PartitionId], tuple[Epoch, float]] = {}
         """The epoch in which a local leader last asked to be replaced because of a damaged row, and when."""
         self.quorum_reads = QuorumReadCheck(partitions.remote_node_of, self.promises_of)
+        self.board = SettledBoard()
         self.on_change_to_report: Callable[[], None] = lambda: None
         """Called when the state of a local leader changes, so that the coordinator gets a status report immediately."""
         partitions.on_assignments = self._on_assignments
@@ -74,6 +76,23 @@ class NodeHost(ReplicaHost):
             assignment = self._map.names[partition]
             if assignment.leader == store.replica:
                 store.post(Lead(partition, assignment.epoch))
+
+    def remove(self, replica: ReplicaId) -> ReplicaStore | None:
+        store = super().remove(replica)
+        self._show_healthy()
+        return store
+
+    def _show_healthy(self) -> None:
+        """Allow local reads from the stores that respond and are not known to be damaged. A full drive can still be read."""
+        self.board.show(
+            [
+                store
+                for store in self.stores
+                if store.failure is None
+                and store not in self._hanging
+                and not self._is_condemned(store.replica)
+            ]
+        )
 
     def find_members(self) -> None:
         """Load each partition's members from the local replica logs again. Needed after bootstrap has created new replicas."""
@@ -238,6 +257,7 @@ class NodeHost(ReplicaHost):
             self._retain_entries()
             self._suspect_stalled()
             self._reject_if_full()
+            self._show_healthy()
             if monotonic() >= reconcile_at:
                 reconcile_at = monotonic() + RECONCILE_S
                 self.align()

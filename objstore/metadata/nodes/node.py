@@ -17,6 +17,7 @@ from objstore.metadata.nodes.copies import CopyService
 from objstore.metadata.nodes.export import PartitionExport
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.local_partitions import LocalPartitions
+from objstore.metadata.nodes.local_reads import LocalReads
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.replication_status import ReplicationStatusBoard
 from objstore.metadata.nodes.transport import NodeTransport
@@ -50,7 +51,9 @@ class CatalogNode:
         self.local = ReplicatedCatalog(self.host)
         """The catalog of the partitions that this node leads."""
         self._local_partitions = LocalPartitions(self.host, self.local)
-        self.catalog = ClusterCatalog(self.map, self.host, self._local_partitions)
+        board = self.host.board
+        self._reads = LocalReads(self.map, node_id, board.words, board.file, self.local.thread)
+        self.catalog = ClusterCatalog(self.map, self.host, self._local_partitions, self._reads)
         self.coordination = Coordination(control, self.map, self.host, peers, is_down)
         self.availability = AvailabilityMonitor(self.map, self.host, is_down)
         self.replication_status = ReplicationStatusBoard(self.map, self.host, peers)
@@ -59,6 +62,7 @@ class CatalogNode:
         """Register the catalog's RPC handlers, which other nodes and this node's worker processes call."""
         self.transport.register(router)
         self.host.quorum_reads.register(router)
+        self.host.board.register(router)
         self._local_partitions.register(router)
         self.coordination.register(router)
         self.availability.register(router)
@@ -70,6 +74,7 @@ class CatalogNode:
         """Cancel the RPCs in flight and stop the read thread. The caller must close the replica stores first."""
         await self.transport.close()
         await self.host.quorum_reads.close()
+        await self._reads.close()
         self.local.close()
 
     async def run(self, duties: Sequence[CoordinatorJob] = ()) -> None:

@@ -1,7 +1,7 @@
 """The consensus transport of a cluster node.
 
 A message for a local replica store goes straight into its queue. The others are batched per event-loop iteration and sent to
-the node of the replica. A batch that cannot be sent is dropped, and the logs retransmit.
+the node of the replica. A batch gets no response, because the logs acknowledge and retransmit their own messages.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ __all__ = ["DELIVER", "NodeTransport"]
 RPC_BYTES_MAX: Final = 128 * 1024
 """A batch of consensus messages above this size uses the bulk transport, so as not to delay heartbeats on the RPC connection."""
 IN_FLIGHT_MAX: Final = 64
-"""The limit of unacknowledged message batches to one node. Further batches are dropped, and consensus retransmits them."""
+"""The limit of large message batches in flight to one node. Further batches are dropped, and consensus retransmits them."""
 
 _Batch: TypeAlias = list[tuple[ReplicaId, list[tuple[PartitionId, Message]]]]
 _ENCODER: Final = msgspec.msgpack.Encoder(enc_hook=memoryview)
@@ -49,7 +49,7 @@ class NodeTransport(LocalTransport):
         self._outboxes: dict[RemoteNode, _Outbox] = {}
 
     def register(self, router: Router) -> None:
-        router.register(DELIVER, self._receive)
+        router.register_immediate(DELIVER, self._receive)
 
     async def close(self) -> None:
         for outbox in list(self._outboxes.values()):
@@ -77,7 +77,7 @@ class NodeTransport(LocalTransport):
             outbox = self._outboxes[node] = _Outbox(node, self._loop)
         outbox.add(target, messages)
 
-    async def _receive(self, batch: _Batch) -> None:
+    def _receive(self, batch: _Batch) -> None:
         for target, messages in batch:
             store = self.store(target)
             if store is not None and store.queued < QUEUED_MAX:
@@ -101,5 +101,11 @@ class _Outbox:
 
     def _flush(self) -> None:
         batch, self._waiting = self._waiting, []
-        if len(self.in_flight) < IN_FLIGHT_MAX:
-            self.in_flight.start(DELIVER.call(self._node, batch, framed_bytes_max=RPC_BYTES_MAX))
+        body = _BATCH.encode(batch)
+        if len(body) <= RPC_BYTES_MAX:
+            self._node.send(DELIVER.name, body)
+        elif len(self.in_flight) < IN_FLIGHT_MAX:
+            self.in_flight.start(self._send_large(body))
+
+    async def _send_large(self, body: bytes) -> None:
+        await self._node.exchange(DELIVER.name, b"", [body], deadline_s=DELIVER.timeout_s)

@@ -1,23 +1,39 @@
-"""The cluster catalog of a worker process. A worker leads no partition, so it uses RPCs even for leaders on its own node."""
+"""The cluster catalog of a worker process.
+
+A worker reads settled replicas directly from its node's files. It leads no partition, so it sends all other requests by RPC, even
+to leaders on its own node.
+"""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 from objstore.cluster.control.store import ControlStore
+from objstore.cluster.live_sequence import LiveSequence
 from objstore.metadata.nodes.catalog import ClusterCatalog
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.local_partitions import LocalPartitions
+from objstore.metadata.nodes.local_reads import LocalReads
 from objstore.metadata.nodes.partition_map import PartitionMap
+from objstore.metadata.nodes.settled_board import FILES_WORD
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
+from objstore.metadata.replicas.read_thread import ReadThread
+from objstore.metadata.stores import Store
+from objstore.metadata.workers.replicas import WorkerReplicas
+from objstore.model.errors import InvariantError, Unavailable
 from objstore.model.names import NodeId
 from objstore.rpc.client import Buffer, Client, RemoteNode
+from objstore.rpc.shared_page import Words
+from objstore.tasks import until_tick
 
 __all__ = ["MainProcessNode", "WorkerCatalog"]
 
 _NO_NODE: Final = NodeId("worker")
 """The node ID that a worker process uses, so that no partition counts as local. Real node IDs are hex digits."""
+_FILES_POLL_S: Final = 1.0
 
 
 class MainProcessNode:
@@ -33,6 +49,9 @@ class MainProcessNode:
         self.node_id = node_id
         self.call = main.call
 
+    def send(self, method: str, body: bytes) -> None:  # noqa: ARG002 - the `RemoteNode` interface
+        raise InvariantError(f"{method}: a worker sends no one-way requests")
+
     async def exchange(
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> tuple[bytes, memoryview]:
@@ -42,11 +61,43 @@ class MainProcessNode:
 
 
 class WorkerCatalog:
-    """The cluster catalog of a worker process. Create it on the event loop that uses it, and run `map.follow()` as a task."""
+    """The cluster catalog of a worker process. Create it on the event loop that uses it, and run `follow` as a task."""
 
-    def __init__(self, control: ControlStore, nodes: Sequence[RemoteNode]) -> None:
-        self.map = PartitionMap(control, _NO_NODE, nodes)
+    def __init__(
+        self,
+        control: ControlStore,
+        main: MainProcessNode,
+        others: Sequence[RemoteNode],
+        page: Words,
+        files: WorkerReplicas,
+    ) -> None:
+        """`others` is the live list of the other nodes. `page` shows the settled board, and `files` opens the files on it."""
+        self.map = PartitionMap(
+            control, _NO_NODE, LiveSequence[RemoteNode](lambda: [main, *others])
+        )
+        self._page = page
+        self._files = files
+        self._thread = ReadThread[Store](files.hangs, files.goes_on)
+        self._reads = LocalReads(self.map, main.node_id, page, files.file, self._thread)
         host = NodeHost(self.map, node_id=_NO_NODE)
-        local = ReplicatedCatalog(host)
-        self.catalog = ClusterCatalog(self.map, host, LocalPartitions(host, local))
-        self.close = local.close
+        unused = LocalPartitions(host, ReplicatedCatalog(host))
+        self.catalog = ClusterCatalog(self.map, host, unused, self._reads)
+
+    async def follow(self) -> None:
+        """Follow the partition map and the main process's catalog files, until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self.map.follow())
+            group.create_task(self._follow_files())
+
+    async def close(self) -> None:
+        await self._reads.close()
+        self._thread.close()
+        self._files.close()
+
+    async def _follow_files(self) -> None:
+        opened = 0
+        while True:
+            with suppress(Unavailable):
+                if (current := self._page[FILES_WORD]) != opened and await self._files.open():
+                    opened = current
+            await asyncio.sleep(until_tick(_FILES_POLL_S))

@@ -119,14 +119,14 @@ class ReplicatedCatalog(RoutedCatalog):
     def __init__(self, replicas: Replicas) -> None:
         self._replicas = replicas
         self._inner = SqlCatalog(replicas)
-        self._lane: ReadThread[Store] = ReadThread(replicas.hangs, replicas.goes_on)
-        self._tracked = _TrackedStores(replicas, self._lane)
+        self.thread: ReadThread[Store] = ReadThread(replicas.hangs, replicas.goes_on)
+        self._tracked = _TrackedStores(replicas, self.thread)
         self._reads = SqlCatalog(self._tracked)
         self.retry_timeout_s = RETRY_TIMEOUT_S
 
     def close(self) -> None:
         """Stop the read thread."""
-        self._lane.close()
+        self.thread.close()
 
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
         partition = partition_of(bucket.bucket_id, bucket.spread, key)
@@ -173,7 +173,7 @@ class ReplicatedCatalog(RoutedCatalog):
     def _read(
         self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]
     ) -> Coroutine[Any, Any, T]:
-        return self._retrying(partitions, partial(self._lane.run, call))
+        return self._retrying(partitions, partial(self.thread.run, call))
 
     def _write(
         self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]

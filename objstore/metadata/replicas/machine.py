@@ -72,6 +72,7 @@ from objstore.metadata.replicas.partition import (
     log_config,
 )
 from objstore.metadata.replicas.plan import keeps_quorum, next_change
+from objstore.metadata.replicas.settled import SettledReplicas
 from objstore.metadata.replicas.transaction import Transaction
 from objstore.metadata.sqlite.partition_rows import SnapshotStage, doomed, staged
 from objstore.metadata.sqlite.state import InlineIds
@@ -102,6 +103,7 @@ class ReplicaMachine:
         self._log = ReplicaLog(connection)
         self._log.create()
         self.promises = self._log.promises
+        self.settled = SettledReplicas()
         self.history = LogHistory(replica, self._log)
         inline_ids = InlineIds(connection)
         self._applier = EntryApplier(connection, self._log, inline_ids)
@@ -117,6 +119,8 @@ class ReplicaMachine:
         self._readies: list[tuple[PartitionReplica, Ready]] = []
         self._lagging: dict[PartitionId, PartitionReplica] = {}
         self._behind_bytes = 0
+        self._unannounced: dict[PartitionId, PartitionReplica] = {}
+        """The leaders that have committed entries since the file was last idle."""
         self._applying: dict[PartitionId, PartitionReplica] = {}
         """The replicas whose committed entries the next transaction applies."""
         self._backlog_scale = 1.0 + crc32(replica.encode()) % 64 / 64
@@ -175,6 +179,11 @@ class ReplicaMachine:
         """Whether any replica has committed entries that it has not applied yet."""
         return bool(self._lagging)
 
+    @property
+    def has_idle_work(self) -> bool:
+        """Whether `use_idle_time` has something to do."""
+        return bool(self._lagging or self._unannounced)
+
     # --- one round
 
     def work(self, now: Instant) -> bool:
@@ -202,6 +211,14 @@ class ReplicaMachine:
             partition = next(iter(self._lagging), None)
         if partition in self._lagging:
             self._applying[partition] = self._lagging[partition]
+
+    def use_idle_time(self, now: Instant) -> None:
+        """Let the replicas settle: leaders send their commit index, and one follower applies its backlog in the next round."""
+        leaders, self._unannounced = self._unannounced, {}
+        for replica in leaders.values():
+            replica.log.send_commit_index(now)
+            self._mark_dirty(replica)
+        self.catch_up()
 
     def clean_up(self) -> None:
         """Delete one batch of obsolete snapshot rows or log entries. Raises the same errors as `work`."""
@@ -238,8 +255,14 @@ class ReplicaMachine:
         dirty, self._dirty = self._dirty, {}
         for partition in dirty:
             replica = self._replicas.get(partition)
-            ready = None if replica is None else replica.log.next_ready()
-            if replica is not None and ready is not None:
+            if replica is None:
+                continue
+            ready = replica.log.next_ready()
+            if ready is None:
+                self.settled.update(replica)
+            else:
+                if ready.must_persist:
+                    self.settled.withdraw(partition)
                 self._record_ready(replica, ready)
                 self._readies.append((replica, ready))
                 if ready.may_send_appends_early:
@@ -327,6 +350,8 @@ class ReplicaMachine:
             stage.done(self._stage.accepts(stage.partition, stage.copy))
         for replica, ready in readies:
             self._finish_ready(replica, ready, now)
+        for replica in applied.values():
+            self.settled.update(replica)
         self._compare_hashes()
         for replica, _ in readies:
             if replica.log.is_diverged:
@@ -353,6 +378,8 @@ class ReplicaMachine:
             if not (is_sent and isinstance(message, AppendRequest)):
                 self._outlet.send(partition, message)
         log.advance(ready)
+        if ready.committed and log.role is Role.LEADER:
+            self._unannounced[partition] = replica
         if log.membership is not replica.membership:
             replica.membership = log.membership
             self._outlet.report(Reconfigured(partition, log.membership))
@@ -533,6 +560,8 @@ class ReplicaMachine:
 
     def _stop_replica(self, partition: PartitionId, cause: str) -> None:
         self._damaged[partition] = cause
+        self.settled.withdraw(partition)
+        self._unannounced.pop(partition, None)
         self._deadlines.pop(partition, None)
         replica = self._replicas.pop(partition, None)
         self._readies = [item for item in self._readies if item[0].partition != partition]

@@ -69,7 +69,7 @@ QUEUE_BYTES_MAX: Final = 64 * MIB
 EVENTS_MAX: Final = 2_048
 """The maximum number of queued events that the writer thread processes in one transaction."""
 IDLE_S: Final = 0.02
-"""After this much idle time, a follower applies its backlog of committed log entries to the catalog tables."""
+"""After this much idle time, leaders send their commit index, and followers apply their backlog of committed entries."""
 FULL_RETRY_S: Final = 0.5
 
 _Future = asyncio.Future[CommandResult]
@@ -115,6 +115,7 @@ class ReplicaStore:
         self._machine = ReplicaMachine(self._connection, replica, self)
         self.promises = self._machine.promises
         """This replica's latest vote (epoch, leader) in each partition. Any thread may read it."""
+        self.settled = self._machine.settled
         self.log_ends = log_ends(self._connection)
         """The last log position and the membership of each partition at the time when the catalog file was opened."""
         self.reader = CatalogReader(path)
@@ -491,14 +492,15 @@ class ReplicaStore:
 
         Return an empty list if a timer is due, or None on shutdown.
         """
-        machine = self._machine
+        machine, idle_wait_s = self._machine, IDLE_S
         while True:
             deadline = machine.next_deadline()
             timeout = None if deadline is None else max(0.0, (deadline - _now()) / 1000)
             if self._is_cleanup_due:
                 timeout = 0.0
-            elif machine.is_behind:
-                timeout = IDLE_S if timeout is None else min(timeout, IDLE_S)
+            elif machine.has_idle_work:
+                timeout = idle_wait_s if timeout is None else min(timeout, idle_wait_s)
+                idle_wait_s = 0.0
             elif (idle_s := self._wal.wait_s) is not None:
                 timeout = idle_s if timeout is None else min(timeout, idle_s)
             try:
@@ -527,8 +529,8 @@ class ReplicaStore:
                 self._machine.clean_up()
             except apsw.FullError:
                 self._cleanup_at = monotonic() + (0.0 if self._wal.free_space() else FULL_RETRY_S)
-        elif self._machine.is_behind:
-            self._machine.catch_up()
+        elif self._machine.has_idle_work:
+            self._machine.use_idle_time(_now())
             self._work(_now())
         else:
             self._wal.maintain(self._has_events)

@@ -62,8 +62,8 @@ class WorkerReplicas:
         """The catalog files that must not be read, because an earlier read of them still hangs."""
         self._opening = asyncio.Lock()
 
-    async def open(self) -> None:
-        """Open the catalog files from which the main process serves partitions, and close the ones that it no longer lists."""
+    async def open(self) -> bool:
+        """Open the catalog files that the main process lists, and close the others. Return whether all could be opened."""
         async with self._opening:
             files = {file.number: file for file in await FILES.call(self._main, None)}
             for number in [number for number in self._open if number not in files]:
@@ -71,10 +71,14 @@ class WorkerReplicas:
             for number, file in files.items():
                 if number not in self._open and number not in self._hanging:
                     await self._add(file)
+            return files.keys() == self._open.keys()
 
     def close(self) -> None:
         for number in list(self._open):
             self._drop(number)
+
+    def file(self, number: int) -> WorkerStore | None:
+        return self._open.get(number)
 
     def at(self, partition: PartitionId) -> WorkerStore:
         store = self._open.get(self._page[SERVING_WORD + partition])

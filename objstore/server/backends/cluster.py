@@ -126,6 +126,7 @@ class ClusterBackend(Backend):
             self.clock.publish_to(partial(page.__setitem__, CLOCK_WORD))
         register_drive_failures(router, self.directories)
         self.node.register(router)
+        self.node.host.board.share(router, page)
 
     def serve_peers(self, path: RequestPath) -> None:
         peers, gateway = self.peers, path.gateway

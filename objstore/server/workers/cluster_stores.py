@@ -10,15 +10,14 @@ from typing import Final
 
 from objstore.cluster.control.lease import LEASE_WORD, Lease
 from objstore.cluster.control.proxy_store import ControlStoreProxy
-from objstore.cluster.live_sequence import LiveSequence
 from objstore.cluster.peers.secret import read_secrets
 from objstore.drives.cluster_drives import ClusterDrives
 from objstore.membership.join import asked_by_worker
 from objstore.membership.member_watch import MemberWatch
 from objstore.metadata.nodes.worker_catalog import MainProcessNode, WorkerCatalog
+from objstore.metadata.workers.replicas import WorkerReplicas
 from objstore.model.instant import MS_PER_SECOND
 from objstore.replication.data_rings import read_rings
-from objstore.rpc.client import RemoteNode
 from objstore.server.request_path import Process
 from objstore.server.workers.messages import Assignment, NodePlace
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_directories
@@ -42,9 +41,10 @@ async def open_cluster_stores(
     await members.load()
     await process.start(members.follow)
     main = MainProcessNode(context.main, place.node_id)
-    catalog = WorkerCatalog(control, LiveSequence[RemoteNode](lambda: [main, *peers.others]))
-    process.stack.callback(catalog.close)
-    await process.start(catalog.map.follow)
+    files = WorkerReplicas(context.page, context.main)
+    catalog = WorkerCatalog(control, main, peers.others, context.page, files)
+    process.stack.push_async_callback(catalog.close)
+    await process.start(catalog.follow)
     drives = ClusterDrives(context.cluster_id, peers.others, peers.watch, directories.drives)
     await peers.first_contact(_FIRST_CONTACT_S)
     await drives.poll()

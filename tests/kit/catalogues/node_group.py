@@ -72,6 +72,12 @@ class Link:
         self._router()
         return response
 
+    def send(self, method: str, body: bytes) -> None:
+        """See `RemoteNode`. The handler must be immediate."""
+        if self.is_connected:
+            self.calls.append(method)
+            self._target.router.handle(method, body)
+
     async def exchange(
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> tuple[bytes, memoryview]:

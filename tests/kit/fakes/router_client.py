@@ -54,6 +54,11 @@ class RouterClient:
         self._send("framed")
         return await self.router.handle(method, body)
 
+    def send(self, method: str, body: bytes) -> None:
+        """The handler must be immediate."""
+        self._send("framed")
+        self.router.handle(method, body)
+
     async def exchange(
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> tuple[bytes, memoryview]:

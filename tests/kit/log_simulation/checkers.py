@@ -9,6 +9,7 @@ All but the last two are incremental, with a cost proportional to the event. Eac
     state hash     equal indexes have equal state
     exactly once   an op-id takes effect once
     fresh reads    a read sees at least what was acknowledged before it was requested
+    local reads    a majority of the voters is never settled at an index below a committed one
     linearizable   the history of each key has an order that explains all responses
     liveness       after the faults end, a write succeeds, all members agree, and nothing is pending
 """
@@ -51,6 +52,7 @@ class Checkers:
         "epochs",
         "histories",
         "last_commit_at",
+        "settled",
     )
 
     def __init__(self) -> None:
@@ -64,6 +66,8 @@ class Checkers:
         self.last_commit_at = 0
         self.epochs = 0
         """How many epochs were led."""
+        self.settled: dict[ReplicaId, tuple[int, int]] = {}
+        """The index and the number of voters that each replica has published for local reads."""
         self._commit_epochs: dict[int, int] = {}
         """Epoch of who applied first, which may be above that of the commit: a late leader of an old epoch need not know it."""
         self._leaders: dict[int, ReplicaId] = {}
@@ -105,6 +109,8 @@ class Checkers:
             self._commit_epochs[entry.index] = log.epoch
             if log.role is LEADER:
                 self._check_durable(entry, log.membership, membership)
+            if len(self.settled) > 1:
+                self._check_settled()
         elif known is not entry and (known.epoch != entry.epoch or known.payload != entry.payload):
             text = (
                 f"{log.replica} applies {entry.epoch}/{entry.index},"
@@ -124,6 +130,22 @@ class Checkers:
                         return
         text = f"{entry.epoch}/{entry.index} is committed and not durable on a majority"
         raise Violation("durable", text)
+
+    def rests(self, log: PartitionLog) -> None:
+        """A replica has nothing to do, and publishes whether it is settled."""
+        if log.is_settled:
+            self.settled[log.replica] = (log.last_index, len(log.membership.voters))
+            if log.last_index + 1 in self.committed:
+                self._check_settled()
+        else:
+            self.settled.pop(log.replica, None)
+
+    def _check_settled(self) -> None:
+        published = list(self.settled.values())
+        for index, voters_count in published:
+            is_majority = published.count((index, voters_count)) >= majority_size(voters_count)
+            if is_majority and index + 1 in self.committed:
+                raise Violation("local reads", f"a majority is settled at the old index {index}")
 
     def hashed(self, replica: ReplicaId, index: int, digest: int) -> None:
         """A replica has this digest after that index."""

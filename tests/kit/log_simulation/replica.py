@@ -265,6 +265,7 @@ class SimReplica:
         while readies < READIES_MAX:
             ready = log.next_ready()
             if ready is None:
+                self.checkers.rests(log)
                 deadline = log.next_deadline()
                 if deadline is not None:
                     self._arm(deadline)
@@ -277,6 +278,7 @@ class SimReplica:
             if ready.soft_state is not None:
                 self._role_changed()
             if ready.entries or ready.must_persist:
+                self.checkers.settled.pop(self.name, None)
                 self.persist(ready)
                 return
             self._finish(ready)

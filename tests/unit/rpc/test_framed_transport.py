@@ -18,6 +18,7 @@ from objstore.model.limits import MIB
 from objstore.rpc.framed_transport import TransportLimits, connect
 from objstore.rpc.frames import PROTOCOL_VERSION, Hello, Request, encode_frame
 from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 from tests.kit.fakes.framed_server import FramedServer
 from tests.kit.fakes.unix_socket import connect_unix, listen_unix
 
@@ -366,5 +367,23 @@ def test_requests_that_come_with_the_hello_are_not_lost(tmp_path) -> None:
             assert await seen.get() == ("early", b"bird")
             server.close()
         await gone.wait()
+
+    asyncio.run(scenario())
+
+
+def test_one_way_requests_arrive_in_order_and_get_no_response(tmp_path, monkeypatch) -> None:
+    received, responses = [], []
+    router = Router()
+    router.register_immediate(Method[bytes, None]("note", LONG_S), received.append)
+    router.register_immediate(Method[None, bytes]("notes", LONG_S), lambda _: b"".join(received))
+
+    async def scenario():
+        async with served(tmp_path, router.handle) as path, connected(path) as connection:
+            take = connection._take
+            monkeypatch.setattr(connection, "_take", lambda f: (responses.append(f), take(f)))
+            for method, body in (("note", b"a"), ("unknown", b""), ("note", b"b")):
+                connection.send(method, body)
+            assert await connection.call("notes", deadline_s=LONG_S) == b"ab"
+            assert len(responses) == 1
 
     asyncio.run(scenario())

@@ -5,9 +5,13 @@ from __future__ import annotations
 import asyncio
 
 from objstore.metadata import partitioning
+from objstore.metadata.nodes import worker_catalog
+from objstore.metadata.nodes.settled_board import SETTLED
 from objstore.metadata.nodes.worker_catalog import MainProcessNode, WorkerCatalog
 from objstore.metadata.replicas import leader_assignments as leader_names
 from objstore.metadata.state_machine.commands import OpenShard
+from objstore.metadata.workers.replicas import WorkerReplicas
+from objstore.rpc.shared_page import SharedPage
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.node_group import PARTITIONS, Link, open_nodes
 from tests.kit.fakes.followed import following
@@ -20,18 +24,25 @@ def test_worker_and_nodes_see_each_others_writes(tmp_path, monkeypatch):
     for module in (partitioning, leader_names):
         monkeypatch.setattr(module, "PARTITIONS_COUNT", PARTITIONS)
 
+    monkeypatch.setattr(worker_catalog, "_FILES_POLL_S", 0.02)
+    links = []
+
     async def play():
         async with open_nodes(tmp_path) as group, following(tmp_path, group.etcd) as control:
             owner, *others = group.nodes
             own = MainProcessNode(Link(owner), owner.name)
-            beside = WorkerCatalog(control, [own, *map(Link, others)])
+            links.extend(map(Link, others))
+            page = SharedPage()
+            owner.host.board.share(owner.router, page)
+            beside = WorkerCatalog(control, own, links, page, WorkerReplicas(page, own))
             beside.catalog.retry_timeout_s = 600.0
             async with asyncio.TaskGroup() as tasks:
-                task = tasks.create_task(beside.map.follow())
+                task = tasks.create_task(beside.follow())
                 await beside.map.loaded()
                 await scenario(group, beside.catalog)
                 task.cancel()
-            beside.close()
+            await beside.close()
+            page.close()
 
     async def scenario(group, catalog):
         kit = CommandKit(BUCKET.bucket_id)
@@ -41,6 +52,14 @@ def test_worker_and_nodes_see_each_others_writes(tmp_path, monkeypatch):
         for key in keys:
             await catalog.submit(BUCKET, key, kit.put(key, key))
             assert (await other.find(BUCKET, key)).version.body.data == key
+        async with asyncio.timeout(300):
+            while True:
+                for link in links:
+                    link.calls.clear()
+                assert (await catalog.usage(BUCKET)).objects == len(keys)
+                if {call for link in links for call in link.calls} == {SETTLED.name}:
+                    break  # The worker has read its node's file.
+                await asyncio.sleep(0.02)
         group.nodes[2].cut()
         for key in keys:
             await other.submit(BUCKET, key, kit.put(key, b"new" + key))
