@@ -1,9 +1,13 @@
-"""A node with a wrong clock and a forgotten setting serves like the others, harms nothing, and is named in status."""
+"""A node with a wrong clock, a forgotten setting or a pause serves like the others and harms nothing."""
 
 from __future__ import annotations
 
+import json
 import os
+import signal
+from contextlib import ExitStack, closing
 from email.utils import parsedate_to_datetime
+from http.client import HTTPConnection
 
 import pytest
 
@@ -75,3 +79,31 @@ def test_the_cluster_makes_up_for_one_odd_node():
         assert f"WARNING {address}: the system clock is 259,200 s behind" in status()
         set_clock(0)
         assert "clock" not in status()
+        check_paused_node(cluster)
+
+
+def check_paused_node(cluster):
+    """A change does not wait for a paused node, which nevertheless applies it to its first requests afterwards."""
+    s3, group = cluster.client(1, attempts=5), cluster.processes[ODD].pid
+    allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
+    s3.delete_public_access_block(Bucket="box")
+    s3.put_bucket_policy(
+        Bucket="box", Policy=json.dumps({"Statement": allow | {"Resource": "arn:aws:s3:::box/*"}})
+    )
+    with ExitStack() as stack:
+        address = cluster.url(ODD).removeprefix("http://")
+        connections = [stack.enter_context(closing(HTTPConnection(address))) for _ in range(4)]
+        for connection in connections:
+            connection.request("HEAD", "/box/ahead")
+            assert status_of(connection) == 200
+        os.killpg(group, signal.SIGSTOP)
+        s3.delete_bucket_policy(Bucket="box")
+        for connection in connections:
+            connection.request("HEAD", "/box/ahead")
+        os.killpg(group, signal.SIGCONT)
+        assert {status_of(connection) for connection in connections} == {403}
+
+
+def status_of(connection):
+    with connection.getresponse() as response:
+        return response.status
