@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Self
@@ -19,7 +20,10 @@ class Layout:
 
     ring_version: int
     electorate: frozenset[NodeId]
-    """The nodes that elect the coordinator: those in the newest metadata ring that have not been removed."""
+    """The nodes that elect the coordinator: those in the newest metadata ring that have not been removed.
+
+    With three or more zones, some nodes of a large zone are left out, so that the other zones keep a majority.
+    """
     homes: Mapping[ReplicaId, NodeId]
     """The node of each replica in any metadata ring version. Old versions count, as a dropped replica votes until replaced."""
     wanted: Mapping[PartitionId, tuple[ReplicaId, ...]]
@@ -28,10 +32,21 @@ class Layout:
     def of(cls, ring: Ring, homes: Mapping[ReplicaId, NodeId], removed: Collection[NodeId]) -> Self:
         return cls(
             ring.version,
-            frozenset(member.node for member in ring.members if member.node not in removed),
+            _electorate(ring, removed),
             homes,
             {
                 partition: tuple(sorted(map(ReplicaId, ring.homes(partition))))
                 for partition in map(PartitionId, range(ring.partitions_count))
             },
         )
+
+
+def _electorate(ring: Ring, removed: Collection[NodeId]) -> frozenset[NodeId]:
+    """Keep at least as many nodes as a partition has replicas, so that the electorate survives as many node losses."""
+    zones = {member.node: member.zone for member in ring.members if member.node not in removed}
+    while len(zones) > ring.width and len(counts := Counter(zones.values())) > 2:
+        zone, count = counts.most_common(1)[0]
+        if 2 * count < len(zones):
+            break
+        del zones[max(node for node in zones if zones[node] == zone)]
+    return frozenset(zones)
