@@ -39,6 +39,7 @@ __all__ = [
     "OutdatedNode",
     "check_level",
     "join_level",
+    "mirrored_level",
     "register_feature_level",
 ]
 
@@ -87,6 +88,11 @@ def check_level(item: Item | None) -> None:
             f"and this version supports levels up to {SUPPORTED_LEVEL}",
             next_step="use the newer version",
         )
+
+
+async def mirrored_level(control: ControlStore) -> int:
+    """Return the feature level in a node's mirror. Unlike a lookup, a listing never waits for etcd."""
+    return _level_in(next((i for i in await control.list(LEVEL_KEY) if i.key == LEVEL_KEY), None))
 
 
 async def join_level(control: ControlStore, node_id: NodeId) -> None:

@@ -58,6 +58,7 @@ class ClusterControl(NamedTuple):
     """None where nodes use an etcd of somebody else."""
     missing: Callable[[], Awaitable[tuple[str, ...]]]
     """Whose etcd would have to serve, so that any one machine can be lost."""
+    node: EtcdNode
     report_to: Callable[[Readiness], None]
     """Adds the checks and notices of the control store."""
     restored_buckets: set[str]
@@ -119,7 +120,13 @@ async def open_cluster_control(
         await node.check_cluster(control)
         membership = None if named else EtcdMembership(node.etcd())
         yield ClusterControl(
-            node.home, removal, membership, node.missing, health.report_to, repair.restored_buckets
+            node.home,
+            removal,
+            membership,
+            node.missing,
+            node,
+            health.report_to,
+            repair.restored_buckets,
         )
 
 

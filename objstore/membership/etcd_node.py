@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -20,18 +20,20 @@ from objstore.cluster.etcd.initial_members import (
     initial_cluster_option,
     members_count,
     missing_members,
-    target_size_for,
 )
 from objstore.cluster.etcd.local_member import LocalMember, MemberCredentials
 from objstore.cluster.etcd.member_files import MemberFiles
 from objstore.cluster.etcd.membership import member_nodes
 from objstore.cluster.etcd.program import EtcdProgram, find_program
 from objstore.cluster.etcd.server_pool import EtcdSettings
+from objstore.cluster.etcd.zone_spread import ZoneSpread
+from objstore.cluster.feature_level import mirrored_level
 from objstore.cluster.live_sequence import LiveSequence
 from objstore.cluster.nodes import REMOVED
 from objstore.cluster.peers.credentials import etcd_client_context, etcd_pem_files
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.roster import Roster
+from objstore.cluster.tolerance import read_tolerance
 from objstore.config.cluster_secret import read_secret_file
 from objstore.config.control_address import (
     KEY_PREFIX,
@@ -44,6 +46,7 @@ from objstore.membership.control_directory import ControlDirectory
 from objstore.membership.recovery import Seat
 from objstore.membership.removal import node_address
 from objstore.model.errors import ControlStoreUnfit, OtherCluster, Unavailable
+from objstore.model.features import ETCD_ZONES
 from objstore.model.startup import StartupError
 from objstore.rpc.method import Method
 
@@ -144,7 +147,7 @@ class EtcdNode:
     async def members_count(self) -> int:
         """Return the number of etcd members, including offline ones. Needs no quorum."""
         try:
-            return len(await self._members())
+            return len(await self.members())
         except Unavailable:
             return self._configured_size()
 
@@ -153,7 +156,8 @@ class EtcdNode:
         recorded = sum(record.has_drives for record in self._peers.roster.records)
         return min(len(self._nodes), members_count(max(recorded, len(self._nodes))))
 
-    async def _members(self) -> Sequence[NodeAddress]:
+    async def members(self) -> Sequence[NodeAddress]:
+        """Return the nodes that run a member. Needs no quorum. Raises `Unavailable`."""
         if self._is_foreign:
             raise Unavailable("the nodes do not manage this etcd")
         client = EtcdClient(self.etcd())
@@ -203,15 +207,33 @@ class EtcdNode:
         """Return the nodes whose etcd must serve before any one node can be lost."""
         if self._is_foreign:
             return ()
-        parts = await self._parts(list(self._nodes))
-        serving = [node for node, part in parts.items() if part.is_serving]
-        try:
-            members = await self._members()
-        except Unavailable:
-            members = first_members(self._nodes)
+        members, serving = await self._members_and_serving()
         return tuple(map(str, missing_members(self._nodes, members, serving)))
 
-    async def _parts(self, nodes: Sequence[NodeAddress]) -> dict[NodeAddress, MemberReport]:
+    async def member_states(self) -> Mapping[str, bool]:
+        """Return whether each member serves, by the address of its node. Empty for an external etcd."""
+        members, serving = ((), ()) if self._is_foreign else await self._members_and_serving()
+        return {str(member): member in serving for member in members}
+
+    async def _members_and_serving(self) -> tuple[Sequence[NodeAddress], Sequence[NodeAddress]]:
+        parts = await self.parts(list(self._nodes))
+        serving = [node for node, part in parts.items() if part.is_serving]
+        try:
+            members = await self.members()
+        except Unavailable:
+            members = first_members(self._nodes)
+        return members, serving
+
+    async def zone_spread(self) -> ZoneSpread:
+        """Return the zones of the nodes that may run a member. Reads only the mirror."""
+        zones = {
+            node_address(record.address): record.zone
+            for record in self._peers.roster.records
+            if record.address and record.has_drives and record.out != REMOVED
+        }
+        return ZoneSpread(zones, 1 if self.control is None else await read_tolerance(self.control))
+
+    async def parts(self, nodes: Sequence[NodeAddress]) -> dict[NodeAddress, MemberReport]:
         """Return the reports of the nodes that respond."""
         parts = await asyncio.gather(*map(self._part_of, nodes))
         return {node: part for node, part in zip(nodes, parts, strict=True) if part is not None}
@@ -229,22 +251,24 @@ class EtcdNode:
         if not roster.knows_cluster:
             initial = first_members(self._nodes)
             return len(initial) if self._local in initial else 0
-        members = await self._members()
+        members = await self.members()
         # A mirror that has not been loaded since the start may not show that this node was removed.
         is_current = self.control is not None and self.control.loaded.is_set()
         # A new member that stops at once, because its directory turns out to be offline, can cost etcd its quorum.
         site = None if self.home is None else self.home.site
         is_eligible = is_current and site is not None and site.drive is not None
-        nodes = [
-            node_address(record.address)
-            for record in roster.records
-            if is_eligible and record.address and record.has_drives and record.out != REMOVED
-        ]
-        if not target_size_for(self._local, members, nodes):
+        spread = await self.zone_spread()
+        nodes = list(spread.zones) if is_eligible else []
+        if self.control is None or await mirrored_level(self.control) < ETCD_ZONES.level:
+            spread = ZoneSpread({})
+        if not spread.target_size(self._local, members, nodes):
             return 0
-        parts = await self._parts(nodes)
+        parts = await self.parts(nodes)
         candidates = [node for node, part in parts.items() if part.has_program]
-        return target_size_for(self._local, members, candidates)
+        size = spread.target_size(self._local, members, candidates)
+        is_move = size % 2 == 0 and self._local not in members
+        are_serving = all(member in parts and parts[member].is_serving for member in members)
+        return 0 if is_move and not are_serving else size
 
     def has_cluster(self) -> bool:
         is_mirrored = self.control is not None and bool(self.control.cluster)

@@ -5,6 +5,8 @@ A removal is stored in the node's record (`objstore.cluster.nodes`), so a remove
 
 from __future__ import annotations
 
+from contextlib import closing
+from dataclasses import replace
 from random import Random
 from typing import Final
 
@@ -14,7 +16,7 @@ from objstore.cluster.control.store import Change, ControlStore
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.initial_members import NodeAddress
-from objstore.cluster.etcd.membership import list_members, member_nodes, remove_member
+from objstore.cluster.etcd.membership import list_members, member_nodes, remove_member, step_down
 from objstore.cluster.etcd.messages import RangeReply
 from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.cluster.nodes import NODES, REMOVED, decode_node
@@ -72,6 +74,12 @@ class EtcdMembership:
             return [str(node) for node in await member_nodes(client)]
         finally:
             client.close()
+
+    async def resign(self, node: NodeAddress) -> None:
+        """Remove the member of a running node, without the pause of an election. Raises like `remove`."""
+        with closing(EtcdClient(replace(self._settings, endpoints=[node.client_url]))) as client:
+            await step_down(client)
+        await self.remove(str(node))
 
     async def remove(self, address: str) -> tuple[str, ...]:
         """Remove a node's etcd member, if it has one, and return the remaining members. Idempotent.

@@ -21,7 +21,14 @@ from objstore.cluster.etcd.initial_members import MEMBER_OFFSET, NodeAddress
 from objstore.cluster.etcd.messages import DeleteReply, MemberInfo, MembersReply, StatusReply
 from objstore.model.errors import Unavailable
 
-__all__ = ["add_member", "correct_address", "list_members", "member_nodes", "remove_member"]
+__all__ = [
+    "add_member",
+    "correct_address",
+    "list_members",
+    "member_nodes",
+    "remove_member",
+    "step_down",
+]
 
 _LIST: Final = "/v3/cluster/member/list"
 _ADD: Final = "/v3/cluster/member/add"
@@ -48,6 +55,7 @@ async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
     own = next((each for each in found.members if each.id == found.header.member_id), None)
     if own is None or node.member_url in own.urls:
         return
+    # Members that know only its old address would ignore it as their leader.
     await _transfer_leadership(
         client, own, [m for m in found.members if node.member_url not in m.urls]
     )
@@ -59,13 +67,18 @@ async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
     await _set_url(client, own, node.member_url)
 
 
+async def step_down(client: EtcdClient) -> None:
+    """Make a member give up etcd's leadership if it has it. `client` must connect only to that member. Raises `Unavailable`."""
+    found = await client.read(_LIST, {}, MembersReply)
+    for own in found.members:
+        if own.id == found.header.member_id:
+            await _transfer_leadership(client, own, found.members)
+
+
 async def _transfer_leadership(
     client: EtcdClient, own: MemberInfo, members: Sequence[MemberInfo]
 ) -> None:
-    """If the member `own`, whose address has changed, is the etcd leader, transfer leadership to another member.
-
-    Members that know only its old address would ignore it as their leader.
-    """
+    """If the member `own` is the etcd leader, transfer leadership to another member."""
     for other in members:
         with suppress(Unavailable):  # The other member may be unreachable.
             if other is not own and (await client.read(_STATUS, {}, StatusReply)).leader == own.id:

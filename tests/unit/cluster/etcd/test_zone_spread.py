@@ -1,0 +1,53 @@
+"""etcd members end up spread over the zones, in whatever order the nodes join."""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import combinations, product
+from random import Random
+
+import pytest
+
+from objstore.cluster.etcd.initial_members import NodeAddress
+from objstore.cluster.etcd.zone_spread import ZoneSpread
+
+
+def settle(zones, tolerance, random):
+    """Add the nodes one by one, let nodes and coordinator act in a random order, and return the zones of the members."""
+    nodes = [NodeAddress(f"host{number}", 1) for number in range(len(zones))]
+    members = {nodes[0]}
+    for count in range(1, len(nodes) + 1):
+        running = nodes[:count]
+        spread = ZoneSpread(dict(zip(running, zones, strict=False)), tolerance)
+        for _ in range(12):
+            steps = [
+                n for n in running if n not in members and spread.target_size(n, members, running)
+            ]
+            steps += filter(None, [spread.surplus(members, running)])
+            if not steps:
+                break
+            before = len(members)
+            members ^= {random.choice(steps)}
+            assert len(members) >= min(before, 5 if tolerance == 2 and count >= 5 else 3)
+        assert not steps, "the members keep moving"
+    return [spread.zones[member] for member in members]
+
+
+def fullest(zones):
+    return max(Counter(zones).values())
+
+
+@pytest.mark.parametrize("tolerance", [1, 2])
+def test_no_zone_has_a_majority_if_that_is_avoidable(tolerance):
+    random = Random(0)
+    for later in (z for count in range(2, 7) for z in product("abc", repeat=count)):
+        zones = ("a", *later)
+        found = settle(zones, tolerance, random)
+        sizes = [3] if len(zones) < 5 else [5, 3] if tolerance == 1 else [5]
+        spread = [n for n in sizes if any(2 * fullest(z) < n for z in combinations(zones, n))]
+        assert len(found) == (spread or sizes)[0], zones
+        assert not spread or 2 * fullest(found) < len(found), zones
+
+
+def test_five_zones_get_one_member_each():
+    assert sorted(settle("aabbcde", 2, Random(0))) == list("abcde")
