@@ -13,6 +13,7 @@ from objstore.cluster.peers.peer import NodeView
 from objstore.jobs.rebalance_progress import MoveProgress
 from objstore.membership.changes import ChangeRequest, HoldingNode, Outlook, RingChanges
 from objstore.membership.redundancy import Redundancy
+from objstore.model.fault_tolerance import FaultTolerance, LossLimits
 from objstore.model.objects import Scheme
 from objstore.replication.data_rings import DataRings
 
@@ -22,6 +23,7 @@ __all__ = [
     "Node",
     "Nodes",
     "NodesView",
+    "loss_by_limits",
     "loss_by_quorums",
     "next_loss",
     "put_together",
@@ -79,11 +81,13 @@ class NodesView:
         changes: RingChanges,
         rings: DataRings,
         redundancy: Callable[[], Awaitable[Redundancy]],
+        tolerance: Callable[[], Awaitable[FaultTolerance]],
     ) -> None:
         self._views = views
         self._changes = changes
         self._rings = rings
         self._redundancy = redundancy
+        self._tolerance = tolerance
 
     def operations(self) -> Iterator[Operation]:
         yield Operation(
@@ -110,7 +114,9 @@ class NodesView:
         move = outlook.move
         is_of_this_ring = move is not None and move.ring_version == outlook.ring_version
         loss = next_loss(nodes, outlook, self._rings.scheme)
-        if loss == "nothing":
+        if self._rings.tolerance > 1:
+            loss = loss_by_limits(await self._tolerance())
+        elif loss == "nothing":
             loss = loss_by_quorums(await self._redundancy())
         return Nodes(
             nodes=nodes,
@@ -170,6 +176,18 @@ def next_loss(nodes: Sequence[Node], outlook: Outlook, scheme: Scheme) -> NextLo
         return "pause"
     taking = [node for node in there if node.share]
     return "writes" if len(taking) <= scheme.durable_shards_min else "nothing"
+
+
+def loss_by_limits(report: FaultTolerance) -> NextLoss:
+    """Return the cost of one more loss in a store that may survive one although a node is offline."""
+    costs: dict[NextLoss, LossLimits] = {
+        "data": report.no_data_loss,
+        "pause": report.reads,
+        "writes": report.writes,
+    }
+    return next(
+        (cost for cost, of in costs.items() if (of.nodes or of.drives).count < 1), "nothing"
+    )
 
 
 def loss_by_quorums(redundancy: Redundancy) -> NextLoss:

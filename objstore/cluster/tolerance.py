@@ -18,12 +18,14 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import ABSENT, STORAGE, NodeRecord
 from objstore.model.features import TWO_LOSSES
+from objstore.model.startup import StartupError
 
 __all__ = [
     "TOLERANCE_KEY",
     "count_data_nodes",
     "domains_needed",
     "read_tolerance",
+    "require_enough",
     "store_tolerance",
 ]
 
@@ -35,6 +37,15 @@ def domains_needed(tolerance: int) -> int:
     return 2 * tolerance + 1
 
 
+def require_enough(tolerance: int, count: int, what: str) -> None:
+    """Raise `StartupError` if a new store has too few nodes or directories for its initial tolerance."""
+    if tolerance > 1 and count < domains_needed(tolerance):
+        raise StartupError(
+            f"initial_tolerance: {tolerance} needs at least {domains_needed(tolerance)} {what}, not {count}",
+            next_step=f"list more, or start without this setting and run `objstore-node tolerance {tolerance}` later",
+        )
+
+
 def count_data_nodes(records: Iterable[NodeRecord]) -> int:
     """Count the nodes that store data. A node that is marked out counts, because it is expected to return."""
     return sum(STORAGE in record.roles and record.out in {"", ABSENT} for record in records)
@@ -42,7 +53,7 @@ def count_data_nodes(records: Iterable[NodeRecord]) -> int:
 
 async def read_tolerance(control: ControlStore) -> int:
     """Return the operator's choice. A cluster node reads only its mirror, so this works while etcd is down."""
-    items = await control.list(TOLERANCE_KEY, limit=1)
+    items = await control.list(TOLERANCE_KEY)
     return int(items[0].value) if items else 1
 
 

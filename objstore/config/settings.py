@@ -316,6 +316,14 @@ class StorageSettings:
         "new, empty store from being created when a volume is not mounted.",
         default="",
     )
+    initial_tolerance: int = per_node(
+        Kind.COUNT,
+        "How many nodes, or drives of a standalone server, may fail at the same time in a new store. 2 needs at least five. It "
+        "is read only when the store is created; `objstore-node tolerance` changes the choice later.",
+        default=1,
+        least=1,
+        most=2,
+    )
     bucket_directories: bool = per_node(
         Kind.FLAG,
         "Create a bucket for each empty subdirectory of a data directory, as MinIO does after `mkdir`.",

@@ -129,6 +129,8 @@ class DataDirectories:
         self.is_replicated = plan.is_replicated
         """Whether the catalog is replicated across drives. Otherwise its only copy is in the first data directory."""
         self.is_live_copy = plan.is_live_copy
+        self.is_new = plan.is_bootstrap
+        """Whether this start creates the store."""
         self._plan = plan
         self._is_bootstrap = plan.is_bootstrap
         self._run = 0

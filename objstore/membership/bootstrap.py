@@ -27,6 +27,7 @@ from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.cluster.feature_level import NEW_CLUSTER_KEY
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.secret import ClusterSecret
+from objstore.cluster.tolerance import require_enough, store_tolerance
 from objstore.config.addresses import parse_address
 from objstore.config.control_address import OWN_ETCD, parse_control
 from objstore.config.nodes import listed_nodes, own_node
@@ -115,6 +116,8 @@ class Bootstrapper(NamedTuple):
 
     before: StandaloneStore | None
     secret: ClusterSecret
+    tolerance: int = 1
+    """The tolerance of a new store. A standalone store keeps its own."""
 
 
 async def begin_cluster(
@@ -134,6 +137,9 @@ async def begin_cluster(
     peers.router.register(KNOWN, known_cluster)
     while not control.cluster:
         if founder is not None and control.loaded.is_set() and await _is_first(peers):
+            # A DNS name may resolve to more nodes later.
+            if founder.before is None and len(cluster.join) == len(peers.roster.founders):
+                require_enough(founder.tolerance, len(cluster.join), "nodes in --join")
             with suppress(Unavailable):  # a recovery is refilling etcd
                 await bootstrap_cluster(RetryingControlStore(control), founder)
         await asyncio.sleep(_LOOK_S)
@@ -181,6 +187,8 @@ async def bootstrap_cluster(control: ControlStore, founder: Bootstrapper) -> Non
     await _bring(control, content)
     if before is not None:
         await before.end()
+    elif founder.tolerance > 1:
+        await store_tolerance(control, founder.tolerance)
     await join_cluster(control, held="", fresh=fresh)
 
 

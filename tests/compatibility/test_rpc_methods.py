@@ -55,7 +55,23 @@ ROW_SLICE = {
     "inline_bytes": 0,
 }
 SETTLED_INDEXES = (7).to_bytes(8, "little") + bytes(255 * 8)
+LIMITS = {
+    "nodes": {"count": 2, "limited_by": ["etcd"]},
+    "drives": {"count": -1, "limited_by": []},
+    "zones": None,
+}
+TOLERANCE = {
+    "tolerance": 2,
+    "no_data_loss": LIMITS,
+    "reads": LIMITS,
+    "writes": LIMITS,
+    "is_lower_bound": True,
+    "is_reached": False,
+    "notes": ["n"],
+}
 ADDED = {
+    "cluster.fault_tolerance": (Method, [b""], [pack(TOLERANCE)]),
+    "repair.pending": (Method, [b""], [pack(True)]),
     "clock.accept": (Method, [b""], [b""]),
     "clock.estimate": (Method, [b""], [pack(1_800_000_000_000)]),
     "clock.trusted": (Method, [b""], [pack([1_800_000_000_000, 1_800_000_000_001])]),

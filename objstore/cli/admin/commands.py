@@ -54,6 +54,7 @@ def admin_command(
         ) -> int:
             command = f"{group.name} {name}" if group.name else name
             reads = command in _READING or bool(given.get("dry_run"))
+            reads = reads or (command == "tolerance" and given["losses"] is None)
             return _run(lambda client: function(client, **given), data, url, config, reads=reads)  # type: ignore[call-arg]  # click knows them
 
         text = f"{summary}{_SHARED}\n\b\nExamples:\n{examples}"

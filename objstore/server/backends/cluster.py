@@ -37,6 +37,8 @@ from objstore.membership.catalog import open_catalog
 from objstore.membership.changes import RingChanges
 from objstore.membership.control_store import ClusterControl
 from objstore.membership.diagnosis import Diagnosis, Problem, shared_settings
+from objstore.membership.etcd_zones import EtcdZoneJob
+from objstore.membership.fault_tolerance import FAULT_TOLERANCE, ToleranceHandler
 from objstore.membership.local_drives import (
     DriveOwner,
     open_local_drives,
@@ -48,6 +50,7 @@ from objstore.membership.restored_buckets import RestoredBuckets
 from objstore.membership.root_keys import record_root_key, shared_root_keys
 from objstore.membership.serving_leases import ServingLeases
 from objstore.membership.standalone_migration import forget_control
+from objstore.membership.voter_survey import ClusterSurvey
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.statistics import ReplicaStatistics
@@ -92,8 +95,9 @@ class ClusterBackend(Backend):
     leases: ServingLeases
     clock: Clock
     redundancy: RedundancyHandler = field(init=False)
+    tolerance: ToleranceHandler = field(init=False)
     changes: RingChanges = field(init=False)
-    """`serve_peers` sets these two."""
+    """`serve_peers` sets these three."""
 
     def is_coordinator(self) -> bool:
         return self.node.coordination.driver.is_coordinator
@@ -158,6 +162,7 @@ class ClusterBackend(Backend):
         )
         check.register(peers.router)
         self.redundancy.register(peers.router)
+        self._serve_tolerance()
         self.diagnosis.cluster_checks.append(self.changes.problems)
         self.changes.register(peers.router)
         register_feature_level(peers.router, self.control)
@@ -165,12 +170,32 @@ class ClusterBackend(Backend):
         gather_from_nodes(peers.router, gateway.refused, peers.others)
         register_quota_writes(peers.router, gateway.quotas, peers.address, peers.others)
 
+    def _serve_tolerance(self) -> None:
+        survey = ClusterSurvey(
+            self.control,
+            self.catalog,
+            self.node.replication_status,
+            self.peers.others,
+            self.etcd.node.member_states,
+        )
+        survey.register(self.peers.router)
+        self.tolerance = ToleranceHandler(
+            control=self.control,
+            drives=self.drives,
+            survey=survey.run,
+            domain=self.failure_domain,
+            is_reduced=self.settings.s3.is_reduced,
+        )
+        self.peers.router.register(FAULT_TOLERANCE, lambda _: self.tolerance.report())
+
     def admin_operations(self) -> Iterable[Operation]:
         from objstore.admin.nodes import NodesView  # noqa: PLC0415 - loaded with the admin API
+        from objstore.admin.tolerance import tolerance_operations  # noqa: PLC0415 - likewise
 
-        return NodesView(
-            self.peers.views, self.changes, self.rings, self.redundancy.look
-        ).operations()
+        nodes = NodesView(
+            self.peers.views, self.changes, self.rings, self.redundancy.look, self.tolerance.report
+        )
+        return [*nodes.operations(), *tolerance_operations(self.tolerance)]
 
 
 async def open_cluster(process: Process, settings: Settings) -> Backend:
@@ -225,6 +250,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
         root_keys=root_keys,
         jobs=[
             MarkOutJob(control, peers.others, peers.views, process.clock),
+            EtcdZoneJob(control, etcd.node, etcd.membership),
             RestoredBuckets(etcd.restored_buckets, control, replicas.node.catalog, process.clock),
         ],
         notices=_notices(directories, differences, etcd.removed.notice()),

@@ -93,7 +93,8 @@ async def join_cluster_node(
         await process.start(members.follow)
         readiness.step = awaited(control.cluster, cluster)
         is_blank = bool(paths) and not (had_replica or marked.store)
-        bootstrapper = Bootstrapper(standalone, secret) if standalone or is_blank else None
+        founder = Bootstrapper(standalone, secret, settings.storage.initial_tolerance)
+        bootstrapper = founder if standalone or is_blank else None
         await begin_cluster(control, peers, cluster, bootstrapper)
         await expulsion.check()  # Before this node registers with a current control store.
         await members.load()

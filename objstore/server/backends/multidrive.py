@@ -6,11 +6,13 @@ import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
 from objstore.cluster.control.proxy_store import register_control_store
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.cluster.tolerance import store_tolerance
 from objstore.config.root_keys import copy_root_keys
 from objstore.config.settings import Settings
 from objstore.drives.control_store import open_control
@@ -29,9 +31,17 @@ from objstore.replication.data_rings import open_rings
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
 from objstore.server.backends.interface import Backend, with_inline_limit
-from objstore.server.backends.standalone import add_health_checks, load_root_keys, startup_notices
+from objstore.server.backends.standalone import (
+    add_health_checks,
+    load_root_keys,
+    standalone_operations,
+    startup_notices,
+)
 from objstore.server.request_path import Mode, Process
 from objstore.server.workers.drive_updates import register_drive_failures
+
+if TYPE_CHECKING:
+    from objstore.admin.operation import Operation
 
 __all__ = ["open_multidrive"]
 
@@ -44,6 +54,7 @@ class MultidriveBackend(Backend):
 
     control: ReplicatedControlStore
     host: LocalCoordinator
+    replicas: NodeReplicas
 
     def catalog_writers(self) -> Iterable[CatalogStats]:
         return [store.stats for store in self.host.stores]
@@ -61,6 +72,15 @@ class MultidriveBackend(Backend):
         register_control_store(router, page, self.control)
         register_replica_writer(router, self.host)
         register_drive_failures(router, self.directories)
+
+    def admin_operations(self) -> Iterable[Operation]:
+        from objstore.membership.voter_survey import survey_drives  # noqa: PLC0415 - loaded with the admin API
+
+        return standalone_operations(
+            self,
+            partial(survey_drives, self.control, self.catalog, self.host),
+            lambda: self.replicas.place([site.drive_id for site in self.directories.listed]),
+        )
 
     def availability(self) -> Availability:
         replicas, directories = self.replica_statistics(), self.directories
@@ -94,6 +114,8 @@ async def open_multidrive(
         await control.adopt(site.drive_id, path, instead_of=instead_of)
 
     fresh = await directories.register(control, adopt)
+    if directories.is_new and settings.storage.initial_tolerance > 1:
+        await store_tolerance(control, settings.storage.initial_tolerance)
     replicas = NodeReplicas(
         control,
         node=directories.node_id,
@@ -125,6 +147,7 @@ async def open_multidrive(
         root_keys=root_keys,
         notices=await startup_notices(control, rings, directories),
         host=replicas.coordinator,
+        replicas=replicas,
     )
     add_health_checks(process.readiness, backend, backend.availability)
     return backend

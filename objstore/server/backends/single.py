@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -26,12 +27,18 @@ from objstore.observability.fatal import end_process
 from objstore.replication.data_rings import open_rings
 from objstore.rpc.router import Router
 from objstore.server.backends.interface import Backend, with_inline_limit
-from objstore.server.backends.standalone import add_health_checks, load_root_keys, startup_notices
+from objstore.server.backends.standalone import (
+    add_health_checks,
+    load_root_keys,
+    standalone_operations,
+    startup_notices,
+)
 from objstore.server.request_path import Mode, Process
 from objstore.server.workers.count import DEDICATED_MAIN_FROM
 from objstore.sqlite.ballast import BALLAST_BYTES
 
 if TYPE_CHECKING:
+    from objstore.admin.operation import Operation
     from objstore.rpc.shared_page import SharedPage
 
 __all__ = ["open_single"]
@@ -54,6 +61,12 @@ class SingleBackend(Backend):
 
         register_control_store(router, page, self.control)
         register_writer(router, self.store.writer.submit)
+
+    def admin_operations(self) -> Iterable[Operation]:
+        from objstore.membership.voter_survey import survey_one_drive  # noqa: PLC0415 - loaded with the admin API
+
+        survey = partial(survey_one_drive, self.catalog, lambda: self.monitor.is_online)
+        return standalone_operations(self, survey)
 
     def availability(self) -> Availability:
         directories, is_up = self.directories, int(self.monitor.is_online)

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import structlog
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.rings import is_balanced
+from objstore.cluster.tolerance import require_enough
 from objstore.config.root_keys import RootKeys, find_root_keys_on
 from objstore.config.settings import Settings
 from objstore.drives.degraded import Availability, degraded_state, unavailable_reason
@@ -28,7 +29,17 @@ from objstore.server.backends.interface import Backend, in_service
 from objstore.server.request_path import Mode, Process
 from objstore.storage.timed_system import TimedSystem
 
-__all__ = ["add_health_checks", "load_root_keys", "open_directories", "startup_notices"]
+if TYPE_CHECKING:
+    from objstore.admin.operation import Operation
+    from objstore.membership.fault_tolerance import Survey
+
+__all__ = [
+    "add_health_checks",
+    "load_root_keys",
+    "open_directories",
+    "standalone_operations",
+    "startup_notices",
+]
 
 _NAMES_LOGGED: Final = 100
 _log = structlog.get_logger("objstore.node")
@@ -52,6 +63,8 @@ async def open_directories(
     process.stack.callback(directories.record_clean_shutdown)
     paths = tuple(site.directory for site in directories.listed)
     _require_own_files(paths, is_replicated=directories.is_replicated)
+    if directories.is_new:
+        require_enough(storage.initial_tolerance, len(paths), "directories")
     directories.open()
     return directories, replace(settings, storage=replace(storage, dirs=paths))
 
@@ -101,13 +114,32 @@ def add_health_checks(
     readiness.add_notice("directories", notice)
 
 
+def standalone_operations(
+    backend: Backend,
+    survey: Callable[[], Awaitable[Survey]],
+    place_catalog: Callable[[], Awaitable[None]] | None = None,
+) -> Iterable[Operation]:
+    from objstore.admin.tolerance import tolerance_operations  # noqa: PLC0415 - loaded with the admin API
+    from objstore.membership.fault_tolerance import ToleranceHandler  # noqa: PLC0415 - likewise
+
+    handler = ToleranceHandler(
+        control=backend.control,
+        drives=backend.drives,
+        survey=survey,
+        place_catalog=place_catalog,
+        domain=backend.failure_domain,
+        is_reduced=backend.settings.s3.is_reduced,
+    )
+    return tolerance_operations(handler)
+
+
 async def startup_notices(
     control: ControlStore, rings: DataRings, directories: DataDirectories
 ) -> list[str]:
     """Return the banner lines about a pending rebalance and about a store that was copied while it ran."""
     notices = []
     before = rings.first_scheme
-    if before.width < rings.scheme.width and not await is_balanced(control, rings.version):
+    if before.width != rings.scheme.width and not await is_balanced(control, rings.version):
         notices.append(
             f"              Existing data is being converted in the background from: {describe(before)}"
         )

@@ -14,6 +14,7 @@ import { isCluster } from "../state/session.js";
 import { t } from "../texts.js";
 import { DriveCell, schemeWords } from "./drive.js";
 import { Nodes } from "./nodes.js";
+import { Tolerance } from "./tolerance.js";
 
 /** @typedef {import("../admin.js").Cluster} Cluster */
 /** @typedef {import("../admin.js").Places} Places */
@@ -34,6 +35,7 @@ export function Page({ place: { query } }) {
       isCluster()
         ? h(Nodes, { ...cluster, places }, h(Drives, { ...cluster, places }))
         : h(Drives, { ...cluster, places }),
+      h(Tolerance, null),
       h(Finder, { setPlaces, places, bucket: query.bucket, keyName: query.key }),
     ]),
   );

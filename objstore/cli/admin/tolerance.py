@@ -1,0 +1,67 @@
+"""The command `objstore-node tolerance`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from objstore.cli.admin.commands import admin_command
+from objstore.cli.options import json_option
+from objstore.cli.output import echo, echo_json
+
+if TYPE_CHECKING:
+    from objstore.cli.admin.client import AdminClient
+
+__all__ = ["report_lines", "tolerance"]
+
+
+@admin_command(
+    click.Group(),
+    "tolerance",
+    "Show the losses that the store survives, or choose to survive one or two.\n\n"
+    "With LOSSES 2, any two nodes, or any two drives of a standalone server, can fail while all requests keep working. "
+    "That needs five of them. The choice applies to the whole store, and existing data is converted in the background.",
+    "  objstore-node tolerance\n  objstore-node tolerance 2 --dry-run\n  objstore-node tolerance 2",
+)
+@click.argument("losses", metavar="[LOSSES]", type=click.IntRange(1, 2), required=False)
+@click.option("--dry-run", is_flag=True, help="Show the new layout, and change nothing.")
+@json_option
+async def tolerance(
+    client: AdminClient, losses: int | None, *, dry_run: bool, is_json: bool
+) -> None:
+    if losses is None:
+        response = await client.api("GET", "tolerance")
+        lines = report_lines(response)
+    else:
+        response = await client.api(
+            "PUT", "tolerance", {"tolerance": losses, "is_dry_run": dry_run}
+        )
+        lines = _plan_lines(response, is_dry_run=dry_run)
+    if is_json:
+        echo_json(json.dumps(response, indent=2))
+        return
+    for line in lines:
+        echo(line)
+
+
+def report_lines(report: Mapping[str, Any]) -> Iterator[str]:
+    import msgspec  # noqa: PLC0415 - `--help` does not need it
+
+    from objstore.model.fault_tolerance import FaultTolerance  # noqa: PLC0415 - the same
+
+    return msgspec.convert(report, FaultTolerance).lines()
+
+
+def _plan_lines(plan: Mapping[str, Any], *, is_dry_run: bool) -> Iterator[str]:
+    yield f"Tolerance {plan['tolerance']}: up to {plan['catalog_replicas']} catalog replicas; {plan['scheme']}."
+    yield from plan["lines"]
+    if plan["rewrites_data"]:
+        yield "The scheme changes, so the rebalancer rewrites existing objects. Check that they fit."
+    yield (
+        "Nothing was changed."
+        if is_dry_run
+        else "Run `objstore-node tolerance` to see what is survived so far."
+    )

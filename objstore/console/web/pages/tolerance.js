@@ -1,0 +1,69 @@
+// The losses that the store survives now, and the components that limit them.
+
+import { h } from "../preact.js";
+import { ask } from "../request.js";
+import { useLoaded } from "../state/loading.js";
+import { useRepeated } from "../state/repeated.js";
+import { t } from "../texts.js";
+
+/** @typedef {{count: number, limited_by: string[]}} LossLimit */
+/** @typedef {{nodes: LossLimit | null, drives: LossLimit, zones: LossLimit | null}} LossLimits */
+/**
+ * @typedef {{tolerance: number, no_data_loss: LossLimits, reads: LossLimits, writes: LossLimits,
+ *   is_lower_bound: boolean, notes: string[]}} FaultTolerance
+ */
+
+const LOOK_MS = 10_000;
+const GUARANTEES = /** @type {const} */ (["no_data_loss", "reads", "writes"]);
+const KINDS = /** @type {const} */ (["nodes", "drives", "zones"]);
+
+export function Tolerance() {
+  const { data, error, reload } = useLoaded(
+    (signal) => /** @type {Promise<FaultTolerance>} */ (ask("GET", "api/v1/tolerance", undefined, signal)),
+    [],
+  );
+  useRepeated(reload, LOOK_MS);
+  // Figures from before a failed request could claim too much.
+  if (!data || error) return null;
+  const kinds = KINDS.filter((kind) => data.reads[kind]);
+  const title = t(data.is_lower_bound ? "tolerance.at-least" : "tolerance.title");
+  return h(
+    "section",
+    { class: "tolerance" },
+    h("h2", null, title),
+    h(
+      "table",
+      { class: "rows" },
+      h("caption", { class: "unseen" }, title),
+      h(
+        "thead",
+        null,
+        h(
+          "tr",
+          null,
+          ["guarantee", ...kinds].map((name) => h("th", { scope: "col" }, t(`tolerance.${name}`))),
+        ),
+      ),
+      h(
+        "tbody",
+        null,
+        GUARANTEES.map((name) =>
+          h(
+            "tr",
+            null,
+            h("th", { scope: "row" }, t(`tolerance.${name.replaceAll("_", "-")}`)),
+            kinds.map((kind) => h("td", null, limitWords(data[name][kind]))),
+          ),
+        ),
+      ),
+    ),
+    h("p", { class: "quiet" }, [t("tolerance.chosen", { count: data.tolerance }), ...data.notes].join(" ")),
+  );
+}
+
+/** @param {LossLimit | null} limit */
+function limitWords(limit) {
+  if (!limit) return "";
+  const components = limit.limited_by.map((name) => t(`tolerance.by.${name.replace(" ", "-")}`));
+  return `${limit.count < 0 ? t("tolerance.failing") : limit.count} (${components.join(", ")})`;
+}

@@ -1,0 +1,185 @@
+"""The fault tolerance of a running store, and the operator's choice of its tolerance. Serves standalone servers and clusters."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+import msgspec
+
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_records import nodes_of, slot_of
+from objstore.cluster.nodes import list_nodes
+from objstore.cluster.ring_builder import PlacementError, catalog_replicas
+from objstore.cluster.rings import DATA_RINGS, is_balanced, read_rings
+from objstore.cluster.tolerance import domains_needed, read_tolerance, store_tolerance
+from objstore.jobs.rebuild import marked_for_rebuild
+from objstore.membership.loss_limits import Place, StoreState, Voters, loss_limits
+from objstore.model.errors import InvalidArgument, ObjstoreError
+from objstore.model.fault_tolerance import FaultTolerance
+from objstore.model.names import DriveId, NodeId
+from objstore.placement import Ring, count_domains
+from objstore.replication.data_rings import update_ring, wanted_ring
+from objstore.replication.locations import Drives
+from objstore.replication.placement_report import placement_report
+from objstore.replication.scheme import describe, scheme_for, scheme_of_class
+from objstore.rpc.method import Method
+from objstore.storage.offline_drive import OfflineDrive
+
+__all__ = ["FAULT_TOLERANCE", "Survey", "ToleranceHandler", "TolerancePlan"]
+
+FAULT_TOLERANCE: Final = Method[None, FaultTolerance]("cluster.fault_tolerance", 10.0)
+_USAGE_S: Final = 2.0
+
+
+class Survey(NamedTuple):
+    """What a backend knows about its catalog, its control store and its network."""
+
+    voters: Collection[Voters]
+    has_repairs: bool
+    """The repair queue has entries, or cannot be read."""
+    cut_off: Collection[NodeId] = ()
+    """Running nodes that count as offline, because a link to them is cut."""
+
+
+class TolerancePlan(msgspec.Struct, frozen=True, kw_only=True):
+    """The layout that follows from a tolerance."""
+
+    tolerance: int
+    catalog_replicas: int
+    scheme: str
+    """The scheme and the write quorum of new data, in words."""
+    rewrites_data: bool
+    """The scheme changes, so the rebalancer rewrites existing objects."""
+    lines: tuple[str, ...]
+    """The usable capacity, and the effect of losing a zone."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ToleranceHandler:
+    """Reports the fault tolerance, and changes the chosen tolerance."""
+
+    control: ControlStore
+    drives: Drives
+    survey: Callable[[], Awaitable[Survey]]
+    place_catalog: Callable[[], Awaitable[None]] | None = None
+    """Publishes the metadata ring for a new tolerance, unless a coordinator does that."""
+    domain: str
+    """`nodes` in a cluster, otherwise `directories`."""
+    is_reduced: bool
+
+    async def report(self) -> FaultTolerance:
+        survey, rings = await asyncio.gather(self.survey(), self._rings_in_use())
+        ring, places = rings[-1], await self._places(rings)
+        online = [
+            slot
+            for slot, drive in self.drives.items()
+            if slot in places
+            and not isinstance(drive, OfflineDrive)
+            and places[slot].node not in survey.cut_off
+        ]
+        has_room = await asyncio.gather(*map(self._has_room, online))
+        state = StoreState(
+            voters=survey.voters,
+            rings=rings,
+            places=places,
+            intact=set(online).difference(await marked_for_rebuild(self.control)),
+            writable={slot for slot, takes in zip(online, has_room, strict=True) if takes},
+            is_settled=len(rings) == 1 and not survey.has_repairs,
+            is_reduced=self.is_reduced,
+        )
+        no_data_loss, reads, writes = await asyncio.to_thread(loss_limits, state)
+        scheme = scheme_of_class(scheme_for(ring.width), is_reduced=self.is_reduced)
+        lowest = min((of.nodes or of.drives).count for of in (no_data_loss, reads, writes))
+        tolerance = await read_tolerance(self.control)
+        return FaultTolerance(
+            tolerance=tolerance,
+            no_data_loss=no_data_loss,
+            reads=reads,
+            writes=writes,
+            is_lower_bound=not state.is_settled or bool(survey.cut_off),
+            is_reached=ring.tolerance == 1 or lowest >= min(ring.tolerance, scheme.m),
+            notes=tuple(self._notes(tolerance, rings)),
+        )
+
+    async def choose(self, tolerance: int, *, is_dry_run: bool = False) -> TolerancePlan:
+        """Store a tolerance and publish its rings. `InvalidArgument` and `UpgradeIncomplete` mean that nothing was changed."""
+        rings = await read_rings(self.control, DATA_RINGS)
+        before, needed = rings[max(rings)], domains_needed(tolerance)
+        count = await self._count_domains(before)
+        if tolerance > 1 and count < needed:
+            raise InvalidArgument(
+                f"Tolerance {tolerance} needs {needed} {self.domain} that store data, and this store has {count}. "
+                f"Add {needed - count} first."
+            )
+        try:
+            after = await wanted_ring(self.control, before, tolerance=tolerance) or before
+        except PlacementError as error:
+            raise InvalidArgument(error.message) from error
+        if not is_dry_run:
+            # A client that disconnects cancels this handler, which must not leave half of a change.
+            await asyncio.shield(self._apply(tolerance))
+        scheme = scheme_for(after.width)
+        return TolerancePlan(
+            tolerance=tolerance,
+            catalog_replicas=catalog_replicas(tolerance, count),
+            scheme=describe(scheme, self.domain, is_reduced=self.is_reduced, tolerance=tolerance),
+            rewrites_data=before.width != after.width,
+            lines=(await placement_report(self.control, after, is_reduced=self.is_reduced)).lines[
+                :1
+            ],
+        )
+
+    async def _apply(self, tolerance: int) -> None:
+        await store_tolerance(self.control, tolerance)
+        await update_ring(self.control)
+        if self.place_catalog is not None:
+            await self.place_catalog()
+
+    async def _count_domains(self, ring: Ring) -> int:
+        if self.domain != "nodes":
+            return count_domains(ring.members)
+        places = await self._places([ring])
+        return len({places[m.drive].node for m in ring.members if not m.is_draining})
+
+    async def _rings_in_use(self) -> list[Ring]:
+        """Return the last balanced data ring and all later ones."""
+        rings = await read_rings(self.control, DATA_RINGS)
+        in_use: list[Ring] = []
+        for version in sorted(rings, reverse=True):
+            in_use.insert(0, rings[version])
+            if await is_balanced(self.control, version):
+                break
+        return in_use
+
+    async def _places(self, rings: Sequence[Ring]) -> Mapping[DriveId, Place]:
+        members = {member.drive: member for ring in rings for member in ring.members}
+        if self.domain != "nodes":
+            return {slot: Place(slot) for slot in members}
+        nodes = await nodes_of(self.control, slot_of)
+        zones = {node: record.zone for node, record in (await list_nodes(self.control)).items()}
+        return {
+            slot: Place(slot, node := nodes.get(slot, member.node), zones.get(node, member.zone))
+            for slot, member in members.items()
+        }
+
+    async def _has_room(self, slot: DriveId) -> bool:
+        try:
+            async with asyncio.timeout(_USAGE_S):
+                return (await self.drives[slot].usage()).takes(0)
+        except (ObjstoreError, TimeoutError, KeyError):
+            return False
+
+    def _notes(self, tolerance: int, rings: Sequence[Ring]) -> Iterator[str]:
+        if tolerance > rings[-1].tolerance:
+            yield (
+                f"Tolerance {tolerance} is not in effect: it needs {domains_needed(tolerance)} {self.domain} that store data. "
+                "Add more, or run `objstore-node tolerance 1`."
+            )
+        elif any(ring.tolerance < tolerance for ring in rings):
+            yield f"Objects from before tolerance {tolerance} may survive only one loss until the rebalance has finished."
+        if tolerance > 1:
+            counted = "" if self.is_reduced else ", and are not counted above"
+            yield f"REDUCED_REDUNDANCY objects survive only one loss{counted}."

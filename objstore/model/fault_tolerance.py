@@ -1,0 +1,61 @@
+"""The fault tolerance report: how many further losses a store survives now, and which components set each limit."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+__all__ = ["FaultTolerance", "LossLimit", "LossLimits"]
+
+
+class LossLimit(msgspec.Struct, frozen=True):
+    """The losses of one kind that are survived."""
+
+    count: int
+    """Any this many can be lost at once, in addition to those that are offline. -1 if too many are offline already."""
+    limited_by: tuple[str, ...]
+    """The components that one more loss can break: `catalog`, `data`, `etcd`, `coordinator` or `control store`."""
+
+    def __str__(self) -> str:
+        return f"{'FAILING' if self.count < 0 else self.count} ({', '.join(self.limited_by)})"
+
+
+class LossLimits(msgspec.Struct, frozen=True, kw_only=True):
+    """The losses that one guarantee survives. Each limit assumes no further loss of another kind."""
+
+    nodes: LossLimit | None
+    """Null on a standalone server."""
+    drives: LossLimit
+    zones: LossLimit | None
+    """Null unless the nodes are in several zones."""
+
+
+class FaultTolerance(msgspec.Struct, frozen=True, kw_only=True):
+    """The losses that the store survives now."""
+
+    tolerance: int
+    """The number of simultaneous losses that the operator has chosen to survive: 1 or 2."""
+    no_data_loss: LossLimits
+    """Everything that was acknowledged still exists, although serving it may need `cluster recover`."""
+    reads: LossLimits
+    """All objects can be read and listed."""
+    writes: LossLimits
+    """Objects of any size can be written, and buckets and IAM records can be changed."""
+    is_lower_bound: bool = False
+    """Data is being moved or repaired, or a network link is cut. The store may survive more than is reported."""
+    is_reached: bool = True
+    """False while a store that is laid out for tolerance 2 does not survive two losses."""
+    notes: tuple[str, ...] = ()
+
+    def lines(self) -> Iterator[str]:
+        guarantees = {"no data loss": self.no_data_loss, "reads": self.reads, "writes": self.writes}
+        kinds = [kind for kind in ("nodes", "drives", "zones") if getattr(self.reads, kind)]
+        rows = [["", *(kind.upper() for kind in kinds)]]
+        rows += [[name, *(str(getattr(of, k)) for k in kinds)] for name, of in guarantees.items()]
+        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+        bound = " at least" if self.is_lower_bound else ""
+        yield f"Tolerance {self.tolerance}. Losses that are{bound} survived now, and the components that limit them:"
+        for row in rows:
+            yield "  " + "  ".join(map(str.ljust, row, widths)).rstrip()
+        yield from self.notes
