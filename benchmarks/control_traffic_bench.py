@@ -31,7 +31,7 @@ REQUEST_ID = 1_000_000
 NOW_MS = 1_800_000_000_000
 INTERVALS_S = {
     peer.BEAT.name: peer._BEAT_S,  # noqa: SLF001 - the real interval
-    cluster_drives.DIRECTORIES.name: cluster_drives._LOOK_S,  # noqa: SLF001 - the real interval
+    cluster_drives.DIRECTORIES.name: cluster_drives._POLL_S,  # noqa: SLF001 - the real interval
     availability.AVAILABILITY.name: availability.POLL_S,
     coordination.REPORT.name: coordination.REPORT_S,
 }

@@ -361,7 +361,7 @@ class Cluster:
         return revision
 
     def rewire(self) -> None:
-        """Apply the cuts and the node states. Detectors notice a failure after 1 to 4 s, and a repair within 1 s."""
+        """Apply the cuts and the node states. Detectors notice a failure after 0.1 to 4 s, and a repair within 1 s."""
         awake = [node for node in self.nodes if node.state in {"running", "starting"}]
         self.running = [node for node in awake if node.state == "running"]
         self._turning = []
@@ -379,7 +379,7 @@ class Cluster:
                     node.notice(peer, is_up=is_linked)
                     continue
                 if peer.turns_at is None:
-                    delay_s = self.random.random() if is_linked else self.random.uniform(1, 4)
+                    delay_s = self.random.random() if is_linked else self.random.uniform(0.1, 4)
                     peer.turns_at = self.now + delay_s
                 self._turning.append(peer)
 
