@@ -2,6 +2,7 @@
 
     python -m benchmarks.sdk_bench --minio PATH                       one directory over HTTP
     python -m benchmarks.sdk_bench --minio PATH --tls --drives 4      four directories over TLS
+    python -m benchmarks.sdk_bench --minio PATH --nodes 3             two clusters; needs root, `ip` and `etcd`
     python -m benchmarks.sdk_bench --baseline OLD/.venv/bin/objstore-node --sdk boto3 --case put-8KiB,get-8KiB
     python -m benchmarks.sdk_bench --sdk aws-go -- --workers 8        options after -- go to `objstore-node serve`
 
@@ -31,7 +32,14 @@ from benchmarks.sdk_load import (
     start_client,
     uploads,
 )
-from benchmarks.sdk_servers import Sample, Server, start_minio, start_objstore
+from benchmarks.sdk_servers import (
+    Sample,
+    Server,
+    Shape,
+    isolate_network,
+    start_minio,
+    start_objstore,
+)
 from objstore.cli.bench.machine import commit, file_system, machine
 from objstore.cli.bench.results import percentile
 from objstore.cli.bench.units import parse_list
@@ -107,7 +115,8 @@ def report(results: Results, servers: list[Server], args: argparse.Namespace) ->
     options = f" with `{' '.join(args.serve_options)}`" if args.serve_options else ""
     print(
         f"Cells show {names}. objstore ran{options} at commit {commit()}, on {facts['cores']} cores and "
-        f"{file_system(args.directory)}. Directories: {args.drives}. Transport: {'TLS' if args.tls else 'HTTP'}. "
+        f"{file_system(args.directory)}. Nodes: {args.nodes}. Directories: {args.drives}. "
+        f"Transport: {'TLS' if args.tls else 'HTTP'}. "
         f"Rounds: {args.rounds}.\n"
     )
     print(
@@ -129,14 +138,20 @@ def parse_arguments() -> argparse.Namespace:
     add("--minio", type=Path, help="the MinIO server (conda-forge package minio-server)")
     add("--baseline", type=Path, help="another objstore-node executable, run with its defaults")
     add("--sdk", default=",".join(SDKS), help="default: %(default)s")
-    add("--case", help="put, get, head, range or miss, with a mean size: put-8KiB,get-1MiB")
+    add(
+        "--case",
+        help="put, get, head, range, miss, mixed or delete, with a mean size: put-8KiB,get-1MiB",
+    )
     add("--tls", action="store_true")
-    add("--drives", type=int, default=1, help="data directories of each server")
+    add("--drives", type=int, default=1, help="data directories of each node")
+    add("--nodes", type=int, default=1, help="nodes of each store; the client uses the first")
     add("--rounds", type=int, default=3)
     add("--scale", type=float, default=1.0, help="factor for the number of requests")
     add("--directory", type=Path, default=tempfile.gettempdir(), help="where the data is stored")
     add("serve_options", nargs="*", metavar="SERVE-OPTION")
     args = parser.parse_args()
+    if args.nodes > 1 and args.tls:
+        parser.error("--nodes cannot be combined with --tls")
     try:
         args.sdk = [SDKS[name] for name in parse_list(args.sdk, str)]
         args.case = args.case and parse_list(args.case, parse_case)
@@ -151,6 +166,8 @@ def main() -> None:
     args = parse_arguments()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # Stop the servers as on Ctrl-C.
     commands = {sdk: sdk.install() for sdk in args.sdk}
+    if args.nodes > 1:
+        isolate_network()
     own = Path(sys.executable).with_name("objstore-node")
     starters = {
         "objstore": (start_objstore, own, args.serve_options),
@@ -162,8 +179,9 @@ def main() -> None:
         temporary = tempfile.TemporaryDirectory(prefix="sdk-bench-", dir=args.directory)
         top = Path(stack.enter_context(temporary)).resolve()
         tls = make_certificates(top) if args.tls else None
+        shape = Shape(args.nodes, args.drives, tls)
         servers = [
-            stack.enter_context(start(program.absolute(), top / name, args.drives, tls, options))
+            stack.enter_context(start(program.absolute(), top / name, shape, options))
             for name, (start, program, options) in starters.items()
             if program
         ]

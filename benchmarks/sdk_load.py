@@ -35,6 +35,8 @@ TITLES = {
     "head": "HEAD {}",
     "range": "Range GET in {}",
     "miss": "HEAD of a missing key",
+    "delete": "DELETE",
+    "mixed": "80% GET, 20% PUT, {}",
 }
 FILE_TYPES = (
     ("logs/region=eu-{}/part-{}.json", "application/json"),
@@ -104,6 +106,11 @@ def reads(operation: str, objects: list[Request]) -> list[Request]:
     shuffled = RANDOM.sample(objects, len(objects))
     if operation == "range":
         return [range_read(upload) for upload in shuffled]
+    if operation == "mixed":
+        writes = uploads(
+            sum(upload.length for upload in objects) // len(objects), len(objects) // 4
+        )
+        return RANDOM.sample(reads("get", objects) + writes, len(objects) + len(writes))
     return [upload._replace(operation=operation) for upload in shuffled]
 
 
@@ -141,7 +148,7 @@ SDKS = {
     "aws-go": Sdk(
         "AWS Go",
         lambda: install_go("aws"),
-        "put-8KiB,get-8KiB,head-8KiB,put-300KiB,get-300KiB,range-300KiB,put-8MiB,get-8MiB",
+        "put-8KiB,get-8KiB,head-8KiB,mixed-8KiB,delete,put-300KiB,get-300KiB,range-300KiB,put-8MiB,get-8MiB",
     ),
     "minio-go": Sdk("MinIO Go", lambda: install_go("minio"), "put-8KiB,get-8KiB,miss,put-8MiB"),
     "boto3": Sdk(

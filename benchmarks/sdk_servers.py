@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ctypes
 import os
+import shlex
 import shutil
 import signal
 import subprocess
@@ -26,6 +28,11 @@ from objstore.model.limits import MIB
 from objstore.testing.endpoint import TlsFiles
 
 START_TIMEOUT_S = 60.0
+CLUSTER_SETTLE_S = 10.0
+"""A new cluster balances its leaders in its first seconds."""
+CLONE_NEWNET = 0x40000000
+PEER_HOST = "192.0.2.1"
+PEER_ADDRESSES = (f"127.0.1.{number}" for number in range(1, 255))
 IDLE_WINDOW_S = 0.05
 IDLE_WINDOWS_MAX = 40
 IDLE_SHARE = 0.1
@@ -39,6 +46,21 @@ MINIO_ENVIRONMENT = {
     "MINIO_CI_CD": "1",  # Allows several directories on the root disk.
     "MINIO_UPDATE": "off",
 }
+
+
+class Shape(NamedTuple):
+    """The layout that every compared store gets."""
+
+    nodes: int
+    drives: int
+    tls: TlsFiles | None
+
+    def directories(self, home: Path, node: int) -> list[Path]:
+        """Create the data directories of a node."""
+        found = [home / f"node{node}-drive{number}" for number in range(self.drives)]
+        for directory in found:
+            directory.mkdir(parents=True)
+        return found
 
 
 class Sample(NamedTuple):
@@ -99,39 +121,72 @@ def wait_until_idle(pids: list[int]) -> None:
             return
 
 
+def isolate_network() -> None:
+    """Move this process into a new network namespace with an address for MinIO, which refuses peers on 127.0.0.0/8."""
+    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET):
+        raise SystemExit(f"cannot create a network namespace: {os.strerror(ctypes.get_errno())}")
+    for arguments in ("link set lo up", f"address add {PEER_HOST}/32 dev lo"):
+        subprocess.run(["ip", *arguments.split()], check=True)
+
+
 def start_objstore(
-    program: Path, home: Path, drives: int, tls: TlsFiles | None, options: list[str]
+    program: Path, home: Path, shape: Shape, options: list[str]
 ) -> contextlib.AbstractContextManager[Server]:
-    certificates = ["--tls-cert", tls.cert, "--tls-key", tls.key] if tls else []
-    return running([program, "serve", *certificates, *options], ENVIRONMENT, home, drives, tls)
+    ports, tls = [free_port() for _ in range(shape.nodes)], shape.tls
+    common = [program, "serve", *options]
+    if tls:
+        common += ["--tls-cert", tls.cert, "--tls-key", tls.key]
+    commands = [
+        [*common, f"--address=127.0.0.1:{port}", *shape.directories(home, node)]
+        for node, port in enumerate(ports)
+    ]
+    if shape.nodes > 1:
+        secret = home / "secret"
+        secret.touch(0o600)
+        secret.write_bytes(subprocess.check_output([program, "cluster", "secret"]))
+        peers = [f"{next(PEER_ADDRESSES)}:9002" for _ in ports]
+        for command, peer in zip(commands, peers, strict=True):
+            command.extend(
+                ["--cluster-secret-file", secret, "--peer-address", peer, "--join", ",".join(peers)]
+            )
+    return running(commands, ENVIRONMENT, home, ports[0], tls)
 
 
 def start_minio(
-    program: Path, home: Path, drives: int, tls: TlsFiles | None, options: list[str]
+    program: Path, home: Path, shape: Shape, options: list[str]
 ) -> contextlib.AbstractContextManager[Server]:
+    ports, tls = [free_port() for _ in range(shape.nodes)], shape.tls
     certificates = home / "certs"
     certificates.mkdir(parents=True)
     if tls:
         shutil.copy(tls.cert, certificates / "public.crt")
         shutil.copy(tls.key, certificates / "private.key")
-    command = [program, "server", "--certs-dir", certificates, *options]
-    return running(command, MINIO_ENVIRONMENT, home, drives, tls)
+    is_cluster = shape.nodes > 1
+    drives = [
+        f"http://{PEER_HOST}:{port}{directory}" if is_cluster else directory
+        for node, port in enumerate(ports)
+        for directory in shape.directories(home, node)
+    ]
+    host = "" if is_cluster else "127.0.0.1"
+    common = [program, "server", "--certs-dir", certificates, *options]
+    commands = [[*common, f"--address={host}:{port}", *drives] for port in ports]
+    return running(commands, MINIO_ENVIRONMENT, home, ports[0], tls)
 
 
 @contextlib.contextmanager
 def running(
-    command: list, environment: dict[str, str], home: Path, drives: int, tls: TlsFiles | None
+    commands: list[list], environment: dict[str, str], home: Path, port: int, tls: TlsFiles | None
 ) -> Iterator[Server]:
-    """Run a server with its data and log in `home`, and create the bucket."""
-    directories = [home / f"drive{number}" for number in range(drives)]
-    for directory in directories:
-        directory.mkdir(parents=True)
+    """Run the nodes of a store in one session, with their log in `home`, and create the bucket."""
     keys = Credentials(ACCESS_KEY, Secret(SECRET_KEY), "us-east-1")
-    target = Target("127.0.0.1", free_port(), bool(tls), keys, tls and tls.authority)
-    addresses = [f"--address=127.0.0.1:{target.port}", f"--console-address=127.0.0.1:{free_port()}"]
+    target = Target("127.0.0.1", port, bool(tls), keys, tls and tls.authority)
+    lines = [
+        shlex.join([*map(str, command), f"--console-address=127.0.0.1:{free_port()}"])
+        for command in commands
+    ]
     with (home / "log").open("wb") as log:
         process = subprocess.Popen(
-            [*command, *addresses, *directories],
+            ["sh", "-c", " & ".join([*lines[1:], f"exec {lines[0]}"])],
             env=environment | {"PATH": os.environ["PATH"], "HOME": str(home)},
             stdin=subprocess.DEVNULL,
             stdout=log,
@@ -141,6 +196,7 @@ def running(
     try:
         if not create_bucket(target, process):
             raise SystemExit(f"{home.name} did not start:\n{(home / 'log').read_text()}")
+        time.sleep(CLUSTER_SETTLE_S if len(commands) > 1 else 0)
         wait_until_idle(session_pids(process.pid))
         yield Server(home.name, target.url, process.pid)
     finally:

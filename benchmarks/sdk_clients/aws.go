@@ -54,3 +54,8 @@ func (c awsClient) head(r request) (int64, error) {
 	}
 	return *output.ContentLength, nil
 }
+
+func (c awsClient) remove(r request) error {
+	_, err := c.sdk.DeleteObject(context.Background(), &s3.DeleteObjectInput{Bucket: c.bucket, Key: &r.Key})
+	return err
+}

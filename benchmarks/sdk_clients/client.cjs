@@ -16,6 +16,9 @@ async function isCorrect(s3, Bucket, request, body) {
       const response = await s3.getObject({ ...name, Range: request.range || undefined });
       return body.equals(await response.Body.transformToByteArray());
     }
+    case "delete":
+      await s3.deleteObject(name);
+      return true;
     case "head":
       return (await s3.headObject(name)).ContentLength === body.length;
     default:

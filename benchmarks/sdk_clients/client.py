@@ -35,6 +35,9 @@ def is_correct(s3, bucket: str, request: dict, body: bytes) -> bool:
         case "get":
             options = {"Range": request["range"]} if request["range"] else {}
             return s3.get_object(**name, **options)["Body"].read() == body
+        case "delete":
+            s3.delete_object(**name)
+            return True
         case "head":
             return s3.head_object(**name)["ContentLength"] == len(body)
     try:

@@ -39,6 +39,7 @@ type client interface {
 	get(r request) (io.ReadCloser, error)
 	// head returns the object's size, or errNotFound.
 	head(r request) (int64, error)
+	remove(r request) error
 }
 
 var errNotFound = errors.New("not found")
@@ -68,6 +69,8 @@ func send(c client, r request, body, buffer []byte) error {
 		defer stream.Close()
 		size, err := io.CopyBuffer(&verifier{body}, stream, buffer)
 		return errors.Join(err, checkSize(size, body))
+	case "delete":
+		return c.remove(r)
 	case "head":
 		size, err := c.head(r)
 		return errors.Join(err, checkSize(size, body))

@@ -43,3 +43,7 @@ func (c minioClient) head(r request) (int64, error) {
 	}
 	return info.Size, err
 }
+
+func (c minioClient) remove(r request) error {
+	return c.sdk.RemoveObject(context.Background(), c.bucket, r.Key, minio.RemoveObjectOptions{})
+}
