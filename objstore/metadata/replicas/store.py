@@ -323,7 +323,8 @@ class ReplicaStore:
 
     def _deliver(self, results: Sequence[tuple[object, Answer]], reports: Sequence[Report]) -> None:
         if results:
-            self._batching.note_committed(len(results), len(self._proposals))
+            # Commands that still wait for a quorum count too. Otherwise small batches would keep the next ones small.
+            self._batching.note_committed(len(results), max(0, len(self._waiting) - len(results)))
             if self._proposals:
                 self._batching.schedule(len(self._proposals))
             waiting = cast("Mapping[object, tuple[Proposal, float]]", self._waiting)
