@@ -137,6 +137,7 @@ def test_five_drives_lose_two(pattern):
         server.start_all()
         server.fill(0)
         server.verify(0)
+        server.wait_for_limits("drives", (0, 0, 0))
 
 
 @pytest.mark.extended
@@ -158,3 +159,48 @@ def test_every_pair_of_five_nodes_can_be_lost_and_the_choice_can_be_undone(five)
     five.wait_for_limits("nodes", (1, 1, 1))
     assert five.cluster_command(0, "drain", five.peer_address(4)).returncode == 0
     five.verify(0)
+
+
+@pytest.mark.extended
+def test_five_replicas_are_backed_up_and_recovered_from_three_losses(five):
+    five.start_all(options=FROM_THE_START)
+    five.fill(0)
+    five.wait_for_limits("nodes", (2, 2, 2))
+    peer = ("--peer-address", five.peer_address(0), "--cluster-secret-file", str(five.secret))
+    backup = five.run(CURRENT, "backup", "--to", str(five.folder / "backup"), *peer)
+    assert backup.returncode == 0, backup.stderr
+    five.kill(2, 3, 4)
+    lost = [word for node in (2, 3, 4) for word in ("--without", five.peer_address(node))]
+    recovery = five.cluster_command(0, "recover", *lost)
+    assert recovery.returncode == 1, recovery.stderr  # Something may be missing.
+    s3 = five.client(1, config=CONFIG)
+    assert s3.list_objects_v2(Bucket="bucket-0")["KeyCount"] == 3 * len(SIZES)
+    five.fill(0)
+    assert "Tolerance 2 is not in effect" in five.tolerance().stdout
+
+
+@pytest.mark.extended
+def test_a_new_server_with_five_replicas_is_checked_backed_up_and_restored(pattern):
+    with quick_directory() as folder, Store(folder, pattern, nodes=1, drives=5) as server:
+        directories = [*map(str, server.directories(0))]
+        refused = server.run(CURRENT, "serve", *directories[:4], *FROM_THE_START)
+        assert "needs at least 5 directories" in refused.stderr
+        server.start_all(options=FROM_THE_START)
+        server.fill(0)
+        server.wait_for_limits("drives", (2, 2, 2))
+        server.stop(0)
+        for words in (["check"], ["backup", "--to", str(folder / "backup")]):
+            done = server.run(CURRENT, *words, *directories)
+            assert done.returncode == 0, done.stdout + done.stderr
+        for directory in directories:
+            shutil.rmtree(directory)
+        [backup] = (folder / "backup").glob("*Z")
+        targets = [word for directory in directories for word in ("--to", directory)]
+        done = server.run(CURRENT, "restore", str(backup), *targets)
+        assert done.returncode == 0, done.stdout + done.stderr
+        server.start_all()
+        server.verify(0)
+        server.wait_for_limits("drives", (2, 2, 2))
+        assert server.tolerance("1").returncode == 0
+        server.wait_for_limits("drives", (1, 1, 1))
+        server.verify(0)

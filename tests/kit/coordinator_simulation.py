@@ -23,6 +23,7 @@ from typing import Final
 
 from objstore.cluster.nodes import DRAINED, REMOVED
 from objstore.cluster.rings import METADATA_RINGS
+from objstore.cluster.tolerance import TOLERANCE_KEY
 from objstore.metadata.coordinator.election import COORDINATOR_KEY
 from objstore.metadata.nodes import replication_status
 from objstore.metadata.nodes.availability import FAILOVER_S
@@ -55,10 +56,14 @@ class Violation(AssertionError):
 class Schedule:
     """One seeded run."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, *, tolerance: int = 1) -> None:
+        """With tolerance 2, five nodes change from three to five replicas when the faults begin."""
         self.random = Random(seed)
         count, gateways = self.random.choice((3, 3, 3, 4, 4, 5)), self.random.random() < 0.15
+        count = count if tolerance == 1 else 5
         self.cluster = Cluster(self.random, count, gateways=gateways)
+        if tolerance > 1:
+            finish(self.cluster.etcd.put(TOLERANCE_KEY, b"%d" % tolerance))
         self.cluster.on_write = self._check_write
         self.trace = [f"seed {seed}: {count} nodes and {gateways:d} gateways"]
         self.counts: Counter[str] = Counter()

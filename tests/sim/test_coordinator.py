@@ -54,6 +54,12 @@ def test_a_connected_majority_recovers_from_any_history():
         assert counts["status checks"] > 0.1 * SCHEDULES
 
 
+@pytest.mark.timeout(max(1200, SCHEDULES))
+def test_five_replicas_recover_from_any_history():
+    for seed in range(FIRST_SEED, FIRST_SEED + SCHEDULES // 10):
+        assert Schedule(seed, tolerance=2).play() == ""
+
+
 @pytest.mark.parametrize("seed", [978, 8808, 25792])
 def test_schedules_that_once_failed(seed):
     """A quick restart was taken for a cut link, and nodes outside the electorate distorted the choice of leaders."""
