@@ -8,16 +8,21 @@ Repair deletes nothing. When a shard returns to its primary drive, the sweep rem
 changed. If fewer than k shards are intact, the block is salvaged chunk by chunk, because the damage of each shard is usually in a
 different place. If that fails too, nothing is written, and the damaged data is kept for an operator.
 
+A drive rebuild and a shard migration know which shards to write, so they first try a fast path. It reads the headers of those
+shards and the data of k sources, or of the one shard that moves. If anything is damaged, the full repair follows.
+
 A drive rebuild changes no records: the drive's shards are written to that drive only, including those that it holds as a handoff
-drive.
+drive. Like an upload, it does not read them back.
 
 When a rebuilt shard takes the name of a damaged file, the drive moves that file to quarantine.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from typing import Final
 
 import msgspec
 import xxhash
@@ -25,6 +30,7 @@ import xxhash
 from objstore.model.errors import (
     Corrupt,
     CorruptShard,
+    DriveUnavailable,
     ObjstoreError,
     Unavailable,
     UnknownFormat,
@@ -48,7 +54,10 @@ from objstore.storage import Buffer, Drive, NewShard, ShardHeader
 from objstore.storage.format import CHUNK_BYTES
 from objstore.tasks import gather
 
-__all__ = ["BlockRepair"]
+__all__ = ["BLOCKS_AT_ONCE", "BlockRepair"]
+
+BLOCKS_AT_ONCE: Final = 3
+"""The blocks of one extent that a rebuild or a migration has in flight."""
 
 
 class BlockRepair:
@@ -62,7 +71,9 @@ class BlockRepair:
         drives: Drives,
         homes: ShardLocations,
         lost_drives: tuple[DriveId, ...],
+        distance: Callable[[DriveId], int] | None = None,
     ) -> None:
+        self._distance = distance
         self._extent = extent
         self._block = block
         self._drives = drives
@@ -78,28 +89,72 @@ class BlockRepair:
         self._zones = homes.zones
         self._leaving = homes.leaving
 
-    async def run(self, expected: DriveId | None = None) -> tuple[Misplaced, ...]:
+    async def run(
+        self, expected: DriveId | None = None, *, is_migration: bool = False
+    ) -> tuple[Misplaced, ...]:
         """Repair the block and return its misplaced shards. `DataStore.repair` describes the errors."""
         self._expected = expected
+        if expected is not None or is_migration:
+            with suppress(Corrupt, Unavailable):
+                await self._run_fast_path()
+                return self._misplaced()
         states = await gather(map(self._examine, range(self._extent.scheme.width)))
         good = {shard: one for shard, one in enumerate(states) if isinstance(one, ShardHeader)}
         wanted = [shard for shard, state in enumerate(states) if self._needs_write(shard, state)]
-        if wanted:
-            await self._rebuild(wanted, good, states)
+        if wanted and len(good) < self._extent.scheme.k:
+            await self._write(wanted, good, *await self._salvage(states))
+        elif wanted:
+            await self._write(wanted, good, *await self._fetch_block(good))
         for shard, state in enumerate(states):
             is_expected = expected is not None and self._places[shard] == expected
             if is_expected and isinstance(state, Unavailable):
                 raise state
         return self._misplaced()
 
-    async def _examine(self, shard: int) -> ShardHeader | ObjstoreError:
+    async def _run_fast_path(self) -> None:
+        """Write the shards that belong on the expected drive, or that have to move. It raises before it writes anything."""
+        states = {
+            shard: await self._examine(shard, is_header_enough=True)
+            for shard, place in enumerate(self._places)
+            if (place == self._expected if self._expected else place != self._home(shard))
+        }
+        if self._expected and any(isinstance(one, Unavailable) for one in states.values()):
+            raise DriveUnavailable("the drive cannot be checked", drive=self._expected)
+        good = {shard: one for shard, one in states.items() if isinstance(one, ShardHeader)}
+        wanted = [shard for shard, state in states.items() if self._needs_write(shard, state)]
+        if good.keys() >= set(wanted):
+            payloads = [await self._fetch(shard, good[shard]) for shard in wanted]
+            for shard, payload in zip(wanted, payloads, strict=True):
+                new = NewShard(good[shard], payload)
+                await self._place(shard, new, self._candidates(shard, is_good=True))
+            return
+        needed = self._extent.scheme.k
+        others = self._nearest([s for s in range(len(self._places)) if s not in states])
+        while len(good) < needed:
+            if not others:
+                raise UnreadableData("too few shards are intact")
+            batch, others = others[: needed - len(good)], others[needed - len(good) :]
+            headers = await gather(self._examine(s, is_header_enough=True) for s in batch)
+            found = zip(batch, headers, strict=True)
+            good |= {shard: one for shard, one in found if isinstance(one, ShardHeader)}
+        await self._write(wanted, good, *await self._fetch_block(good))
+
+    def _nearest(self, shards: list[int]) -> list[int]:
+        distance, places = self._distance, self._places
+        if distance is None:
+            return sorted(shards)
+        return sorted(shards, key=lambda s: (distance(place) if (place := places[s]) else 0, s))
+
+    async def _examine(
+        self, shard: int, *, is_header_enough: bool = False
+    ) -> ShardHeader | ObjstoreError:
         """Return the header of an intact shard, or its error."""
         drive_id = self._places[shard]
         drive = None if drive_id is None else self._drives.get(drive_id)
         if drive is None:
             return absent_shard_error(drive_id, shard)
         try:
-            return await drive.verify(self._ids[shard])
+            return await (drive.stat if is_header_enough else drive.verify)(self._ids[shard])
         except (Corrupt, Unavailable) as error:
             return error
 
@@ -114,21 +169,23 @@ class BlockRepair:
             return False
         return isinstance(state, Corrupt) or place in self._lost_drives
 
-    async def _rebuild(
+    async def _fetch_block(
+        self, good: dict[int, ShardHeader]
+    ) -> tuple[ShardHeader, dict[int, Buffer]]:
+        """Return a header and the payloads of the k nearest intact shards."""
+        sources = self._nearest(list(good))[: self._extent.scheme.k]
+        fetched = await gather(self._fetch(shard, good[shard]) for shard in sources)
+        return good[min(sources)], dict(zip(sources, fetched, strict=True))
+
+    async def _write(
         self,
         wanted: list[int],
         good: dict[int, ShardHeader],
-        states: list[ShardHeader | ObjstoreError],
+        header: ShardHeader,
+        payloads: dict[int, Buffer],
     ) -> None:
-        scheme = self._extent.scheme
-        if len(good) < scheme.k:
-            header, payloads = await self._salvage(states)
-        else:
-            header = good[min(good)]
-            sources = sorted(good)[: scheme.k]
-            fetched = await gather(self._fetch(shard, good[shard]) for shard in sources)
-            payloads = dict(zip(sources, fetched, strict=True))
-        shards = await in_coding_thread(partial(self._recode, header, payloads))
+        recode = partial(self._recode, header, payloads)
+        shards = recode() if self._extent.scheme.k == 1 else await in_coding_thread(recode)
         for shard in wanted:
             new = NewShard(
                 msgspec.structs.replace(header, shard_id=self._ids[shard]), shards[shard]
@@ -201,7 +258,8 @@ class BlockRepair:
                 continue
             try:
                 await drive.write([new])
-                await drive.verify(self._ids[shard])
+                if self._expected is None:
+                    await drive.verify(self._ids[shard])
             except (Corrupt, Unavailable):
                 continue
             self._places[shard] = drive_id

@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import chain
 from typing import Final, Protocol, Self
 
 import msgspec
@@ -64,8 +65,9 @@ from objstore.replication.migration import (
     left_behind,
     standing_of,
 )
+from objstore.replication.parallel import in_parallel
 from objstore.replication.reduced import ReducedWay, is_reduced, other_name
-from objstore.replication.repair import BlockRepair
+from objstore.replication.repair import BLOCKS_AT_ONCE, BlockRepair
 from objstore.replication.scheme import (
     SMALL_BYTES_MAX,
     scheme_of_class,
@@ -162,6 +164,10 @@ class DataStore:
     def drives(self) -> Drives:
         """The drives of all nodes that can be reached."""
         return self._drives
+
+    @property
+    def locations(self) -> ShardLocations:
+        return self._homes
 
     @property
     def streams_count(self) -> int:
@@ -315,6 +321,7 @@ class DataStore:
         *,
         lost_drives: Sequence[DriveId] = (),
         expected: DriveId | None = None,
+        is_migration: bool = False,
     ) -> tuple[Misplaced, ...]:
         """Restore a block to full redundancy, and return the misplaced shards that the extent must record for it.
 
@@ -324,9 +331,14 @@ class DataStore:
         """
         await self._homes.catch_up(extent.ring_version)
         repair = BlockRepair(
-            extent, block, drives=self._drives, homes=self._homes, lost_drives=tuple(lost_drives)
+            extent,
+            block,
+            drives=self._drives,
+            homes=self._homes,
+            lost_drives=tuple(lost_drives),
+            distance=None if self._ways is None else self._ways.distance,
         )
-        return await repair.run(expected)
+        return await repair.run(expected, is_migration=is_migration)
 
     async def standing(self, extent: Extent) -> ExtentPlacement:
         """Compare an extent's placement with the newest ring. On a single node it is always balanced."""
@@ -340,9 +352,9 @@ class DataStore:
         await self._homes.catch_up(extent.ring_version)
         seen = as_placed_by(extent, self._homes)
         gone = tuple(gone_for_good(self._drives, self._homes))
-        misplaced: list[Misplaced] = []
-        for block in sorted({entry.block for entry in seen.misplaced}):
-            misplaced += await self.repair(seen, block, lost_drives=gone)
+        move = partial(self.repair, seen, lost_drives=gone, is_migration=True)
+        blocks = sorted({entry.block for entry in seen.misplaced})
+        misplaced = chain.from_iterable(await in_parallel(blocks, move, BLOCKS_AT_ONCE))
         return msgspec.structs.replace(seen, misplaced=tuple(misplaced))
 
     async def leave(self, before: Extent, after: Extent) -> None:

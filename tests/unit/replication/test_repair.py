@@ -237,3 +237,37 @@ def test_a_lost_shard_is_made_anew_on_a_node_that_has_none_of_the_block(
             assert await read_all(store, moved) == payload[: 16 * PREFIX_BYTES]
 
     anyio.run(story)
+
+
+@pytest.mark.parametrize(("scheme", "drives"), [(Scheme(1, 2), 3), (Scheme(4, 2), 6)], ids=str)
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_a_rebuild_reads_k_shards_unless_one_is_damaged(
+    world, body, data_id, monkeypatch, scheme, drives, is_damaged
+):
+    world, calls = world(scheme, drives), []
+
+    def counted(name, method):
+        def call(*arguments, **named):
+            calls.append(name)
+            return method(*arguments, **named)
+
+        return call
+
+    async def story():
+        async with world.store() as store:
+            extent = await store.write(data_id, 0, body(b"abc" * 300))
+            by_shard = sorted(world.inner.items(), key=lambda item: next(iter(item[1].files)))
+            (_, first), (slot, emptied) = by_shard[0], by_shard[-1]
+            before = dict(emptied.files)
+            emptied.files.clear()
+            if is_damaged:
+                [(name, file)] = first.files.items()
+                first.files[name] = file[:-1] + bytes([file[-1] ^ 1])
+            for drive in world.inner.values():
+                for name in ("read", "verify"):
+                    monkeypatch.setattr(drive, name, counted(name, getattr(drive, name)))
+            assert await store.repair(extent, 0, expected=DriveId(slot)) == ()
+            assert emptied.files == before
+            assert is_damaged or calls == ["read"] * scheme.k
+
+    anyio.run(story)
