@@ -10,6 +10,7 @@ from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
 from objstore.admin.redaction import job_error
 from objstore.jobs.activity import JobActivity
+from objstore.jobs.heal_progress import HealProgress
 from objstore.jobs.pauses import Kind, Pauses
 from objstore.s3.dates import iso_date
 
@@ -31,6 +32,8 @@ class OtherJob(msgspec.Struct, frozen=True):
     ended: str | None
     error: str = ""
     """Why the last attempt failed; empty if it succeeded. The job is retried."""
+    progress: HealProgress | None = None
+    """The remaining work and time of a running rebuild or rebalance."""
 
 
 class Job(OtherJob, frozen=True):
@@ -57,7 +60,7 @@ def activity_operation(activity: JobActivity) -> Operation:
             ended = iso_date(job.ended) if job.ended else None
             fields = job.is_running, job.left, job.done, ended, job_error(principal, job.error)
             if name in get_args(_StandardJob):
-                jobs.append(Job(cast("_StandardJob", name), *fields))
+                jobs.append(Job(cast("_StandardJob", name), *fields, job.progress))
             else:
                 others.append(OtherJob(name, *fields))
         return Activity(jobs, silent, others)

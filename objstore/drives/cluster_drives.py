@@ -100,6 +100,11 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         known = self._remote.get(slot)
         return _DISTANCES[Health.OUT if known is None else known[1].health]
 
+    def node_of(self, slot: DriveId) -> RemoteNode | None:
+        """Return the node of a remote drive, or None if the drive is local or its node is not alive."""
+        is_alive = self.distance(slot) == _DISTANCES[Health.ALIVE]
+        return self._remote[slot][1].peer if is_alive else None
+
     def others(self) -> list[PublishedDirectory]:
         """Return the data directories of all other nodes, for display. Each path is prefixed with its node's address."""
         return [entry for node in self._nodes.values() for entry in node.describe()]
@@ -161,7 +166,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
 class _Node:
     def __init__(self, store: str, peer: RemoteNode, detector: _FailureDetector) -> None:
         self._store = store
-        self._peer = peer
+        self.peer = peer
         self._detector = detector
         self._published: Sequence[PublishedDirectory] = ()
         self._drives: dict[DriveId, Drive] = {}
@@ -172,7 +177,7 @@ class _Node:
     @property
     def is_reachable(self) -> bool:
         """Whether the node is connected, and the failure detector has not declared it down."""
-        return self._peer.is_connected and self.health in {Health.ALIVE, Health.SUSPECT}
+        return self.peer.is_connected and self.health in {Health.ALIVE, Health.SUSPECT}
 
     @property
     def has_changed(self) -> bool:
@@ -185,11 +190,11 @@ class _Node:
 
     @property
     def health(self) -> Health:
-        return self._detector.health(self._peer.node_id)
+        return self._detector.health(self.peer.node_id)
 
     async def poll(self) -> bool:
         """Fetch the remote node's drive list and return whether it changed. A reformatted drive counts as a change."""
-        published = await DIRECTORIES.call(self._peer, self._store)
+        published = await DIRECTORIES.call(self.peer, self._store)
         self.is_polled = True
         if published == self._published:
             return False
@@ -206,7 +211,7 @@ class _Node:
     def describe(self) -> Iterator[PublishedDirectory]:
         """Yield the node's drives for display, with the node's address before each path."""
         for entry in self._published:
-            where = f"{self._peer.address} {entry.directory}"
+            where = f"{self.peer.address} {entry.directory}"
             yield msgspec.structs.replace(entry, directory=where)
 
     def drives(self) -> dict[DriveId, Drive]:
@@ -214,10 +219,10 @@ class _Node:
         self._was_reachable = self.is_reachable
         if self._was_reachable:
             return self._drives
-        cause = f"{self._peer.address} does not respond"
+        cause = f"{self.peer.address} does not respond"
         return {slot: OfflineDrive(slot, cause) for slot in self._drives}
 
     def _drive(self, entry: PublishedDirectory) -> Drive:
         if entry.cause:
             return OfflineDrive(entry.slot, entry.cause)
-        return RemoteDrive(entry.drive_id, self._peer)
+        return RemoteDrive(entry.drive_id, self.peer)

@@ -108,4 +108,5 @@ def _combine(one: JobStatus, other: JobStatus, *, is_shared: bool) -> JobStatus:
         done=count(one.done, other.done),
         ended=max(one.ended, other.ended),
         error=one.error or other.error,
+        progress=one.progress or other.progress,
     )

@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from objstore.jobs.heal_progress import HealProgress
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId
 from objstore.observability.metrics import Gauge
@@ -54,6 +55,8 @@ class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The end of the last complete run; 0 before the first."""
     error: str = ""
     """Set by the runner while the job is failing."""
+    progress: HealProgress | None = None
+    """Set while a rebuild or a rebalance is running."""
 
     @classmethod
     def of_queue(cls, length: int) -> JobStatus:

@@ -4,8 +4,8 @@ If the scheme changed, the extent is rewritten like an upload. One command then 
 old data for garbage collection. Readers see either version whole. If only the placement changed, just the affected shards move
 (`replication.migration`).
 
-Extents that one more loss would destroy go first, then extents with reduced redundancy, then the rest. The job works 50% of the
-time unless an operator sets another throttle. The control store records the last balanced ring, so a start skips the walk.
+Extents that one more loss would destroy go first, then extents with reduced redundancy, then the rest (`healing`). The control
+store records the last balanced ring, so a start skips the walk.
 
 A walk sees applied writes only. In a cluster the ring changes while writes are in flight, so one that the old ring placed can be
 committed behind the walk. After a move the catalog is therefore checked again, at doubling intervals, for as long as such a write
@@ -16,7 +16,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from enum import IntEnum
 from time import monotonic
 from typing import Final, Protocol
 
@@ -26,10 +25,12 @@ import structlog
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.rings import BALANCED_RING, is_balanced
 from objstore.jobs.extent_copy import copy_extent
-from objstore.jobs.job import NO_BUCKET, Job, JobState, JobStatus, Pause, Scope
-from objstore.jobs.partition_walk import PartitionWalk
+from objstore.jobs.heal_batch import BATCH_TIMEOUT_S, Batch, Failure, Outcomes, Task, Verdict
+from objstore.jobs.heal_checkpoint import Goal, HealCheckpoint, Urgency
+from objstore.jobs.healing import Found, HealingJob, HealingNodes
+from objstore.jobs.job import NO_BUCKET, JobState, JobStatus, Pause
+from objstore.jobs.partition_walk import PartitionWalk, ReferenceWalk
 from objstore.jobs.rebalance_progress import (
-    THROTTLE_DEFAULT,
     MoveProgress,
     note_progress,
     read_progress,
@@ -37,7 +38,7 @@ from objstore.jobs.rebalance_progress import (
 )
 from objstore.jobs.repair import MoveGuard
 from objstore.metadata.partitioning import PARTITIONS_COUNT
-from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
+from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.metadata.state_machine.commands import (
     Command,
     CommandResult,
@@ -52,35 +53,25 @@ from objstore.model.errors import (
     UnknownFormat,
 )
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
-from objstore.model.names import NodeId, PartitionId
+from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.model.objects import Extent, Scheme
 from objstore.model.versioned import RecordCodec
 from objstore.observability.metrics import Gauge
+from objstore.replication.locations import located
 from objstore.replication.store import DataStore
+from objstore.rpc.method import SizedMethod
 from objstore.service.ports import Ids
 
-__all__ = ["MovableCatalog", "Rebalancer"]
+__all__ = ["MovableCatalog", "Rebalancer", "Urgency"]
 
 _LATE_WRITES: Final = "jobs/late-writes"
 _IDLE_S: Final = 5.0
 _IDLE_S_MAX: Final = 600.0
-_THROTTLE_POLL_S: Final = 1.0
-_REPORT_EVERY_S: Final = 2.0
+_POLL_S: Final = 1.0
+_COPY_STREAMS: Final = 2
 _NO_NODE: Final = NodeId("")
 replace = msgspec.structs.replace
 _log = structlog.get_logger("objstore.mover")
-
-
-class Urgency(IntEnum):
-    """The priority of moving an extent."""
-
-    NONE = 0
-    TIDY = 1
-    """It has full redundancy, but another scheme or placement than new data."""
-    SHORT = 2
-    """It has less redundancy than new data."""
-    LAST = 3
-    """One more loss would destroy it."""
 
 
 class LateWriteWindow(msgspec.Struct, frozen=True, array_like=True):
@@ -95,24 +86,18 @@ class LateWriteWindow(msgspec.Struct, frozen=True, array_like=True):
 _WINDOW_CODEC: Final = RecordCodec(LateWriteWindow, version=1)
 
 
-class MovableCatalog(Protocol):
+class MovableCatalog(ReferenceWalk, Protocol):
     """The catalog operations that the rebalancer uses to find extents and update their records."""
-
-    async def readable(
-        self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
-    ) -> tuple[Sequence[Reference], ReferencePosition | None]:
-        """Return a slice of references and the next position, which is None at the end."""
-        ...
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult: ...
 
 
-class Rebalancer(Job):
+class Rebalancer(HealingJob):
     """Moves extents until all of them match the current ring and scheme."""
 
     name = "mover"
     title = "move"
-    scope = Scope.COORDINATOR
+    method = SizedMethod[Batch, Outcomes]("jobs.move", BATCH_TIMEOUT_S)
 
     def __init__(  # noqa: PLR0913 - its dependencies
         self,
@@ -126,14 +111,14 @@ class Rebalancer(Job):
         guard: MoveGuard,
         node: NodeId = _NO_NODE,
         late_writes_s: float = 0.0,
+        nodes: HealingNodes | None = None,
         pause: Pause | None = None,
     ) -> None:
         """`late_writes_s` is how long after a ring change a write placed by the old ring can still be committed."""
-        super().__init__(pause)
+        super().__init__(control, catalog, nodes, pause)
         self._late_writes_s = late_writes_s
         self._checked_at = Instant(0)
         """The start of this node's last complete check for late writes."""
-        self._control = control
         self._catalog = catalog
         self._data = data
         self._ring_version = ring_version
@@ -143,9 +128,8 @@ class Rebalancer(Job):
         self._node = node
         self._balanced_version = 0
         self.interval_s = _IDLE_S
-        self._reported_s = 0.0
         self._throttle_read_s = 0.0
-        self._duty_percent = THROTTLE_DEFAULT
+        self._is_paused = False
         self.moved_bytes = 0
         """Object bytes moved since the start."""
         self.progress = MoveProgress(ring_version=0)
@@ -160,31 +144,27 @@ class Rebalancer(Job):
         """Move all data that does not match the current ring and scheme, unless the ring is recorded as balanced."""
         version = self._ring_version()
         if await is_balanced(self._control, version):
-            self._balanced_version = version
+            self._balanced_version, self.saved_progress = version, None
             if not await self._has_late_writes(version):
                 return JobState.IDLE
             await self._control.delete(BALANCED_RING)
         self._balanced_version = 0
-        if self.progress.ring_version != version:
-            self.progress = MoveProgress(ring_version=version, partitions=PARTITIONS_COUNT)
-        waits, left = 0, Urgency.LAST
-        while left is not Urgency.NONE:
-            waits, left = await self._move_all(left)
+        state = await self._move_all(Goal(ring_version=version))
+        waits = not state.is_complete
         self.interval_s = min(_IDLE_S_MAX, self.interval_s * 2) if waits else _IDLE_S
-        await self._report(is_done=not waits, cause=self.progress.cause if waits else "")
         if not waits:
             if self._late_writes_s:
                 await self._save_window(LateWriteWindow(version, self._clock.now()))
             await self._control.put(BALANCED_RING, b"%d" % version)
             self._balanced_version = version
-        return JobState.IDLE
+        return JobState.IDLE if self._ring_version() == version else JobState.BUSY
 
     async def wait_for_work(self) -> None:
         """Wait for the next attempt. A new ring or a drive that returns ends the backoff of a blocked rebalance."""
         before, waited_s = (self._ring_version(), dict(self._data.lives())), 0.0
         while waited_s < self.interval_s:
-            await self.pause(min(_IDLE_S, self.interval_s))
-            waited_s += _IDLE_S
+            await self.pause(min(_POLL_S, self.interval_s))
+            waited_s += _POLL_S
             if before != (self._ring_version(), self._data.lives()):
                 return
 
@@ -198,11 +178,14 @@ class Rebalancer(Job):
         checked_age_s = (self._checked_at - window.start) / MS_PER_SECOND
         if window.is_closed or age_s < min(max(_IDLE_S, 2 * checked_age_s), self._late_writes_s):
             return False
-        walk = PartitionWalk.start(PARTITIONS_COUNT)
-        async for _, _, references in walk.slices(self._catalog.readable, self.throttle):
-            for extent in (reference.extent for reference in references):
+        walk = PartitionWalk.start()
+        while walk.pending:
+            started_s, piece = monotonic(), await walk.read(self._catalog, min(walk.pending))
+            for extent in (reference.extent for reference in piece.references):
                 if extent.ring_version < version and await self._urgency(extent):
                     return True
+            if piece.references:
+                await self.throttle(monotonic() - started_s)
         self._checked_at = now
         if age_s >= self._late_writes_s:
             await self._save_window(replace(window, is_closed=True))
@@ -226,11 +209,7 @@ class Rebalancer(Job):
         version = self._ring_version()
         if await is_balanced(self._control, version):
             return JobStatus(left=0)
-        move = await read_progress(self._control)
-        if move is None or move.ring_version != version:
-            return JobStatus(is_running=True)
-        left = move.partitions - move.partitions_done
-        return JobStatus(is_running=True, left=left or None, done=move.partitions_done)
+        return await self._running_status(Goal(ring_version=version))
 
     def gauges(self) -> Iterator[Gauge]:
         yield Gauge(
@@ -239,20 +218,22 @@ class Rebalancer(Job):
             lambda: self.moved_bytes,
         )
 
-    async def _move_all(self, urgency: Urgency) -> tuple[int, Urgency]:
-        """Move the extents of at least this urgency. Return how many failed, and the highest urgency of the rest."""
-        left = Urgency.NONE
-        await self._report(waiting=0, urgency=urgency.name.lower())
-        walk = PartitionWalk.start(PARTITIONS_COUNT)
-        async for partition, _, references in walk.slices(self._catalog.readable, self._yield_time):
-            self.progress = replace(self.progress, partitions_done=partition)
-            for reference in references:
-                found = await self._urgency(reference.extent)
-                if found < urgency:
-                    left = max(left, found)
-                elif found is not Urgency.NONE:
-                    await self._move(partition, reference)
-        self.progress = replace(self.progress, partitions_done=PARTITIONS_COUNT)
+    async def _move_all(self, goal: Goal) -> HealCheckpoint:
+        """Continue or start the run for a ring, and return its final state."""
+        earlier = await read_progress(self._control)
+        if earlier is None or earlier.ring_version != goal.ring_version:
+            earlier = MoveProgress(ring_version=goal.ring_version, partitions=PARTITIONS_COUNT)
+        self.progress = earlier
+        if (state := await self._load(goal)) is not None:
+            await self._run(state)
+        # A restored catalog can be older than the checkpoint, so a resumed run is confirmed by a new one.
+        if state is None or state.is_complete:
+            state = HealCheckpoint(goal)
+            await self._save(state)
+            await self._run(state)
+        if state.is_complete:
+            await self._end()
+            await self._report(state)
         done = self.progress
         if done.moved or done.waiting:
             _log.info(
@@ -262,13 +243,46 @@ class Rebalancer(Job):
                 waiting=done.waiting,
                 urgency=done.urgency,
             )
-        return done.waiting, left
+        return state
 
-    async def _report(self, **change: object) -> None:
-        """Update the progress and publish it in the control store."""
-        self.progress = replace(self.progress, **change)
-        self._reported_s = monotonic()
+    async def _save(self, state: HealCheckpoint) -> None:
+        with suppress(ObjstoreError):
+            await self._report(state)
+        await super()._save(state)
+
+    async def _report(self, state: HealCheckpoint) -> None:
+        """Publish the progress in the record that `cluster plan` and older releases read."""
+        is_done, progress = state.is_complete, state.progress()
+        # `cluster status` takes this share of the data as safe while the urgency is `last`.
+        percent = 100 if is_done else 0 if state.has_missed_urgent else progress.percent
+        self.progress = replace(
+            self.progress,
+            partitions_done=PARTITIONS_COUNT * percent // 100,
+            urgency=state.urgency.name.lower(),
+            waiting=0 if is_done else state.waiting,
+            cause="" if is_done else state.cause,
+            is_stopped=self._is_paused,
+            is_done=is_done,
+            progress=None if is_done else progress,
+        )
         await note_progress(self._control, self._node, self.progress)
+
+    async def _goal(self) -> Goal:
+        return Goal(ring_version=self._ring_version())
+
+    async def _accept(self, goal: Goal) -> None:
+        await self._data.locations.catch_up(goal.ring_version)
+
+    async def _assess(self, _goal: Goal, extent: Extent) -> Urgency:
+        return await self._urgency(extent)
+
+    def _sources(self, _goal: Goal, extent: Extent) -> Sequence[DriveId]:
+        """Return the online drives that give up a shard of the first block, or else all that hold one."""
+        locations, online = self._data.locations, self._data.lives()
+        moved = replace(extent, ring_version=locations.version, misplaced=())
+        places = zip(located(locations, extent, 0), located(locations, moved, 0), strict=True)
+        holders = {place: home for place, home in places if place in online and place}
+        return [place for place, home in holders.items() if place != home] or list(holders)
 
     async def _urgency(self, extent: Extent) -> Urgency:
         is_at_home, lost = await self._data.standing(extent)
@@ -284,67 +298,61 @@ class Rebalancer(Job):
         """Return the scheme that the extent would get if it were uploaded now. Its ring must be loaded."""
         return self._data.scheme_of(extent.size, is_reduced=self._data.is_reduced(extent))
 
-    async def _move(self, partition: PartitionId, reference: Reference) -> None:
-        """Move one extent and count the result. Wait first while the rebalance is paused."""
-        while await self._current_throttle() == 0:
-            if not self.progress.is_stopped:
-                await self._report(is_stopped=True)
-            await self.pause(_THROTTLE_POLL_S)
-            self._throttle_read_s = 0.0
-        if self.progress.is_stopped:
-            await self._report(is_stopped=False)
-        started_s, size = monotonic(), reference.extent.size
-        is_done = await self._try(partition, reference)
-        done = self.progress
-        self.moved_bytes += size * is_done
-        self.progress = replace(
-            done,
-            moved=done.moved + is_done,
-            moved_bytes=done.moved_bytes + size * is_done,
-            waiting=done.waiting + (not is_done),
-        )
-        if monotonic() - self._reported_s > _REPORT_EVERY_S:
-            await self._report()
-        await self._yield_time(monotonic() - started_s)
-
-    async def _yield_time(self, busy_s: float) -> None:
-        await self.throttle(busy_s, max(1, self._duty_percent))
+    async def _before_round(self, state: HealCheckpoint) -> None:
+        """Read the throttle, and wait while the rebalance is paused."""
+        while await self._current_throttle() == 0 and await self._goal() == state.goal:
+            if not self._is_paused:
+                self._is_paused, state.left_s = True, None
+                await self._save(state)
+            await self.pause(_POLL_S)
+            self._throttle_read_s, self._metered_s = 0.0, monotonic()
+        if self._is_paused:
+            self._is_paused = False
+            await self._save(state)
 
     async def _current_throttle(self) -> int:
-        """Return the duty cycle in percent. It is read from the control store at most once a second."""
-        if monotonic() - self._throttle_read_s > _THROTTLE_POLL_S:
-            self._duty_percent = await read_throttle(self._control)
+        """Return the throttle in percent. It is read from the control store at most once a second."""
+        if monotonic() - self._throttle_read_s > _POLL_S:
+            self._throttle_percent = await read_throttle(self._control)
             self._throttle_read_s = monotonic()
-        return self._duty_percent
+        return self._throttle_percent
 
-    async def _try(self, partition: PartitionId, reference: Reference) -> bool:
-        """Move one extent. Return whether that succeeded."""
-        old = reference.extent
-        has_scheme = old.scheme == self._target_scheme(old)
+    async def _settle(self, _goal: Goal, found: Found, failure: Failure | None) -> Failure | None:
+        if failure is None:
+            size, done = found.reference.extent.size, self.progress
+            self.moved_bytes += size
+            self.progress = replace(done, moved=done.moved + 1, moved_bytes=done.moved_bytes + size)
+        return failure
+
+    async def _heal(self, _goal: Goal, task: Task) -> Failure | None:
+        return await self._try(*task)
+
+    async def _try(self, partition: PartitionId, reference: Reference) -> Failure | None:
+        old, has_scheme = reference.extent, True
         try:
-            if has_scheme:
-                is_moved = await self._migrate(partition, reference)
-                cause = "" if is_moved else "a destination drive is offline or full"
-            else:
+            await self._data.locations.catch_up(old.ring_version)
+            has_scheme = old.scheme == self._target_scheme(old)
+            if not has_scheme:
                 await self._rewrite(partition, reference)
-                cause = ""
+            elif not await self._migrate(partition, reference):
+                return Failure("a destination drive is offline or full")
         except (StorageFull, DriveUnavailable) as error:
-            if not has_scheme:  # The other extents would fail too. The runner retries the job.
-                await self._report(waiting=self.progress.waiting + 1, cause=str(error))
-                raise
-            cause = str(error)
+            return Failure(str(error), Verdict.WAITS if has_scheme else Verdict.BLOCKS_ALL)
         except ObjstoreError as error:
-            cause = str(error)
-            _log.warning("data_waits", data_id=old.data_id.hex(), cause=cause)
-        if cause:
-            self.progress = replace(self.progress, cause=cause)
-        return not cause
+            _log.warning("data_waits", data_id=old.data_id.hex(), cause=str(error))
+            return Failure(str(error))
+        return None
 
     async def _rewrite(self, partition: PartitionId, reference: Reference) -> None:
         """Copy an extent with the current scheme, and point its record to the copy."""
         old, lives = reference.extent, self._data.lives()
         data_id = self._ids.data(self._clock.now())
-        extent = await copy_extent(self._data, old, data_id, is_reduced=self._data.is_reduced(old))
+        self._nodes.throttle.own_streams_count += _COPY_STREAMS
+        try:
+            is_reduced = self._data.is_reduced(old)
+            extent = await copy_extent(self._data, old, data_id, is_reduced=is_reduced)
+        finally:
+            self._nodes.throttle.own_streams_count -= _COPY_STREAMS
         command = ReplaceExtent(
             op_id=self._ids.op(),
             at=self._clock.now(),

@@ -7,12 +7,13 @@ from typing import Final
 import msgspec
 
 from objstore.cluster.control.store import ControlStore
+from objstore.jobs.heal_progress import HealProgress
+from objstore.jobs.heal_throttle import THROTTLE_DEFAULT
 from objstore.model.names import NodeId
 from objstore.model.plural import counted
 from objstore.model.versioned import RecordCodec
 
 __all__ = [
-    "THROTTLE_DEFAULT",
     "MoveProgress",
     "note_progress",
     "obstacle",
@@ -22,7 +23,6 @@ __all__ = [
 ]
 
 KIND: Final = "move"
-THROTTLE_DEFAULT: Final = 50
 _THROTTLE: Final = "data/pace"
 JOBS: Final = "jobs/"
 
@@ -59,6 +59,8 @@ class MoveProgress(msgspec.Struct, frozen=True, kw_only=True):
     is_done: bool = False
     cause: str = ""
     """Why the last extent that is waiting could not be moved."""
+    progress: HealProgress | None = None
+    """The remaining work and time; null if the rebalance is done, or an older release runs it."""
 
 
 def obstacle(progress: MoveProgress | None, ring_version: int, throttle: int) -> str:
@@ -88,11 +90,11 @@ async def read_progress(control: ControlStore) -> MoveProgress | None:
 
 
 async def read_throttle(control: ControlStore) -> int:
-    """Return the rebalancer's duty cycle in percent."""
+    """Return the rebalancer's throttle in percent. `heal_throttle.duty_percent` applies it."""
     item = await control.get(_THROTTLE)
     return THROTTLE_DEFAULT if item is None else int(item.value)
 
 
 async def set_throttle(control: ControlStore, percent: int) -> None:
-    """Set the rebalancer's duty cycle in percent. It applies from the next extent on."""
+    """Set the rebalancer's throttle in percent. It applies from the next round on."""
     await control.put(_THROTTLE, b"%d" % percent)

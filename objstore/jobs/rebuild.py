@@ -1,44 +1,37 @@
-"""Drive rebuild: walks all extents and restores every shard that belongs on a replaced or emptied drive.
+"""Drive rebuild: restores every shard that belongs on a replaced or emptied drive.
 
-The request is a *mark* in the control store. The job saves its position every 10 seconds, so it resumes after an error, an
-election or a restart. It uses 50% of the time. A partition with a missed block is retried with backoff. A block with too few
-shards left is reported as lost and not retried. The walk pauses while the drive is offline, because checking a block reads all of
-it from the other drives.
+The request is a *mark* in the control store. One run of the `healing` engine fills all marked drives that are online, starting
+with the extents that have lost the most shards. A partition with a missed extent is retried with backoff. An extent with too few
+shards left is added to the list of unrecoverable objects and not retried.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from time import monotonic
-from typing import Final, Protocol
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from typing import Final
 
-import msgspec
 import structlog
 
 from objstore.cluster.control.store import ControlStore
-from objstore.jobs.job import Job, JobState, JobStatus, Pause, Scope
-from objstore.jobs.partition_walk import SLICE_ROWS, PartitionWalk
-from objstore.metadata.partitioning import PARTITIONS_COUNT
-from objstore.metadata.sqlite.reference_walk import ReferencePosition
-from objstore.model.errors import (
-    CorruptRecord,
-    DriveUnavailable,
-    ObjstoreError,
-    UnknownFormat,
-    UnreadableData,
-)
+from objstore.jobs.heal_batch import BATCH_TIMEOUT_S, Batch, Failure, Outcomes, Task, Verdict
+from objstore.jobs.heal_checkpoint import Goal, HealCheckpoint, Urgency
+from objstore.jobs.healing import Found, HealingJob, HealingNodes
+from objstore.jobs.job import JobState, JobStatus, Pause
+from objstore.jobs.partition_walk import ReferenceWalk
+from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.model.errors import DriveUnavailable, ObjstoreError, UnreadableData
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Extent
-from objstore.model.versioned import RecordCodec
 from objstore.replication.locations import ShardLocations, located
+from objstore.replication.parallel import in_parallel
+from objstore.replication.repair import BLOCKS_AT_ONCE
 from objstore.replication.store import DataStore
+from objstore.rpc.method import SizedMethod
 
-__all__ = ["ExtentWalk", "Rebuilder", "mark_for_rebuild", "marked_for_rebuild"]
+__all__ = ["LossReport", "Rebuilder", "mark_for_rebuild", "marked_for_rebuild"]
 
 _PREFIX: Final = "rebuild/"
-_PROGRESS: Final = "jobs/rebuild/"
-_SAVE_EVERY_S: Final = 10.0
 _PROPAGATION_S: Final = 0.5
 """This long after a mark, every process knows the new drive. The walk sees their earlier commits. For later commits, the writer
 itself reports the shards that went to the old drive."""
@@ -46,31 +39,8 @@ _IDLE_S: Final = 1.0
 _IDLE_S_MAX: Final = 60.0
 _log = structlog.get_logger("objstore.rebuild")
 
-
-class ExtentWalk(Protocol):
-    """The catalog operation that the rebuild job uses to list extents."""
-
-    async def extents(
-        self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
-    ) -> tuple[Sequence[Extent], ReferencePosition | None]:
-        """Return a slice of extents and the next position, which is None at the end."""
-        ...
-
-
-class RebuildProgress(msgspec.Struct, frozen=True, array_like=True):
-    """The saved position of one slot's rebuild.
-
-    It is separate from the mark, which older releases write and delete without knowing of it. It is void after any further loss:
-    if another drive is in the slot, or if any mark was added or rewritten.
-    """
-
-    drive_id: DriveId
-    marks: dict[DriveId, int]
-    """The revision of every slot's mark when the walk began."""
-    walk: PartitionWalk
-
-
-_CODEC: Final = RecordCodec(RebuildProgress, version=1)
+LossReport = Callable[[PartitionId, Reference, str], Awaitable[None]]
+"""Stores durably that an extent is unrecoverable, and why."""
 
 
 async def mark_for_rebuild(control: ControlStore, slot: DriveId) -> None:
@@ -82,136 +52,146 @@ async def marked_for_rebuild(control: ControlStore) -> list[DriveId]:
     return [DriveId(item.key.removeprefix(_PREFIX)) for item in await control.list(_PREFIX)]
 
 
-class Rebuilder(Job):
+class Rebuilder(HealingJob):
     """Rebuilds the shards of every drive that is marked for it."""
 
     name = "rebuilder"
     title = "rebuild"
-    scope = Scope.COORDINATOR
+    method = SizedMethod[Batch, Outcomes]("jobs.rebuild", BATCH_TIMEOUT_S)
 
     def __init__(
         self,
         control: ControlStore,
-        catalog: ExtentWalk,
+        catalog: ReferenceWalk,
         data: DataStore,
-        locations: ShardLocations,
+        on_loss: LossReport,
         *,
+        nodes: HealingNodes | None = None,
         pause: Pause | None = None,
     ) -> None:
-        super().__init__(pause)
-        self._control = control
-        self._catalog = catalog
+        super().__init__(control, catalog, nodes, pause)
         self._data = data
-        self._locations = locations
+        self._on_loss = on_loss
+        self._online: Mapping[DriveId, DriveId] = {}
         self.blocks_done = 0
         """Blocks checked or rebuilt since the start."""
-        self.partitions_left = 0
         self.interval_s = _IDLE_S
+
+    @property
+    def _locations(self) -> ShardLocations:
+        return self._data.locations
 
     async def work(self) -> JobState:
         """Rebuild all marked slots. An offline one does not block the others."""
-        items = await self._control.list(_PREFIX)
-        marks = {DriveId(item.key.removeprefix(_PREFIX)): item.revision for item in items}
-        is_incomplete = False
-        for slot, revision in marks.items():
-            drive_id = self._data.lives().get(slot)
-            if drive_id and await self._rebuild(slot, await self._load(slot, drive_id, marks)):
-                await self._control.delete(_PREFIX + slot, expected_revision=revision)
-                await self._control.delete(_PROGRESS + slot)
-            else:
-                is_incomplete = True
-        self.interval_s = min(_IDLE_S_MAX, self.interval_s * 2) if is_incomplete else _IDLE_S
+        goal = await self._goal()
+        if not goal.drives:
+            self.saved_progress = None
+        is_waiting = bool(goal.drives) and not await self._rebuild(goal)
+        if is_waiting and await self._goal() == goal:
+            self.interval_s = min(_IDLE_S_MAX, self.interval_s * 2)
+        else:
+            self.interval_s = _IDLE_S
         return JobState.IDLE
 
     async def status(self) -> JobStatus:
-        is_marked = bool(await self._control.list(_PREFIX, limit=1))
-        left = self.partitions_left if is_marked else 0
-        return JobStatus(is_running=is_marked, left=left, done=self.blocks_done)
+        goal = await self._goal()
+        if not goal.marks:
+            return JobStatus(left=0, done=self.blocks_done)
+        return await self._running_status(goal) if goal.drives else JobStatus(is_running=True)
 
-    async def _load(
-        self, slot: DriveId, drive_id: DriveId, marks: dict[DriveId, int]
-    ) -> RebuildProgress:
-        """Return the saved progress if it is still valid, or else a new walk."""
-        if (item := await self._control.get(_PROGRESS + slot)) is not None:
-            with suppress(CorruptRecord, UnknownFormat):
-                saved = _CODEC.decode(item.value)
-                if saved.drive_id == drive_id and marks.items() <= saved.marks.items():
-                    return saved
-        return RebuildProgress(drive_id, marks, PartitionWalk.start(PARTITIONS_COUNT))
-
-    async def _save(self, slot: DriveId, progress: RebuildProgress) -> None:
-        with suppress(ObjstoreError):  # The rebuild continues while etcd is down.
-            await self._control.put(_PROGRESS + slot, _CODEC.encode(progress))
-
-    async def _rebuild(self, slot: DriveId, progress: RebuildProgress) -> bool:
-        """Run one pass of the walk, and return whether the slot is complete."""
-        _log.info("rebuild_started", slot=slot)
+    async def _rebuild(self, goal: Goal) -> bool:
+        """Continue or start a run, and return whether the slots are complete."""
+        for slot in goal.drives:
+            _log.info("rebuild_started", slot=slot)
         await self.pause(_PROPAGATION_S)
-        walk, missed, saved_s = progress.walk, 0, monotonic()
+        state = await self._load(goal) or HealCheckpoint(goal)
+        await self._run(state)
+        # Operators wait for `missed=0`, so it must not appear for a run that was interrupted.
+        is_complete = state.is_complete and await self._goal() == goal
+        missed = 0 if is_complete else max(1, state.waiting, state.walk.partitions_left)
+        for slot in goal.drives:
+            _log.info("rebuild_ended", slot=slot, blocks=self.blocks_done, missed=missed)
+        if is_complete:
+            for slot in goal.drives:
+                await self._control.delete(_PREFIX + slot, expected_revision=goal.marks[slot])
+            await self._end()
+        return is_complete
+
+    async def _goal(self) -> Goal:
+        items = await self._control.list(_PREFIX)
+        marks = {DriveId(item.key.removeprefix(_PREFIX)): item.revision for item in items}
+        online = self._online = self._data.lives()
+        return Goal(drives={slot: online[slot] for slot in marks if slot in online}, marks=marks)
+
+    async def _accept(self, goal: Goal) -> None:
+        if not goal.drives.items() <= self._data.lives().items():
+            raise DriveUnavailable("this node does not know the new drive yet")
+
+    async def _assess(self, goal: Goal, extent: Extent) -> Urgency:
+        await self._locations.catch_up(extent.ring_version)
+        blocks = self._blocks(goal, extent).values()
+        if not blocks:
+            return Urgency.NONE
+        spare = min(len(self._intact(goal, places)) for places in blocks) - extent.scheme.k
+        return Urgency.LAST if spare <= 0 else Urgency.SHORT if spare == 1 else Urgency.TIDY
+
+    def _sources(self, goal: Goal, extent: Extent) -> Sequence[DriveId]:
+        return self._intact(goal, next(iter(self._blocks(goal, extent).values()), []))
+
+    def _blocks(self, goal: Goal, extent: Extent) -> dict[int, list[DriveId | None]]:
+        """Return the blocks that have a shard on a new drive, with the drives of all their shards."""
+        blocks = ((n, located(self._locations, extent, n)) for n in range(extent.blocks_count))
+        return {n: places for n, places in blocks if not goal.drives.keys().isdisjoint(places)}
+
+    def _intact(self, goal: Goal, places: Sequence[DriveId | None]) -> list[DriveId]:
+        return [p for p in places if p and p in self._online and p not in goal.marks]
+
+    async def _heal(self, goal: Goal, task: Task) -> Failure | None:
+        extent = task.reference.extent
         try:
-            async for partition, start, extents in walk.slices(
-                self._catalog.extents, self.throttle
-            ):
-                if self._data.lives().get(slot) != progress.drive_id:
-                    missed += 1
-                    break
-                self.partitions_left = walk.partitions_left
-                if monotonic() - saved_s >= _SAVE_EVERY_S:
-                    await self._save(slot, progress)
-                    saved_s = monotonic()
-                lost: dict[Extent, UnreadableData] = {}
-                for extent in extents:
-                    if count := await self._rebuild_extent(extent, slot, lost):
-                        missed += count
-                        walk.retry_later(partition)
-                if lost:
-                    await self._report_lost(partition, start, lost)
-        except ObjstoreError:
-            await self._save(slot, progress)
-            raise
-        finally:
-            self.partitions_left = 0
-        # Operators wait for `missed=0`, so partitions that failed before this call count too.
-        missed = max(missed, walk.partitions_left)
-        _log.info("rebuild_ended", slot=slot, blocks=self.blocks_done, missed=missed)
-        if walk.partitions_left:
-            await self._save(slot, progress)
-        return not walk.partitions_left
+            await self._locations.catch_up(extent.ring_version)
+        except ObjstoreError as error:
+            return Failure(str(error))
+        fill = partial(self._fill, goal, extent)
+        outcomes = await in_parallel(self._blocks(goal, extent).items(), fill, BLOCKS_AT_ONCE)
+        # A block that can still be rebuilt is retried before the loss of another is reported.
+        return min(filter(None, outcomes), key=lambda failure: failure.verdict, default=None)
 
-    async def _report_lost(
-        self,
-        partition: PartitionId,
-        start: ReferencePosition | None,
-        lost: Mapping[Extent, UnreadableData],
-    ) -> None:
-        """Log the unrecoverable extents of a slice, except those that were deleted after it was read."""
-        left, _ = await self._catalog.extents(partition, start, limit=2 * SLICE_ROWS)
-        names = {(extent.data_id, extent.part) for extent in left}
-        for extent, error in lost.items():
-            if (extent.data_id, extent.part) in names:
-                _log.error("rebuild_lost", data_id=extent.data_id.hex(), cause=str(error))
-
-    async def _rebuild_extent(
-        self, extent: Extent, slot: DriveId, lost: dict[Extent, UnreadableData]
-    ) -> int:
-        """Return the number of blocks to retry. Add the extent to `lost` if a block is unrecoverable."""
-        missed = 0
-        for block in range(extent.blocks_count):
-            places = located(self._locations, extent, block)
-            if slot not in places:
-                continue
-            started = monotonic()
-            try:
+    async def _fill(
+        self, goal: Goal, extent: Extent, located_block: tuple[int, list[DriveId | None]]
+    ) -> Failure | None:
+        block, places = located_block
+        try:
+            for slot in (slot for slot in goal.drives if slot in places):
                 left = await self._data.repair(extent, block, expected=slot)
                 if any(places[item.shard] == slot != item.drive for item in left):
-                    raise DriveUnavailable(
-                        "the rebuilt shard could not be written to the drive", drive=slot
-                    )
-            except UnreadableData as error:
-                lost[extent] = error
+                    return Failure(f"a rebuilt shard could not be written to drive {slot}")
+        except UnreadableData as error:
+            return Failure(f"block {block}: {error.message}", Verdict.LOST)
+        except ObjstoreError as error:
+            return Failure(str(error))
+        return None
+
+    async def _settle(self, goal: Goal, found: Found, failure: Failure | None) -> Failure | None:
+        extent = found.reference.extent
+        self.blocks_done += len(self._blocks(goal, extent))
+        if failure is not None and failure.verdict is Verdict.LOST:
+            try:
+                return await self._confirm_loss(found, failure.cause)
             except ObjstoreError as error:
-                missed += 1
-                _log.warning("rebuild_waits", data_id=extent.data_id.hex(), cause=str(error))
-            self.blocks_done += 1
-            await self.throttle(monotonic() - started)
-        return missed
+                failure = Failure(f"an unrecoverable object could not be reported: {error}")
+        if failure is not None:
+            _log.warning("rebuild_waits", data_id=extent.data_id.hex(), cause=failure.cause)
+        return failure
+
+    async def _confirm_loss(self, found: Found, cause: str) -> Failure | None:
+        """Report an extent as unrecoverable, unless it was deleted or moved after its slice was read."""
+        lost = found.reference.extent
+        reference = await found.slice.look_up(self._references, lost)
+        if reference is None:
+            return None
+        if reference.extent != lost:
+            return Failure("the object was being moved")
+        await self._on_loss(found.slice.partition, reference, cause)
+        _log.error("rebuild_lost", data_id=lost.data_id.hex(), cause=cause)
+        return None

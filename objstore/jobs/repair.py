@@ -12,6 +12,8 @@ from typing import Final
 import msgspec
 import structlog
 
+from objstore.jobs.heal_batch import heal_each
+from objstore.jobs.heal_throttle import HealThrottle
 from objstore.jobs.job import COUNTED_MAX, Job, JobState, JobStatus, Scope
 from objstore.jobs.queue_scan import QueueScan
 from objstore.metadata.catalog import Catalog
@@ -43,12 +45,15 @@ class MoveGuard:
 
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
+        """Held by the sweep. A move takes it only to start, so moves run in parallel."""
+        self._moves_count = 0
+        self._no_moves = asyncio.Event()
         self._moved: set[tuple[DataId, int]] = set()
         self._is_overfull = False
 
     async def mark(self) -> None:
         """Wait until no move is in flight, then start recording moves."""
-        async with self._lock:
+        async with self._blocking_moves():
             self._moved.clear()
             self._is_overfull = False
 
@@ -59,13 +64,27 @@ class MoveGuard:
             self._is_overfull = self._is_overfull or len(self._moved) >= _MOVED_MAX
             if not self._is_overfull:
                 self._moved.add((extent.data_id, extent.part))
+            self._moves_count += 1
+            self._no_moves.clear()
+        try:
             yield
+        finally:
+            self._moves_count -= 1
+            if not self._moves_count:
+                self._no_moves.set()
 
     @asynccontextmanager
     async def unmoved(self, extent: Extent) -> AsyncIterator[bool]:
         """Block moves, and yield whether this extent has not been moved since `mark`."""
-        async with self._lock:
+        async with self._blocking_moves():
             yield not self._is_overfull and (extent.data_id, extent.part) not in self._moved
+
+    @asynccontextmanager
+    async def _blocking_moves(self) -> AsyncIterator[None]:
+        async with self._lock:
+            if self._moves_count:
+                await self._no_moves.wait()
+            yield
 
 
 def survives(extent: Extent) -> int:
@@ -87,6 +106,7 @@ class Repairer(Job):
         self._ids = ids
         self._clock = clock
         self.guard = MoveGuard()
+        self.heal_throttle = HealThrottle()
         self._data: DataStore | None = None
         self._damaged: dict[tuple[DataId, int, int], Extent] = {}
         self._rounds: QueueScan[RepairPosition] = QueueScan(lambda at: (at[0], at[1], at[2] - 1))
@@ -114,7 +134,7 @@ class Repairer(Job):
         """Repair the blocks that readers reported, then the next batch of the queue.
 
         An extent that waits for an offline drive does not block the others. Extents with no redundancy left go first and are not
-        throttled. The rest take at most 50% of the time.
+        throttled. Extents with the same redundancy are repaired in parallel.
         """
         data = self._data
         if data is None:
@@ -128,18 +148,24 @@ class Repairer(Job):
                 _log.warning(
                     "repair_waits", data_id=extent.data_id.hex(), block=block, cause=str(error)
                 )
+
+        async def repair(entry: tuple[PartitionId, RepairItem]) -> bool:
+            async with self.guard.moving(entry[1].extent):
+                return await self._repair(data, *entry)
+
         rounds = self._rounds
         rounds.begin(data.lives())
         entries = await self._catalog.repairs(limit=_BATCH, after=rounds.after)
         for partition, item in entries:
             rounds.after[partition] = item.position
-        for partition, item in sorted(entries, key=lambda entry: survives(entry[1].extent)):
+        for redundancy in sorted({survives(item.extent) for _, item in entries}):
             started_s = monotonic()
-            async with self.guard.moving(item.extent):
-                is_changed = await self._repair(data, partition, item)
-            rounds.note(partition, item.position, waits=not is_changed)
-            if survives(item.extent) > 0:
-                await self.throttle(monotonic() - started_s)
+            group = [entry for entry in entries if survives(entry[1].extent) == redundancy]
+            changed = await heal_each(group, repair, lambda entry: entry[1].extent)
+            for (partition, item), is_changed in zip(group, changed, strict=True):
+                rounds.note(partition, item.position, waits=not is_changed)
+            if redundancy > 0:
+                await self.heal_throttle.rest(self.pause, monotonic() - started_s)
         if len(entries) == _BATCH:
             return JobState.BUSY
         rounds.end()

@@ -22,8 +22,6 @@ from objstore.jobs.lifecycle import LifecycleContext, LifecycleJob, lifecycle_ga
 from objstore.jobs.notifications import NotificationConsumer
 from objstore.jobs.pauses import Pauses
 from objstore.jobs.pitr import RestoreJob, RestoreParts, RestoreWindowGauges
-from objstore.jobs.rebalance import Rebalancer
-from objstore.jobs.rebuild import Rebuilder
 from objstore.jobs.repair import Repairer
 from objstore.jobs.rewrap import RewrapJob
 from objstore.jobs.share_counters import ShareCounterJob
@@ -35,6 +33,7 @@ from objstore.model.instant import Instant
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Gauge
 from objstore.server.backends.interface import Backend
+from objstore.server.healing import healing_jobs
 from objstore.server.request_path import RequestPath, object_delivery
 from objstore.service.imports import ImportReports
 from objstore.service.pitr.capacity import RestoreCapacity
@@ -50,7 +49,7 @@ __all__ = ["node_jobs", "open_scrub", "restore_windows"]
 def node_jobs(
     backend: Backend,
     path: RequestPath,
-    repairer: Repairer,
+    scrub: Scrub,
     pauses: Pauses,
     *,
     started_at: Instant,
@@ -60,7 +59,7 @@ def node_jobs(
     control, catalog = backend.control, backend.job_catalog
     rings, local = backend.rings, backend.directories
     data, registry, ids, clock = path.data, path.gateway.registry, path.parts.ids, path.parts.clock
-    storage = backend.settings.storage
+    storage, repairer = backend.settings.storage, scrub.parts.repairer
     # In a cluster, writes and repairs of other nodes can be in flight at any time, also from before this start.
     is_standalone = backend.peers is None
     sweep = SweepSettings(
@@ -69,17 +68,7 @@ def node_jobs(
         begun_at=started_at if is_standalone else Instant(0),
         judges_copies=is_standalone,
     )
-    rebalancer = Rebalancer(
-        control,
-        catalog,
-        data,
-        lambda: rings.version,
-        ids,
-        clock,
-        guard=repairer.guard,
-        node=local.node_id,
-        late_writes_s=0.0 if is_standalone else storage.sweep_age_s,
-    )
+    rebuilder, rebalancer = healing_jobs(backend, path, scrub)
     path.parts.metrics.add(
         Gauge(
             "objstore_data_in_place",
@@ -90,7 +79,7 @@ def node_jobs(
     )
     return [
         repairer,
-        Rebuilder(control, catalog, data, rings),
+        rebuilder,
         rebalancer,
         Sweeper(
             catalog, Places(backend.drives, rings), ids, clock, settings=sweep, guard=repairer.guard
@@ -271,7 +260,7 @@ def open_scrub(
             is_coordinator=backend.is_coordinator,
             metrics=path.parts.metrics,
             gather=gather,
-            is_streaming=lambda: path.data.streams_count > 0,
+            is_streaming=lambda: path.data.streams_count > repairer.heal_throttle.own_streams_count,
         )
     )
     if peers is not None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -129,16 +129,13 @@ async def open_node(
         await _propagate_changes(process, backend, path, workers)
         backend.serve_peers(path)
         gather = None if workers is None else workers.gather
-        history = History(
-            metrics, clock, backend.control, backend.directories.node_id, gather=gather
-        )
+        history = _history(process, backend, gather)
         pauses = await _open_pauses(process, backend)
-        jobs = node_jobs(
-            backend, path, repairer, pauses, started_at=started_at, trusted_now=guard.earliest
-        )
-        monitor = _key_monitor(process, path)
         scrub = open_scrub(backend, path, repairer, readiness, gather)
-        jobs += [monitor, *scrub.jobs, guard, history, *([folders] if folders else [])]
+        jobs = node_jobs(
+            backend, path, scrub, pauses, started_at=started_at, trusted_now=guard.earliest
+        )
+        jobs += filter(None, [_key_monitor(process, path), *scrub.jobs, guard, history, folders])
         runner = JobRunner(jobs, None if backend.peers is None else backend.is_coordinator)
         metrics.add(*_process_gauges(workers), *runner.gauges())
         activity = _job_activity(runner, backend)
@@ -268,6 +265,13 @@ async def _open_pauses(process: Process, backend: Backend) -> Pauses:
     process.readiness.add_notice("paused", pauses.notice)
     process.metrics.add(pauses.gauge())
     return pauses
+
+
+def _history(
+    process: Process, backend: Backend, gather: Callable[[], Awaitable[None]] | None
+) -> History:
+    node_id = backend.directories.node_id
+    return History(process.metrics, process.clock, backend.control, node_id, gather=gather)
 
 
 def _key_monitor(process: Process, path: RequestPath) -> KeyMonitor:

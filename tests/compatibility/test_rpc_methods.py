@@ -69,7 +69,25 @@ TOLERANCE = {
     "is_reached": False,
     "notes": ["n"],
 }
+HEAL_REFERENCE = [[b"data", 1, 5, 4, [1, 2], 1, []], b"bucket", b"key", "null", None]
+HEAL_BATCH = [[3, {"slot": "d"}, {"slot": 9}], [[7, HEAL_REFERENCE]], 8]
+HEAL_PROGRESS = {
+    "is_counting": False,
+    "percent": 50,
+    "extents": 4,
+    "extents_left": 2,
+    "size_bytes": 10,
+    "bytes_left": 5,
+    "left_s": 60,
+}
 ADDED = {
+    "cluster.healing": (
+        Method,
+        [b""],
+        [pack({"rebuild": HEAL_PROGRESS, "rebalance": None, "unrecoverable": 1})],
+    ),
+    "jobs.move": (SizedMethod, [pack(HEAL_BATCH)], [pack([None, ["cause", 2]])]),
+    "jobs.rebuild": (SizedMethod, [pack(HEAL_BATCH)], [pack([None, ["cause", 1]])]),
     "cluster.fault_tolerance": (Method, [b""], [pack(TOLERANCE)]),
     "repair.pending": (Method, [b""], [pack(True)]),
     "clock.accept": (Method, [b""], [b""]),

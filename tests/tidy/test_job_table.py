@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import inspect
 import re
 
 from objstore.jobs.job import Job
@@ -11,7 +12,8 @@ from objstore.jobs.job import Job
 def job_classes(base):
     for kind in base.__subclasses__():
         if kind.__module__.startswith("objstore."):
-            yield kind
+            if not inspect.isabstract(kind) or hasattr(kind, "name"):
+                yield kind
             yield from job_classes(kind)
 
 

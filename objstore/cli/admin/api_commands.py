@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 import click
+import msgspec
 
 from objstore.cli.admin.commands import admin_command
 from objstore.cli.options import hidden_alias, json_option
@@ -88,8 +89,9 @@ def _placement_lines(found: Mapping[str, Any], places: Mapping[str, str]) -> Ite
 )
 @json_option
 async def status(client: AdminClient, *, is_json: bool) -> int:
-    cluster = await client.api("GET", "cluster")
+    # In this order, the problems include the losses of every rebuild that is shown as finished.
     activity = await client.api("GET", "activity")
+    cluster = await client.api("GET", "cluster")
     warnings = await _policy_warnings(client)
     jobs = activity["jobs"] + activity.get("other_jobs", [])
     lines = chain(
@@ -118,6 +120,15 @@ def _warning_lines(warnings: list[dict[str, Any]]) -> Iterator[str]:
         yield from PolicyWarning(**warning).lines()
 
 
+def _work_left(job: Mapping[str, Any]) -> str:
+    from objstore.cli.healing import progress_text  # noqa: PLC0415 - `--help` does not need it
+    from objstore.jobs.heal_progress import HealProgress  # noqa: PLC0415
+
+    if job.get("progress"):
+        return f": {progress_text(msgspec.convert(job['progress'], HealProgress))}"
+    return "" if job["left"] is None else f", {job['left']} remaining"
+
+
 def _status_lines(
     cluster: Mapping[str, Any], jobs: list[dict[str, Any]], *, is_stopped: bool = False
 ) -> Iterator[str]:
@@ -131,7 +142,7 @@ def _status_lines(
         yield f"{name}: {problem}"
     for job in jobs:
         if job["is_running"]:
-            left = "" if job["left"] is None else f", {job['left']} remaining"
+            left = _work_left(job)
             yield f"Job {job['name']} {'waits for the server' if is_stopped else 'is running'}{left}"
         if job.get("error"):
             yield f"Job {job['name']} failed and is being retried: {job['error']}"

@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 
 from objstore.cli.cluster.connection import Given, call_node
+from objstore.cli.healing import progress_text
 from objstore.cli.output import format_size
 from objstore.jobs.rebalance_progress import obstacle
 from objstore.membership.changes import CHANGE, ChangeRequest, Outlook
@@ -55,7 +56,12 @@ def plan_lines(outlook: Outlook) -> Iterator[str]:
     if move is not None and move.ring_version == outlook.ring_version:
         part = move.partitions_done / max(move.partitions, 1)
         size = format_size(move.moved_bytes, is_decimal=True)
-        yield f"{part:.0%} of the partitions scanned; {move.moved} objects and parts moved, {size}"
+        done = (
+            progress_text(move.progress)
+            if move.progress
+            else f"{part:.0%} of the partitions scanned"
+        )
+        yield f"{done}; {move.moved} objects and parts moved, {size}"
     elif outlook.pace:
         yield "the rebalance is starting"
     if text := obstacle(move, outlook.ring_version, outlook.pace):

@@ -54,7 +54,7 @@ _HELP_OF_WAIT = """Wait until all nodes are ready, the rebalance is finished, an
 Run it between the steps of an upgrade or a replacement. It prints what it is waiting for. A cluster of one or two nodes,
 without a witness, never reaches this state.
 
-Exit code: 0 that state was reached; 1 the timeout expired; 2 the settings are invalid.
+Exit code: 0 that state was reached; 1 the timeout expired, or `scrub list` has unrecoverable objects; 2 the settings are invalid.
 
 \b
 Example:
@@ -117,15 +117,16 @@ still responds, or if etcd has no quorum. `cluster add` adds a removed node agai
 Example:
   objstore-node cluster remove 10.0.0.3
 """
-_HELP_OF_THROTTLE = """Throttle the rebalance, so that it moves data for at most PERCENT of the time.
+_HELP_OF_THROTTLE = """Throttle the rebalance, so that it moves data for at most PERCENT of the time while clients are active.
 
-A new cluster uses 50. With 100 the rebalance runs at full speed, and 0 pauses it.
+At the default of 50, the rebalance runs at full speed on an idle cluster, and for 12% of the time under load. A lower value
+also limits it on an idle cluster. A higher value replaces the 12%, so 100 is always full speed. 0 pauses it.
 
 \b
 Example:
   objstore-node cluster throttle 10
 """
-_HELP_OF_PAUSE = """Pause the rebalance after the current object. `cluster throttle 50` resumes it.
+_HELP_OF_PAUSE = """Pause the rebalance after the objects in flight. `cluster throttle 50` resumes it.
 
 \b
 Example:
@@ -261,7 +262,7 @@ def status(config: Path | None, *, is_json: bool, **given: str | None) -> int:
 )
 @node_options
 def wait(config: Path | None, *, is_json: bool, timeout: float | None, **given: str | None) -> int:
-    from objstore.cli.cluster.wait import wait_until_settled  # noqa: PLC0415
+    from objstore.cli.cluster.wait import DataLoss, wait_until_settled  # noqa: PLC0415
 
     def report(reason: str) -> None:
         click.echo(f"Waiting: {reason}", err=True)
@@ -273,7 +274,8 @@ def wait(config: Path | None, *, is_json: bool, timeout: float | None, **given: 
     if is_json:
         echo_json(json.dumps({"is_settled": not reason, "reason": reason}))
     else:
-        echo(f"Timed out: {reason}" if reason else "The cluster is settled.")
+        failure = "Data is lost" if isinstance(reason, DataLoss) else "Timed out"
+        echo(f"{failure}: {reason}" if reason else "The cluster is settled.")
     return 1 if reason else 0
 
 

@@ -10,13 +10,16 @@ from typing import Final, TypeVar
 import msgspec
 
 from objstore.cli.cluster.connection import Given, dial_node
+from objstore.cli.healing import progress_text
 from objstore.cluster.feature_level import FEATURE_LEVEL, LevelStatus
 from objstore.cluster.peers.handshake import CLOCK_ALARM_MS
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.peers import VIEWS
+from objstore.jobs.heal_progress import HEALING, HealingStatus
 from objstore.membership.diagnosis import PROBLEMS, Problem
 from objstore.membership.redundancy import SAFETY, Redundancy, line_of
 from objstore.model.errors import ObjstoreError
+from objstore.model.plural import counted
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.service.policy_warnings import POLICY_WARNINGS, PolicyWarning
@@ -45,6 +48,16 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     policy_warnings: Sequence[PolicyWarning] = ()
     feature_level: LevelStatus | None = None
     problems: Sequence[Problem] = ()
+    healing: HealingStatus | None = None
+
+    @property
+    def loss(self) -> str:
+        """The unrecoverable objects, or an empty string if there are none."""
+        if self.healing is None:
+            return next((problem.text for problem in self.problems if problem.name == "scrub"), "")
+        count = self.healing.unrecoverable
+        text = f"{counted(count, 'damaged object')} cannot be repaired; `objstore-node scrub list` shows which"
+        return text if count else ""
 
     def is_healthy(self) -> bool:
         """Return whether all nodes respond and are ready."""
@@ -62,8 +75,14 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
         for problem in self.problems:
             where = f" {', '.join(problem.nodes)}" if problem.nodes else ""
             yield f"{'NOT READY' if problem.is_blocking else 'WARNING'}{where}: {problem.text}"
+        if self.loss and not any(problem.name == "scrub" for problem in self.problems):
+            yield f"WARNING: {self.loss}"
         for warning in self.policy_warnings:
             yield from warning.lines()
+        healing = self.healing or HealingStatus()
+        for job, progress in (("Rebuild", healing.rebuild), ("Rebalance", healing.rebalance)):
+            if progress is not None:
+                yield f"{job}: {progress_text(progress)}"
         yield _NO_VERDICT if self.safety is None else line_of(self.safety)
 
 
@@ -78,27 +97,31 @@ async def query_status(node: Client) -> ClusterStatus:
         warnings = _start(group, node, POLICY_WARNINGS)
         level = _start(group, node, FEATURE_LEVEL)
         problems = _start(group, node, PROBLEMS)
+    # Called last, so that it counts the losses of every rebuild that `safety` shows as finished.
+    healing = await _call(node, HEALING)
     return ClusterStatus(
         nodes=await VIEWS.call(node, None),
         safety=safety.result(),
         policy_warnings=warnings.result() or (),
         feature_level=level.result(),
         problems=problems.result() or (),
+        healing=healing,
     )
 
 
 def _start(
     group: asyncio.TaskGroup, node: Client, method: Method[None, T]
 ) -> asyncio.Task[T | None]:
-    """Start a call. Its result is None if the node does not offer the method or fails."""
+    call = _call(node, method)
+    return group.create_task(call)
 
-    async def call() -> T | None:
-        try:
-            return await method.call(node, None)
-        except ObjstoreError:
-            return None
 
-    return group.create_task(call())
+async def _call(node: Client, method: Method[None, T]) -> T | None:
+    """Return None if the node does not offer the method or fails."""
+    try:
+        return await method.call(node, None)
+    except ObjstoreError:
+        return None
 
 
 def lines_of(views: Sequence[NodeView]) -> Iterator[str]:

@@ -16,13 +16,19 @@ from objstore.membership.changes import CHANGE, ChangeRequest
 from objstore.membership.redundancy import line_of
 from objstore.rpc.client import Client
 
-__all__ = ["wait_until_settled"]
+__all__ = ["DataLoss", "wait_until_settled"]
 
 _POLL_S: Final = 1.0
 _PAIR: Final = 2
 """Two data nodes need each other for large writes, so that is nothing to wait for."""
 _OBSTACLES: Final = frozenset({"catalogue", "etcd", "rebalance"})
 """The problems that keep a rebalance from finishing."""
+
+
+class DataLoss(str):
+    """The reason why a settled cluster is not healthy: objects are unrecoverable. Waiting does not change that."""
+
+    __slots__ = ()
 
 
 def wait_until_settled(
@@ -32,7 +38,7 @@ def wait_until_settled(
     timeout_s: float | None,
     report: Callable[[str], None],
 ) -> str:
-    """Return an empty string once the cluster is settled, or the reason why it is not after the timeout.
+    """Return an empty string once the cluster is settled, or the reason why it is not after the timeout or a `DataLoss`.
 
     `report` receives each new reason. Raises `StartupError` for wrong settings.
     """
@@ -42,7 +48,8 @@ def wait_until_settled(
             reason = dial_node(given, environ, config, _unsettled)
         except (NodeUnavailable, UnknownOutcome) as error:
             reason = error.causes[0]
-        if not reason or (timeout_s is not None and time.monotonic() - started_s >= timeout_s):
+        is_late = timeout_s is not None and time.monotonic() - started_s >= timeout_s
+        if not reason or is_late or isinstance(reason, DataLoss):
             return reason
         if reason != reported:
             report(reported := reason)
@@ -65,4 +72,4 @@ async def _unsettled(node: Client) -> str:
     safety = status.safety
     if safety.data_nodes == _PAIR:
         safety = msgspec.structs.replace(safety, is_writable=True)
-    return "" if safety.is_whole else line_of(safety)
+    return DataLoss(status.loss) if safety.is_whole else line_of(safety)

@@ -101,7 +101,11 @@ export const readCapacity = (signal) => /** @type {Promise<Capacity>} */ (ask("G
  * @property {"" | "new" | "drained" | "absent" | "removed"} out why it gets no data
  * @property {number} share of all data
  */
-/** @typedef {{partitions_done: number, partitions: number, moved_bytes: number, waiting: number, is_stopped: boolean}} Move */
+/** @typedef {{is_counting: boolean, percent: number, extents_left: number, left_s: number | null}} HealProgress */
+/**
+ * @typedef {{partitions_done: number, partitions: number, moved_bytes: number, waiting: number, is_stopped: boolean,
+ *   progress?: HealProgress | null}} Move
+ */
 /**
  * @typedef {{nodes: ClusterNode[], next_loss: "nothing" | "writes" | "pause" | "data",
  *   is_in_place: boolean, pace: number, move: Move | null}} ClusterNodes
@@ -123,7 +127,7 @@ export const changeNodes = (wish, signal) => /** @type {Promise<Outlook>} */ (as
 
 /**
  * @typedef {{name: string, is_running: boolean, left: number | null, done: number | null, ended: string | null,
- *   error: string}} Job
+ *   error: string, progress?: HealProgress | null}} Job
  */
 
 /** @param {AbortSignal} [signal] */

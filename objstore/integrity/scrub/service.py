@@ -17,6 +17,7 @@ from objstore.integrity.scrub.findings import Finding, Findings
 from objstore.integrity.scrub.parts import ScrubParts
 from objstore.integrity.scrub.state import PassRecord, ScrubState, change_state, read_state
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
+from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import PartitionId
 from objstore.model.plural import counted
@@ -26,12 +27,15 @@ from objstore.rpc.router import Router
 if TYPE_CHECKING:
     from objstore.integrity.scrub.local import LocalScrub
     from objstore.integrity.scrub.nodes import Nodes
+    from objstore.integrity.scrub.report import Report
 
 __all__ = ["Scrub"]
 
 _FIRST_PASS_S: Final = 600.0
 """No scheduled pass starts this soon after the node, so short-lived servers never scrub."""
 _PRUNE_BATCH: Final = 100
+_LOSS_REPORT_S: Final = 10.0
+"""Losses within this time share one `Report`, because loading it reads the whole list."""
 
 
 class Scrub:
@@ -45,6 +49,8 @@ class Scrub:
         self.wake = asyncio.Event()
         self.jobs = (_Scrubber(self), _ScrubStatus(self))
         self._findings = Findings(parts.control)
+        self._loss_report: tuple[int, float, Report] | None = None
+        """Its pass number, its expiry time and the report."""
         self._first_pass_s = monotonic() + min(_FIRST_PASS_S, parts.settings.scrub_interval_s)
 
     def register(self, router: Router) -> None:
@@ -61,6 +67,31 @@ class Scrub:
         """Read the state, then count the list, so that the count includes everything that a finished pass found."""
         state = await read_state(self.parts.control)
         self.state, self.unrecoverable_count = state, await self._findings.count()
+
+    async def count_unrecoverable(self) -> int:
+        self.unrecoverable_count = await self._findings.count()
+        return self.unrecoverable_count
+
+    async def report_loss(self, partition: PartitionId, lost: Reference, cause: str) -> None:
+        """List an extent that another job found unrecoverable. The entry belongs to the latest pass, so that one keeps it."""
+        from objstore.integrity.scrub.report import Report  # noqa: PLC0415 - see the module docstring
+
+        state = await read_state(self.parts.control)
+        number = latest.number if (latest := state.current or state.last) else 0
+        cached = self._loss_report
+        if cached is None or cached[0] != number or cached[1] < monotonic():
+            report = Report(self.parts, self.connect(), PassRecord(number, self.parts.clock.now()))
+            await report.load()
+            cached = self._loss_report = number, monotonic() + _LOSS_REPORT_S, report
+        subject = calls.Subject(
+            bucket_id=lost.bucket_id or b"",
+            key=lost.key,
+            version_id=lost.version_id or "",
+            upload_id=lost.upload_id or "",
+            part=lost.extent.part if lost.upload_id else 0,
+        )
+        await cached[2].add(partition, subject, cause, data_id=lost.extent.data_id)
+        self.unrecoverable_count = self.unrecoverable_count or await self._findings.count()
 
     async def unrecoverable(
         self, after: str = "", limit: int = _PRUNE_BATCH
@@ -147,6 +178,9 @@ class _Scrubber(Job):
                 await self._scrub.wake.wait()
 
     async def status(self) -> JobStatus | None:
+        await (
+            self._scrub.count_unrecoverable()
+        )  # A rebuild that has just ended may have added to the list.
         state = self._scrub.state
         record = state.current or state.last
         if record is None:
@@ -231,7 +265,7 @@ class _ScrubStatus(Job):
                 lambda: latest().repaired,
             ),
             "unrecoverable_objects": (
-                "Damaged objects that the scrub cannot repair.",
+                "Damaged objects that the scrub or a rebuild cannot repair.",
                 lambda: scrub.unrecoverable_count,
             ),
         }

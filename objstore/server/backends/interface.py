@@ -14,7 +14,6 @@ from objstore.config.settings import Settings
 from objstore.drives.directories import DataDirectories
 from objstore.jobs.job import Job
 from objstore.jobs.rebalance import MovableCatalog
-from objstore.jobs.rebuild import ExtentWalk
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.replicas.statistics import NO_REPLICAS, ReplicaStatistics
 from objstore.observability.catalog_stats import CatalogStats
@@ -34,7 +33,7 @@ if TYPE_CHECKING:
 __all__ = ["Backend", "in_service", "with_inline_limit"]
 
 
-class NodeCatalog(Catalog, ExtentWalk, MovableCatalog, Protocol):
+class NodeCatalog(Catalog, MovableCatalog, Protocol):
     """The catalog of a main process. Jobs can walk it."""
 
 

@@ -9,7 +9,7 @@ from structlog.testing import capture_logs
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.jobs.rebuild import Rebuilder, mark_for_rebuild
 from objstore.metadata.partitioning import PARTITIONS_COUNT
-from objstore.metadata.sqlite.reference_walk import ReferencePosition
+from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.model.errors import DriveUnavailable, QuorumNotReached, UnreadableData
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent, Misplaced, Scheme
@@ -32,11 +32,17 @@ class Homes:
     def homes(self, block, _ring_version):
         return [OTHER, SPARE if block[15] % 2 else SLOT]
 
+    async def catch_up(self, _ring_version):
+        pass
+
 
 class World:
     """A catalogue of extents by partition, and a data store that notes what it is asked to repair."""
 
+    locations = Homes()
+
     def __init__(self):
+        self.lost = []
         self.extents_of = {0: [extent_of(n) for n in range(4)], 255: [extent_of(8, blocks=3)]}
         self.repaired = []
         self.answers = {}
@@ -44,9 +50,12 @@ class World:
         self.on_repair = lambda: None
         self.drives = {SLOT: SLOT, OTHER: OTHER}
 
-    async def extents(self, partition, after, *, limit):
+    async def report_loss(self, partition, reference, _cause):
+        self.lost.append((partition, reference.extent))
+
+    async def readable(self, partition, after, *, limit):
         assert limit > 1
-        found = self.extents_of.get(partition, [])
+        found = list(map(Reference, self.extents_of.get(partition, [])))
         start = after.sub if after else 0
         end = start + 2
         return found[start:end], ReferencePosition(key=b"\xff", sub=end) if end < len(
@@ -73,7 +82,9 @@ ALL = [(0, 0), (2, 0), (8, 0), (8, 1), (8, 2)]
 
 
 @pytest.fixture
-def world():
+def world(monkeypatch):
+    """Each slice with work is a window of its own."""
+    monkeypatch.setattr("objstore.jobs.healing._WINDOW_EXTENTS", 1)
     return World()
 
 
@@ -85,7 +96,7 @@ def story(tmp_path, world):
         async def inside():
             async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
                 await mark_for_rebuild(control, SLOT)
-                rebuilder = Rebuilder(control, world, world, Homes(), pause=world.pause)
+                rebuilder = Rebuilder(control, world, world, world.report_loss, pause=world.pause)
                 await scenario(control, rebuilder)
 
         anyio.run(inside)
@@ -104,11 +115,11 @@ def test_every_block_that_belongs_there_is_repaired_once(world, story):
         await rebuilder.work()
         assert world.repaired == ALL
         assert rebuilder.blocks_done == len(ALL)
-        assert rebuilder.partitions_left == 0
+        assert (await rebuilder.status()).left == 0
         assert not await is_marked(control)
         heard, *others = world.pauses
         assert heard > 0, "by then all processes know the new drive"
-        assert len(others) == len(ALL) + 3, "it pauses after each block and each slice"
+        assert others == [0.0] * 3, "without clients, it does not pause after a round"
         await rebuilder.work()
         assert world.repaired == ALL
 
@@ -188,6 +199,7 @@ def test_what_is_lost_is_not_waited_for(world, story):
             await rebuilder.work()
         assert not await is_marked(control)
         assert [each["event"] for each in logs].count("rebuild_lost") == 1
+        assert world.lost == [(0, extent_of(2))]
 
     story(scenario)
 
@@ -207,6 +219,7 @@ def test_what_was_deleted_meanwhile_is_not_called_lost(world, story):
             await rebuilder.work()
         assert (2, 0) in world.repaired
         assert "rebuild_lost" not in [each["event"] for each in logs]
+        assert world.lost == []
 
     story(scenario)
 
@@ -218,18 +231,18 @@ def test_a_drive_that_was_wiped_again_meanwhile_is_filled_again(world, story):
         marks = [SLOT]
         world.on_repair = lambda: marks and world.again.append(marks.pop())
         world.again = []
-        walk = world.extents
+        walk = world.readable
 
         async def extents(partition, after, *, limit):
-            if world.again:
+            if world.again and partition == PARTITIONS_COUNT - 1:
                 await mark_for_rebuild(control, world.again.pop())
             return await walk(partition, after, limit=limit)
 
-        world.extents = extents
+        world.readable = extents
         await rebuilder.work()
         assert await is_marked(control)
         await rebuilder.work()
-        assert world.repaired == ALL * 2
+        assert world.repaired == ALL[:2] + ALL
         assert not await is_marked(control)
 
     story(scenario)
@@ -266,7 +279,7 @@ def test_a_partition_that_cannot_be_read_leaves_the_mark(world, story):
                 raise DriveUnavailable("nobody leads")
             return [], None
 
-        world.extents = extents
+        world.readable = extents
         with pytest.raises(DriveUnavailable):
             await rebuilder.work()
         assert await is_marked(control)
@@ -286,22 +299,22 @@ def test_a_shard_of_another_drive_that_is_there_again_is_not_missed(world, story
 
 
 def new_coordinator(control, world):
-    return Rebuilder(control, world, world, Homes(), pause=world.pause)
+    return Rebuilder(control, world, world, world.report_loss, pause=world.pause)
 
 
 async def interrupt_at_last_partition(world, rebuilder):
     """Run a rebuild that fails to read the last partition."""
-    read = world.extents
+    read = world.readable
 
     async def extents(partition, after, *, limit):
-        if partition == PARTITIONS_COUNT - 1:
+        if partition == PARTITIONS_COUNT - 1 and world.repaired:
             raise DriveUnavailable("the partition has no leader")
         return await read(partition, after, limit=limit)
 
-    world.extents = extents
+    world.readable = extents
     with pytest.raises(DriveUnavailable):
         await rebuilder.work()
-    world.extents = read
+    world.readable = read
     assert world.repaired == ALL[:2]
     world.repaired.clear()
 
@@ -317,7 +330,7 @@ def test_rebuild_after_catalog_error_skips_finished_partitions(world, story):
 
 
 def test_rebuild_after_election_resumes_within_partition(world, story, monkeypatch):
-    monkeypatch.setattr("objstore.jobs.rebuild._SAVE_EVERY_S", 0.0)
+    monkeypatch.setattr("objstore.jobs.healing._SAVE_EVERY_S", 0.0)
 
     async def scenario(control, rebuilder):
         with anyio.CancelScope() as role:
@@ -347,20 +360,21 @@ async def missed_in_pass(rebuilder):
 
 def test_rebuild_with_unreadable_partition_continues_with_others(world, story):
     async def scenario(control, rebuilder):
-        read = world.extents
+        read = world.readable
 
         async def extents(partition, after, *, limit):
             if partition == 0:
                 raise DriveUnavailable("the partition has no leader")
             return await read(partition, after, limit=limit)
 
-        world.extents = extents
-        with pytest.raises(DriveUnavailable):
-            await rebuilder.work()
+        world.readable = extents
+        for _pass in ("counting", "healing"):
+            with pytest.raises(DriveUnavailable):
+                await rebuilder.work()
         assert await missed_in_pass(rebuilder) == 1
         assert world.repaired == ALL[2:]
         assert await is_marked(control)
-        world.extents = read
+        world.readable = read
         assert await missed_in_pass(rebuilder) == 0
         assert world.repaired == ALL[2:] + ALL[:2]
         assert not await is_marked(control)
@@ -387,7 +401,7 @@ def test_rebuild_progress_after_another_loss_is_discarded(world, story, change):
 def test_rebuild_with_damaged_progress_starts_again(world, story):
     async def scenario(control, rebuilder):
         await interrupt_at_last_partition(world, rebuilder)
-        await control.put("jobs/rebuild/" + SLOT, b"damaged")
+        await control.put("jobs/healing/rebuild", b"damaged")
         await rebuilder.work()
         assert world.repaired == ALL
 

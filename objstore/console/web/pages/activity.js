@@ -41,11 +41,13 @@ export function Page() {
 
 /** @param {{job: Job}} props */
 function JobRow({ job }) {
-  const { name, left, ended } = job;
+  const { name, ended, progress } = job;
+  const left = progress && !progress.is_counting ? progress.extents_left : job.left;
   const title = textOr(`job.${name}`, name);
   const done = job.done ?? 0;
   const first = useRef({ at: performance.now(), done });
   const rate = (1000 * (done - first.current.done)) / (performance.now() - first.current.at);
+  const leftS = progress ? progress.left_s : left !== null && rate > 0 ? left / rate : null;
   return h(
     "li",
     null,
@@ -59,7 +61,7 @@ function JobRow({ job }) {
             "p",
             null,
             left === null ? t("job.running") : t("job.left", { count: left }),
-            left !== null && rate > 0 && ` · ${t("left", { time: formatDuration(left / rate) })}`,
+            leftS !== null && ` · ${t("left", { time: formatDuration(leftS) })}`,
           ),
         ]
       : !job.error && h("p", { class: "quiet" }, ended ? t("job.ended", { time: formatTime(new Date(ended)) }) : t("job.idle")),

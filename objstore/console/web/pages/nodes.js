@@ -1,7 +1,7 @@
 // The nodes of a cluster as boxes with their drives: how they are, what the next loss would cost, and data on its way.
 
 import { changeNodes, readNodes } from "../admin.js";
-import { formatBytes } from "../format.js";
+import { formatBytes, formatDuration } from "../format.js";
 import { Button } from "../parts/button.js";
 import { explain } from "../parts/failure.js";
 import { Health } from "../parts/health.js";
@@ -94,8 +94,11 @@ function Move({ pace, move, changed }) {
     changed();
   };
   const [slower, faster] = [PACES.findLast((one) => one < pace), PACES.find((one) => one > pace)];
+  const leftS = move?.progress?.left_s;
+  const [done, all] = move?.progress ? [move.progress.percent, 100] : [move?.partitions_done ?? 0, move?.partitions ?? 0];
   const about = [
     move ? t("moving.done", { size: formatBytes(move.moved_bytes) }) : t("moving.begins"),
+    leftS && `${t("left", { time: formatDuration(leftS) })}.`,
     move && move.waiting > 0 && t("moving.waiting", { count: move.waiting }),
     pace > 0 && t("moving.pace", { percent: pace }),
   ];
@@ -103,7 +106,7 @@ function Move({ pace, move, changed }) {
     "section",
     { class: "move" },
     h("h2", null, t(pace ? "moving.title" : "moving.stopped")),
-    move && h(Progress, { label: t("moving.title"), done: move.partitions_done, all: move.partitions, isSpoken: true }),
+    move && h(Progress, { label: t("moving.title"), done, all, isSpoken: true }),
     h("p", { class: "quiet" }, about.filter(Boolean).join(" ")),
     may("objstore:ChangeCluster") &&
       h(

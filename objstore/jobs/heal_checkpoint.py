@@ -1,0 +1,154 @@
+"""The checkpoint of a rebuild or a rebalance: its passes, its position and its remaining work.
+
+A run starts with a pass that only counts. Each further pass heals the extents of the highest urgency that the previous pass left
+over, and all that are more urgent. A run is complete after a pass that left nothing over and had no failure.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from enum import IntEnum
+from typing import Final
+
+import msgspec
+
+from objstore.cluster.control.store import ControlStore
+from objstore.jobs.heal_progress import HealProgress, cost_of
+from objstore.jobs.partition_walk import PartitionWalk
+from objstore.model.errors import CorruptRecord, UnknownFormat
+from objstore.model.names import DriveId, PartitionId
+from objstore.model.versioned import RecordCodec
+
+__all__ = ["Goal", "HealCheckpoint", "Urgency", "load_checkpoint", "save_checkpoint"]
+
+
+class Urgency(IntEnum):
+    """The priority of healing an extent."""
+
+    NONE = 0
+    TIDY = 1
+    """It is misplaced, or it survives several more losses."""
+    SHORT = 2
+    """It has less redundancy than new data."""
+    LAST = 3
+    """One more loss would destroy it."""
+
+
+_COUNTING: Final = Urgency.LAST + 1
+
+
+class Goal(msgspec.Struct, frozen=True, array_like=True):
+    """What a run is to achieve. Its checkpoint is void for any other goal."""
+
+    ring_version: int = 0
+    """The ring of a rebalance."""
+    drives: dict[DriveId, DriveId] = {}
+    """The slots that a rebuild fills, with their drive incarnations."""
+    marks: dict[DriveId, int] = {}
+    """The revision of every slot's rebuild mark."""
+
+
+class HealCheckpoint(msgspec.Struct, array_like=True):
+    """The state of one run."""
+
+    goal: Goal
+    walk: PartitionWalk = msgspec.field(default_factory=PartitionWalk.start)
+    level: int = _COUNTING
+    """The lowest urgency that the current pass heals."""
+    left_over: int = 0
+    """The highest urgency that the current pass has skipped."""
+    total: tuple[int, int] = (0, 0)
+    """The extents that were counted, and their bytes."""
+    left: dict[PartitionId, tuple[int, int]] = {}
+    """The part of the total that is not healed yet. Later passes read only these partitions."""
+    left_s: int | None = None
+    waiting: int = 0
+    """Extents that failed in the current pass."""
+    cause: str = ""
+    """Why the last of them failed."""
+    has_missed_urgent: bool = False
+    """An earlier pass may have left an extent without redundancy."""
+
+    @property
+    def is_counting(self) -> bool:
+        return self.level == _COUNTING
+
+    @property
+    def is_complete(self) -> bool:
+        return not self.walk.partitions_left and not self.left_over
+
+    @property
+    def urgency(self) -> Urgency:
+        """The highest urgency that an extent may still have."""
+        is_last = self.is_counting or self.has_missed_urgent
+        return Urgency.LAST if is_last else Urgency(self.level)
+
+    @property
+    def cost_left(self) -> int:
+        return cost_of(*self._sum_left())
+
+    def count(self, partition: PartitionId, size: int) -> None:
+        extents, size_bytes = self.left.get(partition, (0, 0))
+        self.left[partition] = extents + 1, size_bytes + size
+        self.total = self.total[0] + 1, self.total[1] + size
+
+    def count_done(self, partition: PartitionId, size: int) -> None:
+        extents, size_bytes = self.left.get(partition, (0, 0))
+        self.left[partition] = max(0, extents - 1), max(0, size_bytes - size)
+
+    def advance(self, walk: PartitionWalk) -> None:
+        """Move the position. A finished partition has no work left, even if clients deleted some of its extents."""
+        self.walk = walk
+        if not self.left_over:
+            unfinished = walk.pending | walk.failed
+            self.left = {p: left for p, left in self.left.items() if p in unfinished}
+
+    def next_pass(self) -> bool:
+        """Start the pass for what the finished one left over. Return False if there is nothing."""
+        if not self.left_over:
+            return False
+        if self.level >= Urgency.LAST:
+            self.has_missed_urgent = bool(self.walk.failed)
+        self.left = dict.fromkeys(self.walk.failed, (0, 0)) | self.left
+        self.walk = PartitionWalk(dict.fromkeys(sorted(self.left), ()))
+        self.level, self.left_over = self.left_over, 0
+        self.waiting, self.cause = 0, ""
+        return True
+
+    def retry(self) -> None:
+        """Read the failed partitions of the last pass again."""
+        self.walk, self.waiting = PartitionWalk(self.walk.failed), 0
+
+    def progress(self) -> HealProgress:
+        extents_left, bytes_left = self._sum_left()
+        share_left = cost_of(extents_left, bytes_left) / (cost_of(*self.total) or 1)
+        return HealProgress(
+            is_counting=self.is_counting,
+            percent=0 if self.is_counting else min(99, int(100 * (1 - share_left))),
+            extents=self.total[0],
+            extents_left=extents_left,
+            size_bytes=self.total[1],
+            bytes_left=bytes_left,
+            left_s=self.left_s,
+        )
+
+    def _sum_left(self) -> tuple[int, int]:
+        left = self.left.values()
+        return sum(extents for extents, _ in left), sum(size for _, size in left)
+
+
+_CODEC: Final = RecordCodec(HealCheckpoint, version=1)
+
+
+async def load_checkpoint(control: ControlStore, key: str, goal: Goal) -> HealCheckpoint | None:
+    """Return None if the checkpoint is missing, damaged or for another goal."""
+    # A listing reads only the mirror, whereas `get` asks etcd for a missing item.
+    for item in await control.list(key, limit=1):
+        with suppress(CorruptRecord, UnknownFormat):
+            if (saved := _CODEC.decode(item.value)).goal == goal:
+                return saved
+    return None
+
+
+async def save_checkpoint(control: ControlStore, key: str, checkpoint: HealCheckpoint) -> None:
+    await control.put(key, _CODEC.encode(checkpoint))

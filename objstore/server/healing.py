@@ -1,0 +1,79 @@
+"""The construction of a node's rebuild and rebalance jobs, with their RPC methods and metrics."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, cast
+
+from objstore.integrity.scrub.service import Scrub
+from objstore.jobs.heal_progress import HEALING, HealingStatus, HealProgress
+from objstore.jobs.healing import HealingJob, HealingNodes
+from objstore.jobs.rebalance import Rebalancer
+from objstore.jobs.rebuild import Rebuilder
+from objstore.observability.metrics import Gauge
+from objstore.server.backends.interface import Backend
+from objstore.server.request_path import RequestPath
+
+if TYPE_CHECKING:
+    from objstore.drives.cluster_drives import ClusterDrives
+
+__all__ = ["healing_jobs"]
+
+
+def healing_jobs(backend: Backend, path: RequestPath, scrub: Scrub) -> tuple[Rebuilder, Rebalancer]:
+    """The scrub measures the client load, and keeps the list of unrecoverable objects."""
+    control, catalog, peers = backend.control, backend.job_catalog, backend.peers
+    repairer = scrub.parts.repairer
+    repairer.heal_throttle.check_load = lambda: scrub.connect().are_busy()
+    node_of = None if peers is None else cast("ClusterDrives", backend.drives).node_of
+    nodes = HealingNodes(repairer.heal_throttle, node_of)
+    rebuilder = Rebuilder(control, catalog, path.data, scrub.report_loss, nodes=nodes)
+    rebalancer = Rebalancer(
+        control,
+        catalog,
+        path.data,
+        lambda: backend.rings.version,
+        path.parts.ids,
+        path.parts.clock,
+        guard=repairer.guard,
+        node=backend.directories.node_id,
+        late_writes_s=0.0 if peers is None else backend.settings.storage.sweep_age_s,
+        nodes=nodes,
+    )
+
+    async def status(_request: None) -> HealingStatus:
+        return HealingStatus(
+            rebuild=(await rebuilder.status()).progress,
+            rebalance=(await rebalancer.status()).progress,
+            unrecoverable=await scrub.count_unrecoverable(),
+        )
+
+    if peers is not None:
+        rebuilder.register(peers.router)
+        rebalancer.register(peers.router)
+        peers.router.register(HEALING, status)
+    path.parts.metrics.add(*_progress_gauges((rebuilder, rebalancer), backend.is_coordinator))
+    return rebuilder, rebalancer
+
+
+def _progress_gauges(
+    jobs: Sequence[HealingJob], is_coordinator: Callable[[], bool]
+) -> Iterator[Gauge]:
+    def read(value: Callable[[HealProgress], float]) -> dict[str, float]:
+        running = {job.name: job.saved_progress if is_coordinator() else None for job in jobs}
+        return {name: 0 if one is None else value(one) for name, one in running.items()}
+
+    rows: dict[str, tuple[str, Callable[[HealProgress], float]]] = {
+        "extents": ("Objects and parts", lambda progress: progress.extents_left),
+        "bytes": ("Object bytes", lambda progress: progress.bytes_left),
+        "seconds": (
+            "Estimated seconds, or -1 if unknown,",
+            lambda progress: -1 if progress.left_s is None else progress.left_s,
+        ),
+    }
+    for unit, (what, value) in rows.items():
+        meaning = (
+            f"{what} that the rebuild or the rebalance has left. Only the coordinator reports them."
+        )
+        yield Gauge(f"objstore_healing_left_{unit}", meaning, partial(read, value), label="name")

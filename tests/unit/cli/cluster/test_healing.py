@@ -1,0 +1,23 @@
+"""The progress of healing and its losses in `cluster status`."""
+
+from __future__ import annotations
+
+from objstore.cli.cluster.status import ClusterStatus
+from objstore.jobs.heal_progress import HealingStatus, HealProgress
+from objstore.membership.diagnosis import Problem
+
+
+def test_status_shows_the_progress_the_time_left_and_the_losses():
+    rebuild = HealProgress(percent=41, extents=90, extents_left=53, bytes_left=2**30, left_s=250)
+    rebalance = HealProgress(is_counting=True, extents=7)
+    healing = HealingStatus(rebuild=rebuild, rebalance=rebalance, unrecoverable=2)
+    assert set(ClusterStatus(nodes=(), healing=healing).lines()) >= {
+        "Rebuild: 41% done, 53 of 90 objects and parts left (1.0 GiB), about 4 minutes to go",
+        "Rebalance: counting its work, 7 objects and parts so far",
+        "WARNING: 2 damaged objects cannot be repaired; `objstore-node scrub list` shows which",
+    }
+
+
+def test_the_losses_of_a_node_that_sends_no_count_come_from_its_problems():
+    assert ClusterStatus(nodes=()).loss == ""
+    assert ClusterStatus(nodes=(), problems=[Problem(name="scrub", text="one")]).loss == "one"
