@@ -67,6 +67,7 @@ def node_jobs(
         every_s=storage.sweep_every_s,
         begun_at=started_at if is_standalone else Instant(0),
         judges_copies=is_standalone,
+        trusted_now=trusted_now,
     )
     rebuilder, rebalancer = healing_jobs(backend, path, scrub)
     path.parts.metrics.add(
@@ -85,7 +86,12 @@ def node_jobs(
             catalog, Places(backend.drives, rings), ids, clock, settings=sweep, guard=repairer.guard
         ),
         GarbageCollector(catalog, data, ids, clock),
-        TrashPurger(local.drives.values(), clock, retention_s=storage.trash_retention_s),
+        TrashPurger(
+            local.drives.values(),
+            clock,
+            retention_s=storage.trash_retention_s,
+            trusted_now=trusted_now,
+        ),
         *_pausable(
             _lifecycle_jobs(backend, path, LifecycleContext(ids, clock, trusted_now)), pauses
         ),
