@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.nodes import list_nodes
 from objstore.cluster.rings import METADATA_RINGS, newest_ring
@@ -47,13 +46,13 @@ async def survey_one_drive(catalog: Catalog, is_online: Callable[[], bool]) -> S
 
 
 async def survey_drives(
-    control: ReplicatedControlStore, catalog: Catalog, host: ReplicaHost
+    control: ControlStore, catalog: Catalog, host: ReplicaHost, control_copies: Sequence[str]
 ) -> Survey:
-    """Survey a standalone server with a replicated catalog."""
+    """Survey a standalone server with a replicated catalog. `control_copies` are the drives that vote in its control store."""
     usable = {store.replica: Place(store.replica) for store in host.stores if store.is_usable}
     voters = await _partitions(control, await led_holders(host, METADATA_PARTITIONS), usable)
-    copies = tuple(Place(drive) for drive in control.members if drive in usable)
-    voters.add(_group("control store", len(control.members), copies))
+    copies = tuple(Place(drive) for drive in control_copies if drive in usable)
+    voters.add(_group("control store", len(control_copies), copies))
     return Survey(voters, await has_repairs(catalog))
 
 

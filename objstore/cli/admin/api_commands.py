@@ -12,6 +12,7 @@ import click
 import msgspec
 
 from objstore.cli.admin.commands import admin_command
+from objstore.cli.admin.tolerance import report_lines
 from objstore.cli.options import hidden_alias, json_option
 from objstore.cli.output import echo, echo_json, format_size
 from objstore.model.plural import counted
@@ -92,25 +93,34 @@ async def status(client: AdminClient, *, is_json: bool) -> int:
     # In this order, the problems include the losses of every rebuild that is shown as finished.
     activity = await client.api("GET", "activity")
     cluster = await client.api("GET", "cluster")
-    warnings = await _policy_warnings(client)
+    warnings = (await _optional(client, "policy-warnings", "Stored policies were not checked")).get(
+        "policy_warnings", []
+    )
+    tolerance = await _optional(client, "tolerance", "The fault tolerance is unknown")
     jobs = activity["jobs"] + activity.get("other_jobs", [])
     lines = chain(
         _status_lines(cluster, jobs, is_stopped=client.has_store_open),
         _warning_lines(warnings),
+        report_lines(tolerance) if tolerance else (),
     )
-    _print(cluster | activity | {"policy_warnings": warnings}, lines, is_json=is_json)
+    _print(
+        cluster | activity | {"policy_warnings": warnings, "fault_tolerance": tolerance or None},
+        lines,
+        is_json=is_json,
+    )
     return int(bool(cluster["problems"]))
 
 
-async def _policy_warnings(client: AdminClient) -> Any:
+async def _optional(client: AdminClient, path: str, failure: str) -> Any:
+    """Get a part of the status that may be missing."""
     from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - `--help` does not need it
 
     try:
-        return (await client.api("GET", "policy-warnings"))["policy_warnings"]
+        return await client.api("GET", path)
     except RequestError as error:
         if error.code != "NoSuchPath":  # an older server
-            echo(f"Stored policies were not checked: {error}", err=True)
-        return []
+            echo(f"{failure}: {error}", err=True)
+        return {}
 
 
 def _warning_lines(warnings: list[dict[str, Any]]) -> Iterator[str]:

@@ -38,7 +38,8 @@ _HELP_OF_STATUS = """Show the nodes of the cluster and its problems.
 
 The command queries one node on its peer port. It takes the address from the options, the environment or the settings file.
 Below the table it lists nodes that are not ready, settings and versions that differ, problems of etcd, a blocked rebalance, and
-policies that are not fully enforced. The last line says whether the cluster survives the loss of any one node.
+policies that are not fully enforced. A second table shows how many nodes, drives and zones can be lost. The last line says
+whether the cluster survives the loss of any one node.
 
 Exit code: 0 all nodes respond and are ready; 1 some are not; 2 the node cannot be reached.
 
@@ -52,7 +53,7 @@ Examples:
 _HELP_OF_WAIT = """Wait until all nodes are ready, the rebalance is finished, and the cluster can tolerate the loss of one node.
 
 Run it between the steps of an upgrade or a replacement. It prints what it is waiting for. A cluster of one or two nodes,
-without a witness, never reaches this state.
+without a witness, never reaches this state. With tolerance 2, it waits until two nodes can be lost.
 
 Exit code: 0 that state was reached; 1 the timeout expired, or `scrub list` has unrecoverable objects; 2 the settings are invalid.
 

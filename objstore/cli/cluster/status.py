@@ -17,8 +17,10 @@ from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.peers import VIEWS
 from objstore.jobs.heal_progress import HEALING, HealingStatus
 from objstore.membership.diagnosis import PROBLEMS, Problem
+from objstore.membership.fault_tolerance import FAULT_TOLERANCE
 from objstore.membership.redundancy import SAFETY, Redundancy, line_of
 from objstore.model.errors import ObjstoreError
+from objstore.model.fault_tolerance import FaultTolerance
 from objstore.model.plural import counted
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
@@ -48,6 +50,7 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     policy_warnings: Sequence[PolicyWarning] = ()
     feature_level: LevelStatus | None = None
     problems: Sequence[Problem] = ()
+    fault_tolerance: FaultTolerance | None = None
     healing: HealingStatus | None = None
 
     @property
@@ -83,6 +86,8 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
         for job, progress in (("Rebuild", healing.rebuild), ("Rebalance", healing.rebalance)):
             if progress is not None:
                 yield f"{job}: {progress_text(progress)}"
+        if self.fault_tolerance is not None:
+            yield from self.fault_tolerance.lines()
         yield _NO_VERDICT if self.safety is None else line_of(self.safety)
 
 
@@ -97,6 +102,7 @@ async def query_status(node: Client) -> ClusterStatus:
         warnings = _start(group, node, POLICY_WARNINGS)
         level = _start(group, node, FEATURE_LEVEL)
         problems = _start(group, node, PROBLEMS)
+        tolerance = _start(group, node, FAULT_TOLERANCE)
     # Called last, so that it counts the losses of every rebuild that `safety` shows as finished.
     healing = await _call(node, HEALING)
     return ClusterStatus(
@@ -105,6 +111,7 @@ async def query_status(node: Client) -> ClusterStatus:
         policy_warnings=warnings.result() or (),
         feature_level=level.result(),
         problems=problems.result() or (),
+        fault_tolerance=tolerance.result(),
         healing=healing,
     )
 

@@ -72,4 +72,8 @@ async def _unsettled(node: Client) -> str:
     safety = status.safety
     if safety.data_nodes == _PAIR:
         safety = msgspec.structs.replace(safety, is_writable=True)
-    return DataLoss(status.loss) if safety.is_whole else line_of(safety)
+    if not safety.is_whole:
+        return line_of(safety)
+    if status.fault_tolerance is not None and not status.fault_tolerance.is_reached:
+        return "the cluster does not survive two losses yet; `objstore-node cluster status` shows what limits it"
+    return DataLoss(status.loss)

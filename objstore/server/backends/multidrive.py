@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from objstore.cluster.control.proxy_store import register_control_store
@@ -55,6 +54,8 @@ class MultidriveBackend(Backend):
     control: ReplicatedControlStore
     host: LocalCoordinator
     replicas: NodeReplicas
+    control_copies: Callable[[], Sequence[str]]
+    """Returns the drives that vote in the control store. A reading command replaces `control` with an overlay."""
 
     def catalog_writers(self) -> Iterable[CatalogStats]:
         return [store.stats for store in self.host.stores]
@@ -78,7 +79,7 @@ class MultidriveBackend(Backend):
 
         return standalone_operations(
             self,
-            partial(survey_drives, self.control, self.catalog, self.host),
+            lambda: survey_drives(self.control, self.catalog, self.host, self.control_copies()),
             lambda: self.replicas.place([site.drive_id for site in self.directories.listed]),
         )
 
@@ -148,6 +149,7 @@ async def open_multidrive(
         notices=await startup_notices(control, rings, directories),
         host=replicas.coordinator,
         replicas=replicas,
+        control_copies=lambda: control.members,
     )
     add_health_checks(process.readiness, backend, backend.availability)
     return backend

@@ -6,7 +6,7 @@ import { useLoaded } from "../state/loading.js";
 import { useRepeated } from "../state/repeated.js";
 import { t } from "../texts.js";
 
-/** @typedef {{count: number, limited_by: string[]}} LossLimit */
+/** @typedef {{count: number, limited_by: ("catalog" | "data" | "etcd" | "coordinator" | "control store")[]}} LossLimit */
 /** @typedef {{nodes: LossLimit | null, drives: LossLimit, zones: LossLimit | null}} LossLimits */
 /**
  * @typedef {{tolerance: number, no_data_loss: LossLimits, reads: LossLimits, writes: LossLimits,
@@ -41,7 +41,7 @@ export function Tolerance() {
         h(
           "tr",
           null,
-          ["guarantee", ...kinds].map((name) => h("th", { scope: "col" }, t(`tolerance.${name}`))),
+          /** @type {const} */ (["guarantee", ...kinds]).map((name) => h("th", { scope: "col" }, t(`tolerance.${name}`))),
         ),
       ),
       h(
@@ -51,7 +51,7 @@ export function Tolerance() {
           h(
             "tr",
             null,
-            h("th", { scope: "row" }, t(`tolerance.${name.replaceAll("_", "-")}`)),
+            h("th", { scope: "row" }, t(`tolerance.${name === "no_data_loss" ? "no-data-loss" : name}`)),
             kinds.map((kind) => h("td", null, limitWords(data[name][kind]))),
           ),
         ),
@@ -64,6 +64,6 @@ export function Tolerance() {
 /** @param {LossLimit | null} limit */
 function limitWords(limit) {
   if (!limit) return "";
-  const components = limit.limited_by.map((name) => t(`tolerance.by.${name.replace(" ", "-")}`));
+  const components = limit.limited_by.map((name) => t(`tolerance.by.${name === "control store" ? "control-store" : name}`));
   return `${limit.count < 0 ? t("tolerance.failing") : limit.count} (${components.join(", ")})`;
 }

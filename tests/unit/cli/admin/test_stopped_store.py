@@ -34,7 +34,7 @@ READING = [
     *("pitr status box", "pitr window box", f"pitr restore kept --at {AT} --dry-run"),
     *("policy list", "reports status box", "scrub list", "scrub status", "search box"),
     *("share list", "target list", "target test hook", "user list", "watch kept", "watch box"),
-    *("replication status kept", "replication verify kept"),
+    *("replication status kept", "replication verify kept", "tolerance", "tolerance 1 --dry-run"),
 ]
 """Every form of a command that must leave a store as it is."""
 EXIT_CODES = {"access explain": 1, "target test": 1, "watch box": 1, "replication verify": 2}
