@@ -13,7 +13,7 @@ from objstore.integrity.scrub.service import Scrub
 from objstore.jobs.bucket_recovery import BucketRecovery
 from objstore.jobs.change_log import ChangeLogJob, ChangeLogParts
 from objstore.jobs.data_ring import DataRingJob
-from objstore.jobs.gauges import DriveGauges, ImportGauges, RepairGauges
+from objstore.jobs.gauges import ImportGauges, RepairGauges
 from objstore.jobs.gc import GarbageCollector, TrashPurger
 from objstore.jobs.idle_uploads import IdleUploadJob
 from objstore.jobs.inventory import InventoryJob, InventorySources
@@ -102,7 +102,6 @@ def node_jobs(
         BucketRecovery(control, registry, clock),
         UsageSampler(control, registry, catalog, clock),
         ShareCounterJob(path.gateway.fetches),
-        DriveGauges(local.drives),
         RepairGauges(catalog),
         ImportGauges(ImportReports(control), clock),
         CapacityJob(control, local),

@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
+import apsw
 import structlog
 from msgspec import Struct
 
@@ -31,7 +32,7 @@ from objstore.jobs.repair import Repairer
 from objstore.jobs.runner import JobRunner
 from objstore.metadata.metrics import register_catalog_metrics
 from objstore.metadata.replicas.statistics import ReplicaStatistics
-from objstore.model.errors import ObjstoreError
+from objstore.model.errors import ObjstoreError, StorageFull
 from objstore.model.host_id import HOST_ID_BYTES, new_host_id
 from objstore.model.instant import Clock
 from objstore.model.limits import MIB
@@ -52,6 +53,7 @@ from objstore.server.recorded_settings import (
     with_recorded_settings,
 )
 from objstore.server.request_path import Mode, Process, RequestPath, new_ids, open_request_path
+from objstore.server.space import watch_space
 from objstore.server.workers.propagation import propagate_from_main
 from objstore.service.targets import TargetRegistry
 from objstore.storage.format import SHARD_PAYLOAD_BYTES_MAX
@@ -136,6 +138,7 @@ async def open_node(
             backend, path, scrub, pauses, started_at=started_at, trusted_now=guard.earliest
         )
         jobs += filter(None, [_key_monitor(process, path), *scrub.jobs, guard, history, folders])
+        jobs.append(watch_space(backend, readiness))
         runner = JobRunner(jobs, None if backend.peers is None else backend.is_coordinator)
         metrics.add(*_process_gauges(workers), *runner.gauges())
         activity = _job_activity(runner, backend)
@@ -175,6 +178,11 @@ async def _open_store(process: Process, settings: Settings) -> Backend:
         backend = await _open_backend(process, settings)
     except PlacementError as error:
         raise StartupError(error.message, next_step=error.next_step) from error
+    except (StorageFull, apsw.FullError) as error:
+        raise StartupError(
+            f"the store cannot be opened: {error}",
+            next_step="free some space or inodes on the drives (see `df -h` and `df -i`)",
+        ) from error
     register_catalog_metrics(process.metrics, backend.catalog_writers, backend.replica_statistics)
     if process.mode is not Mode.SERVER:
         return await _offline_backend(backend, process.mode)

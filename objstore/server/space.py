@@ -1,0 +1,56 @@
+"""Free-space reporting: connects the usage of all drives to the readiness notice and to the catalog's reserve."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from objstore.consensus import ReplicaId
+from objstore.jobs.gauges import DriveGauges
+from objstore.model.names import DriveId
+from objstore.observability.health import Readiness
+from objstore.replication.data_rings import DataRings
+from objstore.replication.domains import can_write, count_by_node
+from objstore.server.backends.interface import Backend
+from objstore.storage.drive import DriveUsage
+
+__all__ = ["space_notice", "watch_space"]
+
+
+def watch_space(backend: Backend, readiness: Readiness) -> DriveGauges:
+    """Return the job that polls the drives. A full store stays ready, because it serves reads and deletes."""
+    host = backend.replica_host()
+
+    def on_remote_low(drives: frozenset[DriveId]) -> None:
+        if host is not None:
+            host.limit_remote(frozenset(map(ReplicaId, drives)))
+
+    job = DriveGauges(backend.directories.drives, backend.drives, on_remote_low)
+    readiness.add_notice(
+        "space", lambda: space_notice(job.usages, backend.rings, backend.failure_domain)
+    )
+    return job
+
+
+def space_notice(usages: Mapping[DriveId, DriveUsage], rings: DataRings, domain: str) -> str:
+    """Describe the full drives and what uploads lack, or return "". The text is public, so it names no drive."""
+    shortages = [usage.shortage for usage in usages.values() if usage.shortage]
+    if not shortages:
+        return ""
+    causes = " and ".join(
+        f"{shortages.count(lack)} of {len(usages)} drives out of {lack}"
+        for lack in ("space", "inodes")
+        if lack in shortages
+    )
+    active = {member.drive for member in rings.current.members if not member.is_draining}
+    free = (slot for slot, one in usages.items() if one.total_bytes and not one.shortage)
+    have = [*count_by_node(active.intersection(free), rings.nodes).values()]
+    missing = 0
+    while not can_write(rings.scheme, [*have, *[1] * missing], rings.tolerance):
+        missing += 1
+    if not missing:
+        return f"{causes}: delete objects or add {domain}"
+    lack = f"need room on {len(have) + missing} {domain} and find it on {len(have)}"
+    return (
+        f"{causes}; uploads {lack if have else 'fail'}: "
+        f"delete objects, or add {domain} and let the rebalance move data to them"
+    )
