@@ -2,7 +2,8 @@
 
 If the scheme changed, the extent is rewritten like an upload. One command then points its record to the new data and queues the
 old data for garbage collection. Readers see either version whole. If only the placement changed, just the affected shards move
-(`replication.migration`).
+(`replication.migration`). A rewrite needs room on most drives. If the old drives are full, the extent is first migrated in its
+old scheme, which needs room only on the new ones.
 
 Extents that one more loss would destroy go first, then extents with reduced redundancy, then the rest (`healing`). The control
 store records the last balanced ring, so a start skips the walk.
@@ -149,9 +150,12 @@ class Rebalancer(HealingJob):
                 return JobState.IDLE
             await self._control.delete(BALANCED_RING)
         self._balanced_version = 0
+        moved_before = self.moved_bytes
         state = await self._move_all(Goal(ring_version=version))
         waits = not state.is_complete
-        self.interval_s = min(_IDLE_S_MAX, self.interval_s * 2) if waits else _IDLE_S
+        # On full drives, each pass frees the space for the next one.
+        is_blocked = waits and self.moved_bytes == moved_before
+        self.interval_s = min(_IDLE_S_MAX, self.interval_s * 2) if is_blocked else _IDLE_S
         if not waits:
             if self._late_writes_s:
                 await self._save_window(LateWriteWindow(version, self._clock.now()))
@@ -333,8 +337,8 @@ class Rebalancer(HealingJob):
             await self._data.locations.catch_up(old.ring_version)
             has_scheme = old.scheme == self._target_scheme(old)
             if not has_scheme:
-                await self._rewrite(partition, reference)
-            elif not await self._migrate(partition, reference):
+                return await self._rewrite_or_make_room(partition, reference)
+            if not await self._migrate(partition, reference):
                 return Failure("a destination drive is offline or full")
         except (StorageFull, DriveUnavailable) as error:
             return Failure(str(error), Verdict.WAITS if has_scheme else Verdict.BLOCKS_ALL)
@@ -342,6 +346,28 @@ class Rebalancer(HealingJob):
             _log.warning("data_waits", data_id=old.data_id.hex(), cause=str(error))
             return Failure(str(error))
         return None
+
+    async def _rewrite_or_make_room(
+        self, partition: PartitionId, reference: Reference
+    ) -> Failure | None:
+        try:
+            await self._rewrite(partition, reference)
+        except StorageFull as error:
+            if not self._migration_makes_room(reference.extent):
+                raise
+            await self._migrate(partition, reference)
+            return Failure(str(error))
+        return None
+
+    def _migration_makes_room(self, extent: Extent) -> bool:
+        """Return whether to migrate an extent that cannot be rewritten yet. That is no use if every drive needs a full copy."""
+        locations = self._data.locations
+        if extent.scheme == Scheme(1, 1) and not self._data.is_reduced(extent):
+            # In a wider ring, two copies mean reduced redundancy: for a small body, and for any body in an older release.
+            is_standalone = not self._late_writes_s
+            if not is_standalone or extent.size <= self._data.copied_bytes_max:
+                return False
+        return locations.scheme.k > 1
 
     async def _rewrite(self, partition: PartitionId, reference: Reference) -> None:
         """Copy an extent with the current scheme, and point its record to the copy."""

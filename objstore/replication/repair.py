@@ -19,7 +19,7 @@ When a rebuilt shard takes the name of a damaged file, the drive moves that file
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -123,9 +123,9 @@ class BlockRepair:
         good = {shard: one for shard, one in states.items() if isinstance(one, ShardHeader)}
         wanted = [shard for shard, state in states.items() if self._needs_write(shard, state)]
         if good.keys() >= set(wanted):
-            payloads = [await self._fetch(shard, good[shard]) for shard in wanted]
-            for shard, payload in zip(wanted, payloads, strict=True):
-                new = NewShard(good[shard], payload)
+            payloads = {shard: await self._fetch(shard, good[shard]) for shard in wanted}
+            for shard in self._in_safe_order(wanted, good):
+                new = NewShard(good[shard], payloads[shard])
                 await self._place(shard, new, self._candidates(shard, is_good=True))
             return
         needed = self._extent.scheme.k
@@ -186,13 +186,31 @@ class BlockRepair:
     ) -> None:
         recode = partial(self._recode, header, payloads)
         shards = recode() if self._extent.scheme.k == 1 else await in_coding_thread(recode)
-        for shard in wanted:
+        for shard in self._in_safe_order(wanted, good):
             new = NewShard(
                 msgspec.structs.replace(header, shard_id=self._ids[shard]), shards[shard]
             )
             candidates = self._candidates(shard, is_good=shard in good)
             if not await self._place(shard, new, candidates) and shard not in good:
                 self._places[shard] = None
+
+    def _in_safe_order(self, wanted: list[int], good: Container[int]) -> Iterator[int]:
+        """Yield the shards to write. An intact shard stays where it is if another one cannot leave its primary drive."""
+        before, pending = list(self._places), list(wanted)
+
+        def sharing(shard: int) -> set[int]:
+            home = self._home(shard)
+            return {other for other, at in enumerate(self._places) if at and at == home} - {shard}
+
+        while pending:
+            shard = min(pending, key=lambda one: bool(sharing(one)))
+            pending.remove(shard)
+            if shard not in good or sharing(shard).issubset(pending):
+                yield shard
+        # Shards that trade places go back if one of them could not move. The sweep removes their new copies.
+        moved = [shard for shard in wanted if shard in good]
+        while crowded := [s for s in moved if self._places[s] != before[s] and sharing(s)]:
+            self._places[crowded[0]] = before[crowded[0]]
 
     async def _salvage(
         self, states: list[ShardHeader | ObjstoreError]

@@ -180,7 +180,8 @@ class DataStore:
         return scheme_of_small(scheme) if size <= self.copied_bytes_max else scheme
 
     def is_reduced(self, extent: Extent) -> bool:
-        return is_reduced(extent, self._homes)
+        is_large_copy = extent.scheme.k == 1 and extent.size > self.copied_bytes_max
+        return not is_large_copy and is_reduced(extent, self._homes)
 
     async def write(
         self, data_id: DataId, part: int, source: BodyReader, *, is_reduced: bool = False
@@ -341,11 +342,12 @@ class DataStore:
         return await repair.run(expected, is_migration=is_migration)
 
     async def standing(self, extent: Extent) -> ExtentPlacement:
-        """Compare an extent's placement with the newest ring. On a single node it is always balanced."""
-        if self._ways is None:
-            return ExtentPlacement(is_at_home=True, lost=0)
+        """Compare an extent's placement with the newest ring. On a single node, lost shards are left to repair and rebuild."""
         await self._homes.catch_up(extent.ring_version)
-        return standing_of(extent, self._homes, gone_for_good(self._drives, self._homes))
+        found = standing_of(extent, self._homes, gone_for_good(self._drives, self._homes))
+        if self._ways is not None:
+            return found
+        return ExtentPlacement(found.is_at_home or extent.ring_version == self._homes.version, 0)
 
     async def rehome(self, extent: Extent) -> Extent:
         """Copy shards to their drives in the newest ring, and return the extent to record. Raises like `repair`."""

@@ -7,6 +7,7 @@ import pytest
 
 from objstore.model.names import DriveId
 from objstore.model.objects import Scheme
+from objstore.replication.locations import located
 from objstore.replication.migration import ExtentPlacement
 from objstore.storage.offline_drive import OfflineDrive
 from tests.kit.fakes.plain_ring import PlainRing
@@ -58,6 +59,22 @@ def test_what_a_leaving_drive_has_is_made_elsewhere(
     anyio.run(story)
 
 
+def test_standalone_server_moves_data_to_an_added_drive(world, body, data_id, payload) -> None:
+    """The scheme stays the same from 6 to 10 drives, so nothing else would free space on the old ones."""
+    scheme, before, after = CASES[1]
+    world = grown(world, scheme, before)
+    world.distance = None
+
+    async def story():
+        async with world.store() as store:
+            old = await store.write(data_id, 0, body(payload))
+            world.ring.publish(after.split())
+            assert not (await store.standing(old)).is_at_home
+            assert (await store.standing(await store.rehome(old))).is_at_home
+
+    anyio.run(story)
+
+
 def test_copies_on_one_machine_are_one_loss(world, body, data_id, payload) -> None:
     """A store that grew from one machine to three would bring them to the others last."""
     scheme, before, after = CASES[0]
@@ -89,5 +106,32 @@ def test_a_shard_that_finds_no_place_is_remembered(world, body, read_all, data_i
             await store.leave(old, new)
             assert await read_all(store, new) == payload
             assert len(world.inner["d0"].files) == old.blocks_count
+
+    anyio.run(story)
+
+
+@pytest.mark.parametrize(
+    ("after", "full", "places"),
+    [
+        ("d1 d3 d2", "d3", "d0 d1 d2"),
+        ("d1 d3 d2", "d0", "d1 d3 d2"),
+        ("d1 d0 d3", "d0", "d0 d1 d3"),
+        ("d1 d0 d3", "d2", "d1 d0 d3"),
+    ],
+)
+def test_full_drive_never_leaves_two_shards_on_one_drive(
+    world, body, read_all, data_id, payload, after, full, places
+) -> None:
+    world = grown(world, Scheme(1, 2), "d0 d1 d2")
+
+    async def story():
+        async with world.store() as store:
+            old = await store.write(data_id, 0, body(payload))
+            world.ring.publish(after.split())
+            world.inner[full].capacity_bytes = 0
+            new = await store.rehome(old)
+            await store.leave(old, new)
+            assert located(world.ring, new, 0) == places.split()
+            assert await read_all(store, new) == payload
 
     anyio.run(story)
