@@ -125,7 +125,6 @@ async def open_node(
         )
         repairer.serve(path.data)
         folders = await _prepare_store(process, path, backend)
-
         console = LazyConsole()
         endpoints, workers = await _open_endpoints(process, backend, path, repairer, console)
         await _propagate_changes(process, backend, path, workers)
@@ -137,8 +136,8 @@ async def open_node(
         jobs = node_jobs(
             backend, path, scrub, pauses, started_at=started_at, trusted_now=guard.earliest
         )
-        jobs += filter(None, [_key_monitor(process, path), *scrub.jobs, guard, history, folders])
-        jobs.append(watch_space(backend, readiness))
+        jobs += [watch_space(backend, readiness), _key_monitor(process, path)]
+        jobs += filter(None, [*scrub.jobs, guard, history, folders])
         runner = JobRunner(jobs, None if backend.peers is None else backend.is_coordinator)
         metrics.add(*_process_gauges(workers), *runner.gauges())
         activity = _job_activity(runner, backend)

@@ -52,7 +52,7 @@ class WalLimiter:
         self._ballast = ballast
         self._free_pages = free_pages
         self._page_bytes: int = connection.pragma("page_size")
-        self._pages = wal_size_bytes(connection) // self._page_bytes
+        self._pages: int = wal_size_bytes(connection) // self._page_bytes
         self._due_bytes = CHECKPOINT_BYTES
         self.is_checkpointed = True
         """Whether the WAL is fully checkpointed, so that the next commit can write from the start of the WAL file again."""
