@@ -52,6 +52,8 @@ _LEASE_LEVEL: Final = 3
 
 _GRANT: Final = Method[str, tuple[int, ...]]("control.lease", LEASE_S)
 """Takes the ID of the calling node, and returns the position that it must reach."""
+_RELEASE: Final = Method[str, None]("control.release", 0.5)
+"""Takes the ID of a node that has stopped serving, so that no change waits for its lease."""
 _CONFIRM: Final = Method[tuple[int, ...], dict[str, float]]("control.confirm", 5.0)
 """Returns when the node has applied a position. The response has the seconds left of each lease that it has granted."""
 
@@ -93,6 +95,7 @@ class ServingLeases:
 
     def register(self, router: Router) -> None:
         router.register(_GRANT, self._grant)
+        router.register(_RELEASE, self._forget_grant)
         router.register(_CONFIRM, self._confirm)
 
     def problem(self) -> str:
@@ -147,6 +150,9 @@ class ServingLeases:
         self._granted[node_id] = self._now_s()
         return tuple(self._mirror.newest)
 
+    async def _forget_grant(self, node_id: str) -> None:
+        self._granted.pop(node_id, None)
+
     def _outstanding(self) -> dict[str, float]:
         """Return the seconds left of each granted lease. The previous run of this node may have granted one to every member."""
         oldest_s = self._now_s() - LEASE_S
@@ -195,6 +201,12 @@ class ServingLeases:
                 if (has_problem := bool(self.problem())) and not had_problem:
                     _log.error("serving_lease_lost", cause=NO_LEASE)
                 had_problem = has_problem
+
+    async def release(self) -> None:
+        """End the lease at a shutdown, and tell the peers. `renew` must have ended."""
+        self._end_s = 0.0
+        self.publish(0.0)
+        await _RELEASE.broadcast([peer for peer in self._peers if peer.is_connected], self._node_id)
 
     def _voters(self) -> dict[str, NodeRecord]:
         return {m.node_id: m for m in self._members() if m.has_drives and m.out != REMOVED}

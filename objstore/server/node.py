@@ -339,6 +339,7 @@ async def _propagate_changes(
     leases = None if backend.peers is None else cast("ClusterBackend", backend).leases
     propagate_from_main(path, workers, leases)
     if leases is not None:
+        process.stack.push_async_callback(leases.release)
         await process.start(leases.renew)
         process.readiness.add_check("lease", leases.problem)
 

@@ -188,6 +188,7 @@ ADDED = {
     ),
     "clock.cluster": (Method, [b""], [pack([5, 6, True])]),
     "control.lease": (Method, [pack("n")], [pack([0, 0, 7, 0])]),
+    "control.release": (Method, [pack("n")], [b""]),
     "control.confirm": (Method, [pack([0, 0, 7, 0])], [pack({"n": 1.5})]),
     "worker.await-iam-write": (Method, [pack(["iam/key", 7, True])], [b""]),
     "worker.propagate-iam-write": (Method, [pack(["iam/key", 7, False])], [b""]),

@@ -71,6 +71,16 @@ def test_an_isolated_node_delays_one_change_and_then_refuses_requests(tmp_path):
     play(tmp_path, scenario)
 
 
+def test_a_node_that_shuts_down_delays_no_change(tmp_path):
+    async def scenario(cluster, first, _second, leaving):
+        await leaving.leases.release()
+        assert not serves(leaving)
+        await leaving.stop()
+        assert await change(cluster, first, b"private") < 0.1
+
+    play(tmp_path, scenario)
+
+
 def test_a_restarted_node_remembers_that_it_may_have_granted_a_lease(tmp_path):
     async def scenario(cluster, first, second, cut):
         cut.route.is_cut, cut.cut_from = True, {first}
