@@ -36,6 +36,8 @@ from tests.kit.waiting import wait_until
 
 CLIENTS = 16
 LOAD_S = 8.0
+WARM_UP_S = 4.0
+"""The replaced node has just started, and is still copying its catalog replicas."""
 RATE_SHARE_MIN = 0.5
 THROUGHPUT_SHARE_MIN = 0.8
 TIMEOUT_S = 100.0
@@ -160,10 +162,12 @@ def measure(store: Store, write_s: float) -> bool:
 
     before = store.drive_clients(overwrite, after(LOAD_S))
     is_rebuilt = store.replace()
+    store.drive_clients(overwrite, after(WARM_UP_S))
+    done = store.job("rebuild")["done"] or 0
     during = store.drive_clients(overwrite, after(LOAD_S))
     job = store.job("rebuild")
     note = (
-        f"{job['done'] or 0} objects rebuilt meanwhile"
+        f"{(job['done'] or 0) - done} objects rebuilt meanwhile"
         if job["is_running"]
         else "the rebuild ended earlier: raise --seconds"
     )

@@ -40,7 +40,7 @@ from objstore.jobs.heal_checkpoint import (
 from objstore.jobs.heal_progress import HealProgress, RateMeter, cost_of
 from objstore.jobs.heal_throttle import THROTTLE_DEFAULT, HealThrottle
 from objstore.jobs.job import Job, JobStatus, Pause, Scope
-from objstore.jobs.partition_walk import PartitionWalk, ReferenceWalk, Slice
+from objstore.jobs.partition_walk import SLICE_ROWS, PartitionWalk, ReferenceWalk, Slice
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.limits import MIB
@@ -55,6 +55,8 @@ __all__ = ["Found", "HealingJob", "HealingNodes"]
 
 _WINDOW_EXTENTS: Final = 512
 _WINDOW_READ_S: Final = 0.25
+_ROW_S: Final = 50e-6
+"""The work of reading and assessing a catalog row. The elapsed time is no measure, because under load it is mostly waiting."""
 _COUNTING_READS: Final = 16
 _SAVE_EVERY_S: Final = 2.0
 _IDLE_ROUND_S: Final = 1.0
@@ -232,19 +234,16 @@ class HealingJob(Job):
         while (
             walk.pending and len(window) < _WINDOW_EXTENTS and step_s < _WINDOW_READ_S and not error
         ):
-            started_s, has_rows = monotonic(), False
             for piece in await gather(map(read, list(islice(walk.pending, at_once)))):
                 if isinstance(piece, ObjstoreError):
                     error = piece
                     continue
-                has_rows = has_rows or bool(piece.references) or piece.end is not None
+                step_s += _ROW_S * (len(piece.references) if piece.end is None else SLICE_ROWS)
                 try:
                     await self._select(state, piece, window)
                 except ObjstoreError as raised:
                     walk.retry_later([piece], state.walk)
                     error = raised
-            # A longer read waited for a partition leader, which is no work.
-            step_s += has_rows * min(_WINDOW_READ_S, monotonic() - started_s)
         if step_s and (self._throttle_percent < THROTTLE_DEFAULT or await self._is_busy()):
             await self._rest(step_s)
         return error

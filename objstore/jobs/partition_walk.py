@@ -13,7 +13,7 @@ from objstore.model.errors import ObjstoreError
 from objstore.model.names import PartitionId
 from objstore.model.objects import Extent
 
-__all__ = ["PartitionWalk", "ReferenceWalk", "Slice"]
+__all__ = ["SLICE_ROWS", "PartitionWalk", "ReferenceWalk", "Slice"]
 
 SLICE_ROWS: Final = 256
 
