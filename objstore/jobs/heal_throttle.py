@@ -14,7 +14,7 @@ from objstore.jobs.job import Pause
 __all__ = ["THROTTLE_DEFAULT", "HealThrottle", "duty_percent"]
 
 THROTTLE_DEFAULT: Final = 50
-_BUSY_PERCENT: Final = 12
+_BUSY_PERCENT: Final = 16
 _POLL_S: Final = 0.5
 _STEP_S_MAX: Final = 10.0
 """A longer step probably waited for a drive or a node, and the pause after it does not grow further."""

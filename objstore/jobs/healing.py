@@ -62,8 +62,9 @@ _SAVE_EVERY_S: Final = 2.0
 _IDLE_ROUND_S: Final = 1.0
 _BUSY_ROUND_S: Final = 0.2
 """Short rounds keep the latency of clients low, and long ones lose less time to their slowest extent."""
-_ROUND_COST_MIN: Final = 8 * MIB
-_BUSY_COST_MAX: Final = 32 * MIB
+_ROUND_COST_MIN: Final = 32 * MIB
+"""Under load, a smaller round would spend most of its time waiting behind clients, with few extents in flight."""
+_BUSY_COST_MAX: Final = 64 * MIB
 _STEP_S_MIN: Final = 0.1
 """A shorter round may have found its shards in place, and would overstate the rate."""
 _IDLE_EXTENTS_MIN: Final = 4
@@ -211,8 +212,6 @@ class HealingJob(Job):
             if await self._goal() != state.goal:
                 return
             failed += await self._heal_round(state, await self._take_round(window))
-            if window:
-                await self._save_if_due(state)
         walk.retry_later(failed, state.walk)
         state.advance(walk)
         if error is not None:
@@ -290,6 +289,7 @@ class HealingJob(Job):
             raise DriveUnavailable(blocking)
         size = sum(found.reference.extent.size for found in taken)
         self._cost_per_s = cost_of(len(taken), size) / max(step_s, _STEP_S_MIN)
+        await self._save_if_due(state)
         await self._rest(step_s)
         self._overall.add(cost_before - state.cost_left, monotonic() - self._metered_s)
         self._metered_s, state.left_s = monotonic(), self._overall.seconds_for(state.cost_left)

@@ -120,8 +120,8 @@ Example:
 """
 _HELP_OF_THROTTLE = """Throttle the rebalance, so that it moves data for at most PERCENT of the time while clients are active.
 
-At the default of 50, the rebalance runs at full speed on an idle cluster, and for 12% of the time under load. A lower value
-also limits it on an idle cluster. A higher value replaces the 12%, so 100 is always full speed. 0 pauses it.
+At the default of 50, the rebalance runs at full speed on an idle cluster, and for 16% of the time under load. A lower value
+also limits it on an idle cluster. A higher value replaces the 16%, so 100 is always full speed. 0 pauses it.
 
 \b
 Example:

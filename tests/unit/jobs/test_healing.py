@@ -151,11 +151,11 @@ def test_every_node_shows_the_progress_and_the_time_left(play, monkeypatch):
 
         coordinator.job.pause = look
         await coordinator.job.work()
-        assert [(one.percent, one.extents_left) for one in seen[1:]] == [
-            *((0, 60), (25, 45), (50, 30), (75, 15))
-        ]
-        assert (seen[-1].extents, seen[-1].size_bytes, seen[-1].bytes_left) == (60, 6000, 1500)
-        assert [one.left_s is None for one in seen[1:]] == [True, False, False, False]
+        del seen[0]  # The pause before the walk.
+        shown = [(one.percent, one.extents_left) for one in seen]
+        assert shown == [(25, 45), (50, 30), (75, 15), (99, 0)]
+        assert (seen[2].extents, seen[2].size_bytes, seen[2].bytes_left) == (60, 6000, 1500)
+        assert [one.left_s is None for one in seen] == [True, False, False, False]
         assert (await other.job.status()).progress is None
 
     play(story)
@@ -200,14 +200,14 @@ def test_a_new_coordinator_continues_a_rebalance(grow, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("throttle", "idle", "busy"), [(5, 5, 5), (25, 25, 12), (50, 100, 12), (75, 100, 75)]
+    ("throttle", "idle", "busy"), [(5, 5, 5), (25, 25, 16), (50, 100, 16), (75, 100, 75)]
 )
 def test_the_duty_cycle_follows_the_throttle_and_the_load(throttle, idle, busy):
     assert [duty_percent(throttle, is_busy=load) for load in (False, True)] == [idle, busy]
 
 
-@pytest.mark.parametrize(("busy_checks", "rest_s"), [(100, 8.8), (3, 1.5), (0, 0.0)])
-def test_a_pause_leaves_88_percent_to_clients_and_ends_with_their_load(busy_checks, rest_s):
+@pytest.mark.parametrize(("busy_checks", "rest_s"), [(100, 6.3), (3, 1.5), (0, 0.0)])
+def test_a_pause_leaves_84_percent_to_clients_and_ends_with_their_load(busy_checks, rest_s):
     pauses = []
 
     async def pause(seconds):
