@@ -428,6 +428,7 @@ class DataStore:
             spares,
             self._homes.nodes,
             zones=self._homes.zones,
+            tolerance=self._homes.tolerance,
             has_other_way=has_other_way,
         )
 
@@ -524,19 +525,21 @@ def _with_replaced(upload: _Upload, homes: ShardLocations, drives: Drives) -> li
     """Return the misplaced shards, including those on drives that were replaced during the upload.
 
     The rebuild of a new drive follows the catalog, which does not know the upload yet. Raises `DriveUnavailable` if a block is no
-    longer durable.
+    longer durable, which can also follow from a new ring with a higher tolerance.
     """
     misplaced = upload.misplaced
     for block, before in enumerate(upload.lives):
         gone = dict(_replaced(homes, drives, upload.extent(), block, before))
-        if not gone:
+        if not gone and (homes.tolerance == 1 or upload.blank.ring_version == homes.version):
             continue
         places = enumerate(located(homes, upload.extent(), block))
         left = {
             shard: [place] for shard, place in places if place is not None and shard not in gone
         }
-        if not is_safe(upload.blank.scheme, left, homes.nodes):
-            raise DriveUnavailable("drives were replaced during the upload")
+        if not is_safe(upload.blank.scheme, left, homes.nodes, homes.tolerance):
+            raise DriveUnavailable(
+                "drives were replaced, or the write quorum changed, during the upload"
+            )
         misplaced = [m for m in misplaced if m.block != block or m.shard not in gone]
         misplaced += [Misplaced(block, shard, None) for shard in gone]
     return sorted(misplaced, key=lambda entry: (entry.block, entry.shard))

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 from itertools import combinations, permutations
 
+import anyio
 import pytest
 
 from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import ABSENT, REMOVED
 from objstore.cluster.tolerance import store_tolerance
-from objstore.model.errors import DriveUnavailable
+from objstore.model.errors import DriveUnavailable, QuorumNotReached
 from objstore.model.objects import Scheme
 from objstore.placement import Ring
 from objstore.replication.scheme import scheme_for, scheme_for_nodes, scheme_of_small, write_quorum
 from objstore.replication.write import BlockWrite
+from objstore.storage.offline_drive import OfflineDrive
 from tests.unit.replication.test_cluster_placement import play
 
 __all__ = ["play"]
@@ -55,6 +57,52 @@ def test_a_slow_shard_gets_past_a_second_silent_node():
     _, second = write.on_slow()
     write.on_stored(second)
     assert write.is_durable
+
+
+def take_offline(world, *names):
+    world.drives.update({name: OfflineDrive(name, "dead") for name in names})
+
+
+def test_two_copies_are_not_enough_and_older_data_is_completed(world, body, data_id, payload):
+    world = world(Scheme(1, 2), 5)
+    take_offline(world, "d0", "d1", "d2")
+
+    async def story():
+        async with world.store() as store:
+            old = await store.write(data_id, 0, body(payload))
+            world.ring.publish(world.drives)
+            world.ring.tolerance = 2
+            with pytest.raises(QuorumNotReached):
+                await store.write(data_id, 1, body(payload))
+            assert not (await store.standing(old)).is_at_home
+            world.drives.update(world.inner)
+            assert (await store.rehome(old)).misplaced == ()
+
+    anyio.run(story)
+
+
+def test_an_upload_that_outlasts_the_change_needs_the_new_quorum(world, body, data_id, payload):
+    """The rebalancer may have finished before the upload is committed."""
+    world, source = world(Scheme(1, 2), 5), body(payload)
+    take_offline(world, "d0", "d1", "d2")
+    read_into = source.read_into
+
+    async def change_meanwhile(buffer):
+        await anyio.wait_all_tasks_blocked()
+        if world.files_count() and world.ring.tolerance == 1:
+            world.drives.update(world.inner)
+            world.ring.publish(world.drives)
+            world.ring.tolerance = 2
+        return await read_into(buffer)
+
+    source.read_into = change_meanwhile
+
+    async def story():
+        async with world.store() as store:
+            with pytest.raises(DriveUnavailable, match="write quorum changed"):
+                await store.write(data_id, 0, source)
+
+    anyio.run(story)
 
 
 def test_the_rings_follow_the_choice_and_back(play):
