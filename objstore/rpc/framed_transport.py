@@ -37,7 +37,6 @@ from objstore.model.errors import (
 from objstore.model.limits import MIB
 from objstore.rpc.frame_stream import FrameStream
 from objstore.rpc.frames import (
-    ONE_WAY,
     PROTOCOL_VERSION,
     Answer,
     Cancel,
@@ -150,7 +149,8 @@ class FramedConnection:
     def send(self, method: str, body: bytes) -> None:
         """Send a request that gets no response. It is dropped if the stream has ended or the other side is far behind."""
         if self._stream.unsent_bytes <= self._limits.one_way_bytes_max:
-            self._stream.send(Request(ONE_WAY, method, body))
+            self._last_id += 1
+            self._stream.send(Request(-self._last_id, method, body))
 
     def _expect(
         self, decode: Callable[[bytes], R], timeout_s: float
@@ -294,7 +294,7 @@ class FramedConnection:
 
     def _send_response(self, request: Request, response: Frame) -> None:
         """Send at once. While the other side is behind with reading, the request keeps its slot, which bounds the buffer."""
-        if request.request_id == ONE_WAY:
+        if request.request_id < 0:  # one-way
             self._release(request)
             return
         try:

@@ -20,7 +20,6 @@ from objstore.model.limits import MIB
 
 __all__ = [
     "FRAME_BYTES_MAX",
-    "ONE_WAY",
     "PROTOCOL_VERSION",
     "Answer",
     "Cancel",
@@ -35,8 +34,6 @@ __all__ = [
 PROTOCOL_VERSION: Final = 1
 FRAME_BYTES_MAX: Final = 16 * MIB
 """Larger than every message there is: a command holds an inline body or a list of 10,000 parts. Streams may allow less."""
-ONE_WAY: Final = 0
-"""The ID of a request that needs no response. Version 0.1.0 responds anyway, and the sender ignores that."""
 _LENGTH: Final = struct.Struct(">I")
 _LENGTH_BYTES: Final = _LENGTH.size
 
@@ -50,7 +47,10 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Request(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, tag=2):
-    """Ask for something; answered by `Answer` or `Failure` with the same id, or never after a `Cancel`."""
+    """A request, which gets an `Answer` or a `Failure` with the same ID unless it is cancelled.
+
+    A negative ID marks a one-way request. Version 0.1.0 responds to it anyway, and the sender ignores that response.
+    """
 
     request_id: int
     method: str
