@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from objstore.cluster.control.store import ControlStore
@@ -17,7 +19,12 @@ from objstore.membership.loss_limits import Place, Voters
 from objstore.membership.redundancy import control_error
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.coordinator.connectivity import Connectivity
-from objstore.metadata.nodes.replication_status import Holders, ReplicationStatusBoard, led_holders
+from objstore.metadata.nodes.replication_status import (
+    Holders,
+    ReplicationStatus,
+    ReplicationStatusBoard,
+    led_holders,
+)
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import NodeId, PartitionId
@@ -30,6 +37,11 @@ __all__ = ["ClusterSurvey", "survey_drives", "survey_one_drive"]
 
 _HAS_REPAIRS: Final = Method[None, bool]("repair.pending", 3.0)
 """Returns whether the partitions that a node leads have entries in their repair queue."""
+_LEADERLESS_S: Final = 2.0
+"""How long a survey looks for a partition's leader. During a leadership transfer, no node reports the partition."""
+_RETRY_S: Final = 0.2
+
+_Led = Mapping[PartitionId, Holders]
 
 
 async def has_repairs(catalog: Catalog) -> bool:
@@ -50,7 +62,8 @@ async def survey_drives(
 ) -> Survey:
     """Survey a standalone server with a replicated catalog. `control_copies` are the drives that vote in its control store."""
     usable = {store.replica: Place(store.replica) for store in host.stores if store.is_usable}
-    voters = await _partitions(control, await led_holders(host, METADATA_PARTITIONS), usable)
+    collect = partial(led_holders, host, METADATA_PARTITIONS)
+    voters = await _partitions(control, await _completed(await collect(), collect), usable)
     copies = tuple(Place(drive) for drive in control_copies if drive in usable)
     voters.add(_group("control store", len(control_copies), copies))
     return Survey(voters, await has_repairs(catalog))
@@ -84,7 +97,7 @@ class ClusterSurvey:
             for node in (statuses.keys() & records.keys()) - cut_off
         }
         usable = {r: nodes[n]._replace(drive=r) for n in nodes for r in statuses[n].usable}
-        led = {p: holders for status in statuses.values() for p, holders in status.led.items()}
+        led = await _completed(_led_in(statuses), self._led)
         voters = await _partitions(self.control, led, usable)
         electorate = self.replication.electorate
         electing = tuple(place for node, place in nodes.items() if node in electorate)
@@ -101,6 +114,9 @@ class ClusterSurvey:
             voters.add(Voters("etcd", 1, (), (), holds_data=False))
         return Survey(voters, is_repairing, cut_off)
 
+    async def _led(self) -> _Led:
+        return _led_in(await self.replication.collect())
+
     async def _has_repairs(self) -> bool:
         """An older node cannot report its queue, which therefore counts as not empty."""
         responses, errors = await _HAS_REPAIRS.broadcast(self.peers, None)
@@ -108,12 +124,26 @@ class ClusterSurvey:
         return is_unknown or any(responses.values()) or await has_repairs(self.catalog)
 
 
+def _led_in(statuses: Mapping[NodeId, ReplicationStatus]) -> _Led:
+    return {p: holders for status in statuses.values() for p, holders in status.led.items()}
+
+
+async def _completed(led: _Led, collect: Callable[[], Awaitable[_Led]]) -> _Led:
+    """Collect the leaders' reports again until each partition has one, or the time is up."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_LEADERLESS_S):
+            while len(led) < METADATA_PARTITIONS:
+                await asyncio.sleep(_RETRY_S)
+                led = {**led, **await collect()}
+    return led
+
+
 def _group(component: str, size: int, online: tuple[Place, ...]) -> Voters:
     return Voters(component, size, online, online if 2 * len(online) > size else ())
 
 
 async def _partitions(
-    control: ControlStore, led: Mapping[PartitionId, Holders], usable: Mapping[ReplicaId, Place]
+    control: ControlStore, led: _Led, usable: Mapping[ReplicaId, Place]
 ) -> set[Voters]:
     """Return the voters of all partitions. For one without a leader, the metadata ring names them."""
 

@@ -1,0 +1,51 @@
+"""The survey of a cluster's majorities, with leaders that move and links that are cut."""
+
+from __future__ import annotations
+
+from functools import partial
+from types import SimpleNamespace
+
+from objstore.cluster.ring_builder import cluster_metadata_ring
+from objstore.cluster.rings import METADATA_RINGS, publish_ring
+from objstore.membership.voter_survey import ClusterSurvey
+from objstore.metadata.nodes.replication_status import Holders, ReplicationStatus
+from objstore.placement import METADATA_PARTITIONS
+
+DRIVES = ("d0", "d1", "d2")
+
+
+def survey(control, *, unreported=(), down=()):
+    """Node n0 leads everything and cannot reach `down`. Each entry of `unreported` is missing from one of its reports."""
+    gaps = list(unreported)
+
+    async def collect():
+        led = dict.fromkeys(range(METADATA_PARTITIONS), Holders(DRIVES, DRIVES))
+        if gaps:
+            del led[gaps.pop()]
+        others = {f"n{n}": ReplicationStatus((DRIVES[n],), {}) for n in (1, 2)}
+        return {"n0": ReplicationStatus(("d0",), led, down), **others}
+
+    async def nothing(**_):
+        return {}
+
+    replication = SimpleNamespace(collect=collect, electorate={"n0", "n1", "n2"})
+    return ClusterSurvey(control, SimpleNamespace(repairs=nothing), replication, [], nothing).run()
+
+
+def test_a_leadership_transfer_is_not_reported_as_a_failure(play):
+    async def scenario(control):
+        await publish_ring(
+            control, METADATA_RINGS, partial(cluster_metadata_ring, control, listed_count=3)
+        )
+        assert await survey(control, unreported=[7, 8]) == await survey(control)
+
+    play(scenario, 3)
+
+
+def test_one_end_of_a_cut_link_counts_as_offline(play):
+    async def scenario(control):
+        found = await survey(control, down=("n1",))
+        assert found.cut_off == {"n0"}
+        assert {len(group.current) for group in found.voters} == {2}
+
+    play(scenario, 3)
