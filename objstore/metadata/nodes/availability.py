@@ -67,6 +67,8 @@ class AvailabilityMonitor:
         self._host = host
         self._is_down = is_down
         self._clock = clock
+        self._leaders: dict[PartitionId, NodeId] = {}
+        self._leaders_version: object = None
         self._unavailable_since: dict[PartitionId, float] = {}
         self._overdue: Collection[PartitionId] = ()
         """The partitions that have been unavailable for longer than a failover takes."""
@@ -83,7 +85,12 @@ class AvailabilityMonitor:
     async def poll(self) -> None:
         """Ask each leader node which partitions it serves, and update the set of unavailable partitions."""
         partitions = self._partitions()
-        leaders = {partition: self._map.leader_node(partition) for partition in partitions}
+        if (version := (self._map.names.epochs_sum, self._map.layout)) != self._leaders_version:
+            self._leaders = {
+                partition: self._map.leader_node(partition) for partition in partitions
+            }
+            self._leaders_version = version
+        leaders = self._leaders
         peers = map(self._map.peer, sorted(set(leaders.values())))
         reachable = [peer for peer in peers if peer is not None and not self._is_down(peer.node_id)]
         results = await AVAILABILITY.broadcast(reachable, None)
