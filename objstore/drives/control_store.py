@@ -32,7 +32,7 @@ async def open_control(
         )
         raise StartupError(
             f"the control store cannot be opened: {error}",
-            next_step="free some space on the drives"
+            next_step="free some space or inodes on the drives"
             if isinstance(error, StorageFull)
             else missing,
         ) from error

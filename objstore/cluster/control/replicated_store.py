@@ -202,12 +202,17 @@ class ReplicatedControlStore:
 
     async def _open(self) -> None:
         found: dict[str, ControlState] = {}
+        full: list[BaseException] = []
         for name, path in self._paths.items():
             try:
                 replica = self._replicas[name] = _open(name, path)
                 found[name] = replica.load()
-            except (ObjstoreError, apsw.Error):
+            except (ObjstoreError, apsw.Error) as error:
+                if isinstance(error.__cause__, apsw.FullError):
+                    full.append(error.__cause__)
                 self.lose(name)
+        if 2 * len(full) > len(self._paths):
+            raise StorageFull(str(full[0]))
         best = max(found.values(), key=lambda state: state.rank, default=ControlState({}, []))
         members = best.members or tuple(n for n, s in found.items() if s is best and s.changes)
         usable = [name for name in members if name in found and found[name].changes]

@@ -317,3 +317,15 @@ def test_replica_on_a_full_drive_releases_its_ballast_and_keeps_writing(tmp_path
         assert fatal == []
 
     asyncio.run(scenario())
+
+
+def test_replicas_that_cannot_be_opened_on_full_drives_are_not_reported_as_missing(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr("objstore.sqlite.file._has_inodes", lambda _path: False)
+
+    async def scenario():
+        with pytest.raises(StorageFull, match="inodes"):
+            await store_over(tmp_path).__aenter__()
+
+    asyncio.run(scenario())
