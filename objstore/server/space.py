@@ -48,6 +48,9 @@ def space_notice(usages: Mapping[DriveId, DriveUsage], rings: DataRings, domain:
     while not can_write(rings.scheme, [*have, *[1] * missing], rings.tolerance):
         missing += 1
     if not missing:
+        full = count_by_node((slot for slot, one in usages.items() if one.shortage), rings.nodes)
+        if len(full) > rings.tolerance:
+            causes += "; uploads can fail for keys with most catalog replicas on those drives"
         return f"{causes}: delete objects or add {domain}"
     lack = f"need room on {len(have) + missing} {domain} and find it on {len(have)}"
     return (

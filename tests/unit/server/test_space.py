@@ -24,6 +24,10 @@ USAGES = {
         ("++-", ""),
         ("++i", "1 of 3 drives out of inodes"),
         ("+s-", "1 of 3 drives out of space; uploads need room on 2 nodes and find it on 1"),
+        (
+            "++ss",
+            "2 of 4 drives out of space; uploads can fail for keys with most catalog replicas on those drives",
+        ),
         ("ssi", "2 of 3 drives out of space and 1 of 3 drives out of inodes; uploads fail"),
     ],
 )
