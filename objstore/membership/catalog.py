@@ -51,7 +51,7 @@ async def open_catalog(
     stores = await replicas.open()
     logs = {store.replica: store.log_ends for store in stores}
     await rebuild_if_rolled_back(patient, peers.others, logs, [site.slot for site in sites.listed])
-    register_acknowledged(peers.router, node.host)
+    register_acknowledged(peers.router, node.host, node.transport.leader_commits)
     node.register(peers.router)
     replicas.register(peers.router)
     await stack.enter_async_context(background(lambda: node.run([publisher(peers.others)])))

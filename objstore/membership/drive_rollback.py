@@ -1,8 +1,8 @@
 """Detection of a drive that was restored from a snapshot, which otherwise looks like a crash.
 
-A leader knows up to which entry each follower has acknowledged its log. A crash loses no acknowledged entry, so a shorter log
-means a rollback. The leader refills the log by itself, but the drive also lacks the shards written since the snapshot. Leaders
-keep this knowledge in memory, so a rollback while all other nodes restart goes unnoticed.
+A leader knows up to which entry each follower has acknowledged its log, and a follower knows what its leader has committed. A
+crash loses neither, so a shorter log means a rollback. The leader refills the log by itself, but the drive also lacks the shards
+written since the snapshot. Nodes keep this knowledge in memory, so a rollback while all other nodes restart goes unnoticed.
 """
 
 from __future__ import annotations
@@ -28,18 +28,20 @@ __all__ = ["rebuild_if_rolled_back", "register_acknowledged"]
 _Acknowledged = dict[ReplicaId, dict[PartitionId, int]]
 
 _ACKNOWLEDGED: Final = Method[list[ReplicaId], _Acknowledged]("replicas.acknowledged", 3.0)
-"""Returns the last entry that each of these replicas has acknowledged, for the partitions that the node leads."""
+"""Returns the last entry that each of these replicas has acknowledged to the node, or committed as its leader."""
 
 _log = structlog.get_logger("objstore.replicas")
 
 
-def register_acknowledged(router: Router, host: ReplicaHost) -> None:
+def register_acknowledged(router: Router, host: ReplicaHost, leader_commits: _Acknowledged) -> None:
     async def acknowledged(replicas: list[ReplicaId]) -> _Acknowledged:
         found: _Acknowledged = {}
         for replica in replicas:
             led = [each for each in host.voted_by(replica) if host.is_serving(each)]
             progress = await read_progress(host, led) or {}
-            found[replica] = {p: each.durable.get(replica, 0) for p, each in progress.items()}
+            found[replica] = entries = dict(leader_commits.get(replica, {}))
+            for partition, each in progress.items():
+                entries[partition] = max(entries.get(partition, 0), each.durable.get(replica, 0))
         return found
 
     router.register(_ACKNOWLEDGED, acknowledged)

@@ -7,12 +7,14 @@ the node of the replica. A batch gets no response, because the logs acknowledge 
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final, TypeAlias
 
 import msgspec
 
 from objstore.consensus import Message, ReplicaId
+from objstore.consensus.messages import AppendRequest
 from objstore.metadata.nodes.background_calls import BackgroundCalls
 from objstore.metadata.nodes.copies import RemoteTarget
 from objstore.metadata.nodes.partition_map import RemoteNodeOf
@@ -47,6 +49,8 @@ class NodeTransport(LocalTransport):
         self._remote_node_of = remote_node_of
         self._loop = asyncio.get_running_loop()
         self._outboxes: dict[RemoteNode, _Outbox] = {}
+        self.leader_commits: dict[ReplicaId, dict[PartitionId, int]] = defaultdict(dict)
+        """The last commit index that each remote replica sent as a leader. Its log can never be shorter."""
 
     def register(self, router: Router) -> None:
         router.register_immediate(DELIVER, self._receive)
@@ -79,6 +83,9 @@ class NodeTransport(LocalTransport):
 
     def _receive(self, batch: _Batch) -> None:
         for target, messages in batch:
+            for partition, message in messages:
+                if type(message) is AppendRequest:
+                    self.leader_commits[message.source][partition] = message.commit
             store = self.store(target)
             if store is not None and store.queued < QUEUED_MAX:
                 store.post(Deliver(messages))
