@@ -15,16 +15,25 @@ from objstore.rpc.router import Router
 from tests.kit.fakes.router_client import RouterClient
 
 
-@pytest.mark.parametrize(("entry", "marked"), [(6, ["s1", "s2"]), (7, []), (8, [])])
-def test_only_a_log_that_went_backwards_causes_a_rebuild(play, monkeypatch, entry, marked):
+@pytest.mark.parametrize(
+    ("entry", "led_entry", "marked"),
+    [(6, 5, ["s1", "s2"]), (7, 4, ["s1", "s2"]), (7, 5, []), (8, 6, [])],
+)
+def test_only_a_log_that_went_backwards_causes_a_rebuild(
+    play, monkeypatch, entry, led_entry, marked
+):
+    """The node acknowledged entry 7 of partition 3, and committed entry 5 as the leader of partition 4."""
+
     async def read_progress(_host, partitions):
         return dict.fromkeys(partitions, ReplicaProgress(9, {"own": 7, "other": 9}))
 
     async def scenario(control):
         host = SimpleNamespace(voted_by=lambda _: [3, 4], is_serving=lambda p: p == 3)
         leader, older_node = Router(), Router()
-        drive_rollback.register_acknowledged(leader, host)
-        logs = {"own": {3: LogEnd(1, entry, Membership(())), 4: LogEnd(1, 0, Membership(()))}}
+        drive_rollback.register_acknowledged(leader, host, {"own": {3: 2, 4: 5}})
+        logs = {
+            "own": {3: LogEnd(1, entry, Membership(())), 4: LogEnd(1, led_entry, Membership(()))}
+        }
         peers = [RouterClient(older_node), RouterClient(leader)]
         await drive_rollback.rebuild_if_rolled_back(control, peers, logs, ["s1", "s2"])
         assert await marked_for_rebuild(control) == marked

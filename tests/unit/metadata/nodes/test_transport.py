@@ -47,6 +47,7 @@ def test_log_entries_arrive_intact_and_large_batches_use_the_bulk_connection():
             assert (partition, received.previous_index) == (3, 6)
             assert read_entry(received.entries[0])[0] == (command,)
         assert node.transports == ["framed", "bulk"]
+        assert remote.leader_commits == {"a": {3: 5}}
 
     asyncio.run(scenario())
 
