@@ -21,7 +21,9 @@ import pytest
 from objstore.cli.cluster.connection import call_node
 from objstore.cluster.peers.peers import VIEWS
 from objstore.metadata.partitioning import PARTITIONS_COUNT
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.limits import INLINE_BYTES_REPLICATED
+from objstore.sqlite.ballast import SUFFIX as BALLAST_SUFFIX
 from tests.kit.machines.cluster_steps import STEPS, Workload, start_and_upgrade
 from tests.kit.machines.documented_cluster import DocumentedCluster
 from tests.kit.machines.hosts import Hosts
@@ -211,10 +213,17 @@ def wait_for_leaders(cluster, nodes):
 
 
 def outgrow_catalog(cluster, victim, other):
-    """Write inline objects until a node with a full drive gives up partitions. It leads them while its catalog has free pages."""
+    """Write inline objects until a node with a full drive gives up partitions. It leads them while its catalog can grow.
+
+    The other program also takes the space that the node frees, and that of the catalog's ballast, which would last for thousands
+    of writes.
+    """
     s3, body = cluster.client(other, attempts=8), bytes(INLINE_BYTES_REPLICATED)
 
+    os.truncate(cluster.directory(victim) / f"{CATALOG_FILE_NAME}{BALLAST_SUFFIX}", 0)
+
     def write_and_count():
+        cluster.drives.fill(victim)
         for _ in range(16):
             s3.put_object(Bucket=BUCKET, Key=f"inline-{uuid.uuid4()}", Body=body)
         return metric(cluster, victim, "objstore_metadata_partitions_writable")
