@@ -53,8 +53,8 @@ class CorrectedClock:
     def __init__(self, system: MachineClock) -> None:
         self.system = system
         self.monotonic_s, self.uptime = system.monotonic_s, system.uptime
-        self.base_ms = system.now() - self.monotonic_ms()
-        """The cluster time minus the monotonic time, as of the last comparison. A jump of the system clock does not move it."""
+        self.base_ms = system.now() - self.boot_ms()
+        """The cluster time minus the boot clock, as of the last comparison. A jump of the system clock does not move it."""
         self._publish: Callable[[int], None] = lambda _base_ms: None
 
     def set_base(self, base_ms: int) -> None:
@@ -66,17 +66,18 @@ class CorrectedClock:
         self._publish = publish
         self.set_base(self.base_ms)
 
-    def monotonic_ms(self) -> int:
-        return int(self.monotonic_s() * MS_PER_SECOND)
+    def boot_ms(self) -> int:
+        """Unlike the monotonic clock, the boot clock keeps counting while the machine is suspended."""
+        return self.uptime().elapsed_ms
 
     def now(self) -> Instant:
         system = self.system.now()
-        agreed = self.base_ms + int(self.monotonic_s() * MS_PER_SECOND)
+        agreed = self.base_ms + self.uptime().elapsed_ms
         return system if abs(system - agreed) < _TOLERANCE_MS else Instant(agreed)
 
     def error_ms(self) -> int:
         """Return how far the system clock is ahead, or 0 while it is used as it is."""
-        error_ms = self.system.now() - self.base_ms - self.monotonic_ms()
+        error_ms = self.system.now() - self.base_ms - self.boot_ms()
         return 0 if abs(error_ms) < _TOLERANCE_MS else error_ms
 
     async def follow(self, read_base_ms: Callable[[], int]) -> None:
@@ -95,10 +96,8 @@ class _Reading(NamedTuple):
     is_confirmed: bool
     """Whether other nodes have agreed on the corrected time since the node started."""
 
-    def minus(self, monotonic_ms: int) -> _Reading:
-        return _Reading(
-            self.system - monotonic_ms, self.corrected - monotonic_ms, self.is_confirmed
-        )
+    def minus(self, boot_ms: int) -> _Reading:
+        return _Reading(self.system - boot_ms, self.corrected - boot_ms, self.is_confirmed)
 
 
 _READ: Final = Method[None, _Reading]("clock.cluster", _CALL_S)
@@ -164,7 +163,7 @@ class ClusterTime:
         clock, peers = self._clock, [peer for peer in self._peers if peer.is_connected]
         readings = zip(peers, await gather(map(self._read, peers)), strict=True)
         others = {peer.address: reading for peer, reading in readings if reading is not None}
-        own = self._own().minus(clock.monotonic_ms())
+        own = self._own().minus(clock.boot_ms())
         agreed = _agree(own, [*others.values()], len(self._peers) + 1)
         self._is_confirmed = agreed is not None
         clock.set_base(own.system if agreed is None else agreed)
@@ -181,13 +180,13 @@ class ClusterTime:
         return _Reading(self._clock.system.now(), self._clock.now(), self._is_confirmed)
 
     async def _read(self, peer: RemoteNode) -> _Reading | None:
-        """Return the clocks of a peer relative to the local monotonic clock, or None if it does not respond in time."""
-        asked_ms = self._clock.monotonic_ms()
+        """Return the clocks of a peer relative to the local boot clock, or None if it does not respond in time."""
+        asked_ms = self._clock.boot_ms()
         try:
             reading = await _read_clocks(peer)
         except ObjstoreError:
             return None
-        now_ms = self._clock.monotonic_ms()
+        now_ms = self._clock.boot_ms()
         is_timely = now_ms - asked_ms <= _CALL_S * MS_PER_SECOND  # This process may have paused.
         return reading.minus((asked_ms + now_ms) // 2) if is_timely else None
 

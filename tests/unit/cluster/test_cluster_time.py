@@ -77,6 +77,14 @@ async def test_a_jump_is_never_visible_and_needs_no_majority_to_be_ignored(error
     assert await compare([wrong, other]) == [0, 0]
 
 
+async def test_a_suspended_machine_resumes_with_the_right_time(monkeypatch):
+    """Objects that it writes before its next comparison would otherwise look a day old to lifecycle rules."""
+    monkeypatch.setattr(MachineClock, "monotonic_s", lambda _self: 1.0)
+    node = cluster(0, 0, 0)[0]
+    node.system.run(DAY)
+    assert (node.error_ms, node.time.notice()) == (0, "")
+
+
 async def test_two_starting_nodes_that_disagree_wait_for_a_third():
     wrong, right, late = nodes = cluster(3 * DAY, 0, 0)
     late.client.is_connected = False
