@@ -65,6 +65,7 @@ _TYPE: Final = "application/x-www-form-urlencoded"
 _HOST: Final = "localhost"
 _PAGE_ITEMS: Final = 1000
 _UNKNOWN_KEY: Final = "InvalidClientTokenId"
+_BUSY: Final = frozenset({"ServiceUnavailable", "SlowDown"})
 _BUCKET_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _CONTROL_REFERENCE: Final = re.compile(rb"&#([12]?\d|3[01]|6553[45]);")
 """The server writes control characters as references, most of which XML 1.0 parsers reject."""
@@ -125,6 +126,11 @@ async def _is_other_store(client: AdminClient, dirs: Sequence[Path]) -> bool:
 def _connection_error(url: str, error: Exception) -> StartupError:
     if next_step := tls_next_step(url, str(error)):
         return StartupError(f"{url} requires TLS", next_step=next_step)
+    if isinstance(error, RequestError) and error.code in _BUSY:
+        return StartupError(
+            f"{url} does not serve requests now: {error}",
+            next_step="try again later, or use another node if it belongs to a cluster",
+        )
     if isinstance(error, RequestError):
         return StartupError(
             f"{url} did not accept the root credentials: {error}",

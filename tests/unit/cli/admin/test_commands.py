@@ -15,10 +15,13 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
+from objstore.api.query_api import refusal
 from objstore.cli.admin.client import Message, signed_headers
 from objstore.clock import SystemClock
+from objstore.cluster.control.problems import NO_LEASE, public_error
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret, build_settings
+from objstore.model.errors import SlowDown
 from objstore.model.instant import Instant
 from objstore.server.node import open_node
 
@@ -118,6 +121,19 @@ def test_a_server_at_another_port_is_asked_for_by_its_address(command, http_serv
     refused = command("user list", data=http_server.directories[0])
     assert refused.return_value == 2
     assert "pass its endpoint, for example --url http://127.0.0.1:9090" in refused.stderr
+
+
+@pytest.mark.parametrize("error", [public_error(NO_LEASE), SlowDown("too many requests")])
+def test_a_server_that_responds_with_503_is_not_blamed_on_the_keys(command, monkeypatch, error):
+    async def send(_message):
+        reply = refusal("sts", error, "request")
+        return reply.status, reply.body
+
+    monkeypatch.setattr("objstore.cli.admin.client._over_http", lambda *_, **__: send)
+    refused = command("status")
+    assert refused.return_value == 2
+    assert "does not serve requests now" in refused.stderr
+    assert "credentials" not in refused.stderr
 
 
 def test_keys_that_only_the_server_was_given_are_asked_for(command, http_server):
