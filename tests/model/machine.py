@@ -48,6 +48,8 @@ def has_objects(machine: Machine) -> bool:
 def step(*, at_most: int = 0, **strategies: Any) -> Callable[[Callable[..., None]], Any]:
     """Declare a rule. It gets a second of its own, is counted, and is followed by the comparison with the model.
 
+    In a cluster, the comparison and the next rule use another node, which must know every acknowledged change at once.
+
     `at_most` limits how often a sequence chooses it, so that settings and slow rules do not crowd out the others.
     """
 
@@ -56,6 +58,7 @@ def step(*, at_most: int = 0, **strategies: Any) -> Callable[[Callable[..., None
         def run(self: Machine, *arguments: Any, **named: Any) -> None:
             self.clock.advance(SECOND)
             function(self, *arguments, **named)
+            self.use_next_node()
             self.compare()
             self.steps[function.__name__] += 1
             self.campaign.rules[function.__name__] += 1
@@ -76,12 +79,17 @@ class Machine(RuleBasedStateMachine):
         self.campaign, self.clock, self.store = campaign, campaign.clock, campaign.store()
         self.clock.advance_to_morning()
         self.bucket = Bucket(campaign.new_bucket_name())
-        self.clients = pick(self.store.servers, campaign.started).clients
-        self.root: Client = self.clients[ROOT]
+        self._node_number = campaign.started
+        self.use_next_node()
         self.steps: Counter[str] = Counter()
         self._writes = 0
         self._read: dict[Listed, Version] = {}
         self.configure("")
+
+    def use_next_node(self) -> None:
+        self._node_number += 1
+        self.clients = pick(self.store.servers, self._node_number).clients
+        self.root: Client = self.clients[ROOT]
 
     # Subjects extend these four methods, and call `super()`.
 
@@ -209,7 +217,7 @@ class Machine(RuleBasedStateMachine):
         if (
             sys.exception() is None
         ):  # Otherwise Hypothesis has cut the sequence short, and would not report a failure.
-            reader = pick(self.store.servers, self.campaign.started + 1).clients[ROOT]
+            reader = pick(self.store.servers, self._node_number + 1).clients[ROOT]
             require_equal(self.bucket.versions(), read_bucket(reader, self.bucket.name))
             for version in self.bucket.visible():
                 if version.encryption != "SSE-C":

@@ -10,6 +10,7 @@ from tests.model.campaign import open_campaign
 from tests.model.rules.backups import Backups
 from tests.model.rules.damage import Damage
 from tests.model.rules.encryption import Encryption
+from tests.model.rules.healing import Healing
 from tests.model.rules.lifecycle import Lifecycle
 from tests.model.rules.limits import Limits
 from tests.model.rules.locks import Locks
@@ -25,7 +26,7 @@ pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(0)]
 
 REQUESTS = [Restore, Merge, Lifecycle, Limits, Policies, Encryption, Locks, Objects]
 """Subjects whose rules take milliseconds."""
-OPERATIONS = [Damage, Backups, Restarts]
+OPERATIONS = [Healing, Damage, Backups, Restarts]
 """Subjects whose rules stop the store or read all of it."""
 
 
