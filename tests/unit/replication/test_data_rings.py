@@ -88,7 +88,7 @@ def test_old_rings_are_kept_by_their_version():
 
     class Ring:
         def __init__(self, version):
-            self.version, self.width, self.members = version, 1, ()
+            self.version, self.width, self.members, self.tolerance = version, 1, (), 1
 
         def partition_for(self, block):
             return block
