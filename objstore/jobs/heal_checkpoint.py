@@ -68,6 +68,16 @@ class HealCheckpoint(msgspec.Struct, array_like=True):
     """Why the last of them failed."""
     has_missed_urgent: bool = False
     """An earlier pass may have left an extent without redundancy."""
+    waiting_lost: int = 0
+    """The waiting extents that are unrecoverable. A rebalance retries them until they are deleted."""
+    abandoned: int = 0
+    """The unrecoverable extents that a rebuild has skipped in this run. A retry can count one again."""
+
+    @property
+    def has_only_lost(self) -> bool:
+        """Whether the attempt is over, and only unrecoverable extents are left."""
+        is_over = not self.walk.pending and not self.left_over
+        return is_over and 0 < self.waiting == self.waiting_lost
 
     @property
     def is_counting(self) -> bool:
@@ -112,12 +122,12 @@ class HealCheckpoint(msgspec.Struct, array_like=True):
         self.left = dict.fromkeys(self.walk.failed, (0, 0)) | self.left
         self.walk = PartitionWalk(dict.fromkeys(sorted(self.left), ()))
         self.level, self.left_over = self.left_over, 0
-        self.waiting, self.cause = 0, ""
+        self.waiting, self.waiting_lost, self.cause = 0, 0, ""
         return True
 
     def retry(self) -> None:
         """Read the failed partitions of the last pass again."""
-        self.walk, self.waiting = PartitionWalk(self.walk.failed), 0
+        self.walk, self.waiting, self.waiting_lost = PartitionWalk(self.walk.failed), 0, 0
 
     def progress(self) -> HealProgress:
         extents_left, bytes_left = self._sum_left()

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from abc import abstractmethod
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -51,7 +51,7 @@ from objstore.rpc.method import SizedMethod
 from objstore.rpc.router import Router
 from objstore.tasks import gather
 
-__all__ = ["Found", "HealingJob", "HealingNodes"]
+__all__ = ["Found", "HealingJob", "HealingNodes", "LossReport"]
 
 _WINDOW_EXTENTS: Final = 512
 _WINDOW_READ_S: Final = 0.25
@@ -69,6 +69,9 @@ _STEP_S_MIN: Final = 0.1
 """A shorter round may have found its shards in place, and would overstate the rate."""
 _IDLE_EXTENTS_MIN: Final = 4
 """Extents that take longer than a round still run in parallel."""
+
+LossReport = Callable[[PartitionId, Reference, str], Awaitable[bool]]
+"""Stores durably that an extent is unrecoverable, and why. Returns False if the operator has superseded the damaged version."""
 
 
 @dataclass(frozen=True)
@@ -133,8 +136,29 @@ class HealingJob(Job):
         """Heal one extent. This runs on any node."""
 
     @abstractmethod
-    async def _settle(self, goal: Goal, found: Found, failure: Failure | None) -> Failure | None:
+    async def _settle(
+        self, state: HealCheckpoint, found: Found, failure: Failure | None
+    ) -> Failure | None:
         """Take note of an outcome on the coordinator. Return the failure if the extent needs another attempt."""
+
+    @abstractmethod
+    async def _lose(self, state: HealCheckpoint, found: Found, failure: Failure) -> Failure | None:
+        """Report an unrecoverable extent. Return the failure if the extent needs another attempt."""
+
+    async def _confirm_loss(
+        self, state: HealCheckpoint, found: Found, failure: Failure
+    ) -> Failure | None:
+        """Treat an extent as unrecoverable, unless it was deleted or moved after its slice was read."""
+        lost = found.reference.extent
+        try:
+            reference = await found.slice.look_up(self._references, lost)
+            if reference is None:
+                return None
+            if reference.extent != lost:
+                return Failure("the object was being moved")
+            return await self._lose(state, found._replace(reference=reference), failure)
+        except ObjstoreError as error:
+            return Failure(f"an unrecoverable object could not be reported: {error}")
 
     async def _before_round(self, state: HealCheckpoint) -> None:
         """A job can wait here."""
@@ -279,7 +303,8 @@ class HealingJob(Job):
         outcomes = await self._spread(state.goal, taken)
         step_s, failed, blocking = monotonic() - started_s, [], ""
         for found, outcome in zip(taken, outcomes, strict=True):
-            if failure := await self._settle(state.goal, found, outcome):
+            if failure := await self._settle(state, found, outcome):
+                state.waiting_lost += failure.verdict is Verdict.LOST
                 state.waiting, state.cause = state.waiting + 1, failure.cause
                 failed.append(found.slice)
                 blocking = failure.cause if failure.verdict is Verdict.BLOCKS_ALL else blocking

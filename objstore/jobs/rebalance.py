@@ -6,7 +6,8 @@ old data for garbage collection. Readers see either version whole. If only the p
 old scheme, which needs room only on the new ones.
 
 Extents that one more loss would destroy go first, then extents with reduced redundancy, then the rest (`healing`). The control
-store records the last balanced ring, so a start skips the walk.
+store records the last balanced ring, so a start skips the walk. An unrecoverable extent is reported, and blocks the rebalance
+until it is deleted.
 
 A walk sees applied writes only. In a cluster the ring changes while writes are in flight, so one that the old ring placed can be
 committed behind the walk. After a move the catalog is therefore checked again, at doubling intervals, for as long as such a write
@@ -28,7 +29,7 @@ from objstore.cluster.rings import BALANCED_RING, is_balanced
 from objstore.jobs.extent_copy import copy_extent
 from objstore.jobs.heal_batch import BATCH_TIMEOUT_S, Batch, Failure, Outcomes, Task, Verdict
 from objstore.jobs.heal_checkpoint import Goal, HealCheckpoint, Urgency
-from objstore.jobs.healing import Found, HealingJob, HealingNodes
+from objstore.jobs.healing import Found, HealingJob, HealingNodes, LossReport
 from objstore.jobs.job import NO_BUCKET, JobState, JobStatus, Pause
 from objstore.jobs.partition_walk import PartitionWalk, ReferenceWalk
 from objstore.jobs.rebalance_progress import (
@@ -52,6 +53,7 @@ from objstore.model.errors import (
     ObjstoreError,
     StorageFull,
     UnknownFormat,
+    UnreadableData,
 )
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.names import DriveId, NodeId, PartitionId
@@ -68,6 +70,8 @@ __all__ = ["MovableCatalog", "Rebalancer", "Urgency"]
 _LATE_WRITES: Final = "jobs/late-writes"
 _IDLE_S: Final = 5.0
 _IDLE_S_MAX: Final = 600.0
+_LOST_RETRY_S_MAX: Final = 30.0
+"""An operator who has deleted the unrecoverable objects is waiting for the next attempt."""
 _POLL_S: Final = 1.0
 _COPY_STREAMS: Final = 2
 _NO_NODE: Final = NodeId("")
@@ -112,6 +116,7 @@ class Rebalancer(HealingJob):
         guard: MoveGuard,
         node: NodeId = _NO_NODE,
         late_writes_s: float = 0.0,
+        on_loss: LossReport | None = None,
         nodes: HealingNodes | None = None,
         pause: Pause | None = None,
     ) -> None:
@@ -126,6 +131,7 @@ class Rebalancer(HealingJob):
         self._ids = ids
         self._clock = clock
         self._guard = guard
+        self._on_loss = on_loss
         self._node = node
         self._balanced_version = 0
         self.interval_s = _IDLE_S
@@ -155,7 +161,8 @@ class Rebalancer(HealingJob):
         waits = not state.is_complete
         # On full drives, each pass frees the space for the next one.
         is_blocked = waits and self.moved_bytes == moved_before
-        self.interval_s = min(_IDLE_S_MAX, self.interval_s * 2) if is_blocked else _IDLE_S
+        limit_s = _LOST_RETRY_S_MAX if state.has_only_lost else _IDLE_S_MAX
+        self.interval_s = min(limit_s, self.interval_s * 2) if is_blocked else _IDLE_S
         if not waits:
             if self._late_writes_s:
                 await self._save_window(LateWriteWindow(version, self._clock.now()))
@@ -227,7 +234,7 @@ class Rebalancer(HealingJob):
         earlier = await read_progress(self._control)
         if earlier is None or earlier.ring_version != goal.ring_version:
             earlier = MoveProgress(ring_version=goal.ring_version, partitions=PARTITIONS_COUNT)
-        self.progress = earlier
+        self.progress = replace(earlier, superseded="")
         if (state := await self._load(goal)) is not None:
             await self._run(state)
         # A restored catalog can be older than the checkpoint, so a resumed run is confirmed by a new one.
@@ -264,6 +271,8 @@ class Rebalancer(HealingJob):
             partitions_done=PARTITIONS_COUNT * percent // 100,
             urgency=state.urgency.name.lower(),
             waiting=0 if is_done else state.waiting,
+            lost=0 if is_done else state.waiting_lost,
+            has_only_lost=state.has_only_lost and not is_done,
             cause="" if is_done else state.cause,
             is_stopped=self._is_paused,
             is_done=is_done,
@@ -321,11 +330,22 @@ class Rebalancer(HealingJob):
             self._throttle_read_s = monotonic()
         return self._throttle_percent
 
-    async def _settle(self, _goal: Goal, found: Found, failure: Failure | None) -> Failure | None:
+    async def _settle(
+        self, state: HealCheckpoint, found: Found, failure: Failure | None
+    ) -> Failure | None:
+        if failure is not None and failure.verdict is Verdict.LOST:
+            return await self._confirm_loss(state, found, failure)
         if failure is None:
             size, done = found.reference.extent.size, self.progress
             self.moved_bytes += size
             self.progress = replace(done, moved=done.moved + 1, moved_bytes=done.moved_bytes + size)
+        return failure
+
+    async def _lose(self, _state: HealCheckpoint, found: Found, failure: Failure) -> Failure:
+        lost = found.reference
+        if self._on_loss and not await self._on_loss(found.slice.partition, lost, failure.cause):
+            name = f"version {lost.version_id} of {lost.key.decode(errors='replace')!r}"
+            self.progress = replace(self.progress, superseded=name)
         return failure
 
     async def _heal(self, _goal: Goal, task: Task) -> Failure | None:
@@ -344,7 +364,8 @@ class Rebalancer(HealingJob):
             return Failure(str(error), Verdict.WAITS if has_scheme else Verdict.BLOCKS_ALL)
         except ObjstoreError as error:
             _log.warning("data_waits", data_id=old.data_id.hex(), cause=str(error))
-            return Failure(str(error))
+            is_lost = isinstance(error, UnreadableData)
+            return Failure(str(error), Verdict.LOST if is_lost else Verdict.WAITS)
         return None
 
     async def _rewrite_or_make_room(

@@ -15,6 +15,7 @@ from objstore.model.versioned import RecordCodec
 
 __all__ = [
     "MoveProgress",
+    "loss_advice",
     "note_progress",
     "obstacle",
     "read_progress",
@@ -61,6 +62,12 @@ class MoveProgress(msgspec.Struct, frozen=True, kw_only=True):
     """Why the last extent that is waiting could not be moved."""
     progress: HealProgress | None = None
     """The remaining work and time; null if the rebalance is done, or an older release runs it."""
+    lost: int = 0
+    """The waiting extents that are unrecoverable."""
+    has_only_lost: bool = False
+    """The last attempt moved everything but the unrecoverable extents."""
+    superseded: str = ""
+    """Names an unrecoverable version that `scrub list` omits, because it was uploaded again or dismissed."""
 
 
 def obstacle(progress: MoveProgress | None, ring_version: int, throttle: int) -> str:
@@ -69,10 +76,22 @@ def obstacle(progress: MoveProgress | None, ring_version: int, throttle: int) ->
         return "the rebalance is paused. Resume it with `objstore-node cluster throttle 50`."
     if progress is None or progress.ring_version != ring_version or not progress.waiting:
         return ""
+    if progress.lost == progress.waiting:
+        return loss_advice(progress)
     return (
         f"the rebalance cannot move {counted(progress.waiting, 'object or part', 'objects or parts')}: "
         f"{progress.cause or 'a drive is offline'}. Start the offline node, free space on its drives, or "
         "`objstore-node cluster remove` it. The rebalance retries automatically."
+    )
+
+
+def loss_advice(progress: MoveProgress) -> str:
+    """Explain how to finish a rebalance that unrecoverable extents block."""
+    what = counted(progress.lost, "unrecoverable object or part", "unrecoverable objects or parts")
+    unlisted = f" The list omits {progress.superseded}, which must be deleted too."
+    return (
+        f"the rebalance cannot move {what}. Run `objstore-node scrub list`, then restore or delete each object. "
+        f"In a versioned bucket, delete the damaged version.{unlisted if progress.superseded else ''}"
     )
 
 

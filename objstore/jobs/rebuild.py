@@ -7,7 +7,7 @@ shards left is added to the list of unrecoverable objects and not retried.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -16,12 +16,11 @@ import structlog
 from objstore.cluster.control.store import ControlStore
 from objstore.jobs.heal_batch import BATCH_TIMEOUT_S, Batch, Failure, Outcomes, Task, Verdict
 from objstore.jobs.heal_checkpoint import Goal, HealCheckpoint, Urgency
-from objstore.jobs.healing import Found, HealingJob, HealingNodes
+from objstore.jobs.healing import Found, HealingJob, HealingNodes, LossReport
 from objstore.jobs.job import JobState, JobStatus, Pause
 from objstore.jobs.partition_walk import ReferenceWalk
-from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.model.errors import DriveUnavailable, ObjstoreError, UnreadableData
-from objstore.model.names import DriveId, PartitionId
+from objstore.model.names import DriveId
 from objstore.model.objects import Extent
 from objstore.replication.locations import ShardLocations, located
 from objstore.replication.parallel import in_parallel
@@ -29,7 +28,7 @@ from objstore.replication.repair import BLOCKS_AT_ONCE
 from objstore.replication.store import DataStore
 from objstore.rpc.method import SizedMethod
 
-__all__ = ["LossReport", "Rebuilder", "mark_for_rebuild", "marked_for_rebuild"]
+__all__ = ["Rebuilder", "mark_for_rebuild", "marked_for_rebuild"]
 
 _PREFIX: Final = "rebuild/"
 _PROPAGATION_S: Final = 0.5
@@ -38,9 +37,6 @@ itself reports the shards that went to the old drive."""
 _IDLE_S: Final = 1.0
 _IDLE_S_MAX: Final = 60.0
 _log = structlog.get_logger("objstore.rebuild")
-
-LossReport = Callable[[PartitionId, Reference, str], Awaitable[None]]
-"""Stores durably that an extent is unrecoverable, and why."""
 
 
 async def mark_for_rebuild(control: ControlStore, slot: DriveId) -> None:
@@ -106,16 +102,18 @@ class Rebuilder(HealingJob):
         await self.pause(_PROPAGATION_S)
         state = await self._load(goal) or HealCheckpoint(goal)
         await self._run(state)
-        # Operators wait for `missed=0`, so it must not appear for a run that was interrupted.
-        is_complete = state.is_complete and await self._goal() == goal
-        missed = 0 if is_complete else max(1, state.waiting, state.walk.partitions_left)
-        for slot in goal.drives:
-            _log.info("rebuild_ended", slot=slot, blocks=self.blocks_done, missed=missed)
-        if is_complete:
+        if not state.is_complete or await self._goal() != goal:
+            missed = max(1, state.waiting, state.walk.partitions_left)
             for slot in goal.drives:
-                await self._control.delete(_PREFIX + slot, expected_revision=goal.marks[slot])
-            await self._end()
-        return is_complete
+                _log.info("rebuild_retrying", slot=slot, blocks=self.blocks_done, missed=missed)
+            return False
+        # Operators take `missed=0` to mean that the drive has all its shards.
+        for slot in goal.drives:
+            _log.info("rebuild_ended", slot=slot, blocks=self.blocks_done, missed=state.abandoned)
+        for slot in goal.drives:
+            await self._control.delete(_PREFIX + slot, expected_revision=goal.marks[slot])
+        await self._end()
+        return True
 
     async def _goal(self) -> Goal:
         items = await self._control.list(_PREFIX)
@@ -172,26 +170,20 @@ class Rebuilder(HealingJob):
             return Failure(str(error))
         return None
 
-    async def _settle(self, goal: Goal, found: Found, failure: Failure | None) -> Failure | None:
+    async def _settle(
+        self, state: HealCheckpoint, found: Found, failure: Failure | None
+    ) -> Failure | None:
         extent = found.reference.extent
-        self.blocks_done += len(self._blocks(goal, extent))
+        self.blocks_done += len(self._blocks(state.goal, extent))
         if failure is not None and failure.verdict is Verdict.LOST:
-            try:
-                return await self._confirm_loss(found, failure.cause)
-            except ObjstoreError as error:
-                failure = Failure(f"an unrecoverable object could not be reported: {error}")
+            failure = await self._confirm_loss(state, found, failure)
         if failure is not None:
             _log.warning("rebuild_waits", data_id=extent.data_id.hex(), cause=failure.cause)
         return failure
 
-    async def _confirm_loss(self, found: Found, cause: str) -> Failure | None:
-        """Report an extent as unrecoverable, unless it was deleted or moved after its slice was read."""
-        lost = found.reference.extent
-        reference = await found.slice.look_up(self._references, lost)
-        if reference is None:
-            return None
-        if reference.extent != lost:
-            return Failure("the object was being moved")
-        await self._on_loss(found.slice.partition, reference, cause)
-        _log.error("rebuild_lost", data_id=lost.data_id.hex(), cause=cause)
-        return None
+    async def _lose(self, state: HealCheckpoint, found: Found, failure: Failure) -> None:
+        await self._on_loss(found.slice.partition, found.reference, failure.cause)
+        state.abandoned += 1
+        _log.error(
+            "rebuild_lost", data_id=found.reference.extent.data_id.hex(), cause=failure.cause
+        )

@@ -26,7 +26,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     text: str
     """The cause and the remedy."""
     nodes: tuple[str, ...] = ()
-    """The addresses of the nodes that report it. Empty for a problem of the whole cluster."""
+    """The addresses of the nodes that have it. Empty for a problem of the whole cluster."""
     is_blocking: bool = False
     """These nodes are not ready because of it."""
 
@@ -38,6 +38,8 @@ class NodeCondition(msgspec.Struct, frozen=True, kw_only=True):
     notices: dict[str, str] = {}
     settings: dict[str, str] = {}
     """The settings that must be equal on all nodes. Empty early in the start."""
+    remote_notices: tuple[str, ...] = ()
+    """The notices whose cause is not on this node."""
 
 
 PROBLEMS: Final = Method[None, list[Problem]]("cluster.problems", 10.0)
@@ -104,7 +106,9 @@ def problems_in(conditions: Mapping[str, NodeCondition]) -> list[Problem]:
         for is_blocking, found in ((True, _failed(condition)), (False, condition.notices)):
             for name, text in found.items():
                 if is_blocking or name not in _SHOWN_ELSEWHERE:
-                    reporters.setdefault((is_blocking, name, text), []).append(address)
+                    nodes = reporters.setdefault((is_blocking, name, text), [])
+                    if is_blocking or name not in condition.remote_notices:
+                        nodes.append(address)
     problems = [
         Problem(name=name, text=text, nodes=tuple(nodes), is_blocking=is_blocking)
         for (is_blocking, name, text), nodes in reporters.items()
@@ -177,4 +181,5 @@ class Diagnosis:
             failed_checks=self._readiness.problems(),
             notices=self._readiness.notices(),
             settings=self.settings,
+            remote_notices=self._readiness.remote_notices(),
         )

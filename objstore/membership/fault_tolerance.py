@@ -11,6 +11,7 @@ import msgspec
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import nodes_of, slot_of
+from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import list_nodes
 from objstore.cluster.ring_builder import PlacementError, catalog_replicas
 from objstore.cluster.rings import DATA_RINGS, is_balanced, read_rings
@@ -19,6 +20,7 @@ from objstore.jobs.rebuild import marked_for_rebuild
 from objstore.membership.loss_limits import Place, StoreState, Voters, loss_limits
 from objstore.model.errors import InvalidArgument, ObjstoreError
 from objstore.model.fault_tolerance import FaultTolerance
+from objstore.model.features import TWO_LOSSES
 from objstore.model.names import DriveId, NodeId
 from objstore.placement import Ring, count_domains
 from objstore.replication.data_rings import update_ring, wanted_ring
@@ -55,6 +57,8 @@ class TolerancePlan(msgspec.Struct, frozen=True, kw_only=True):
     """The scheme changes, so the rebalancer rewrites existing objects."""
     lines: tuple[str, ...]
     """The usable capacity, and the effect of losing a zone."""
+    new_feature_level: int | None = None
+    """The feature level to which the choice raises the store, which prevents a rollback; null if the level stays."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -118,6 +122,7 @@ class ToleranceHandler:
             after = await wanted_ring(self.control, before, tolerance=tolerance) or before
         except PlacementError as error:
             raise InvalidArgument(error.message) from error
+        raises_level = tolerance > 1 and await FeatureGate(self.control).level() < TWO_LOSSES.level
         if not is_dry_run:
             # A client that disconnects cancels this handler, which must not leave half of a change.
             await asyncio.shield(self._apply(tolerance))
@@ -126,6 +131,7 @@ class ToleranceHandler:
             tolerance=tolerance,
             catalog_replicas=catalog_replicas(tolerance, count),
             scheme=describe(scheme, self.domain, is_reduced=self.is_reduced, tolerance=tolerance),
+            new_feature_level=TWO_LOSSES.level if raises_level else None,
             rewrites_data=before.width != after.width,
             lines=(await placement_report(self.control, after, is_reduced=self.is_reduced)).lines[
                 :1
@@ -168,7 +174,7 @@ class ToleranceHandler:
     async def _has_room(self, slot: DriveId) -> bool:
         try:
             async with asyncio.timeout(_USAGE_S):
-                return (await self.drives[slot].usage()).takes(0)
+                return not (await self.drives[slot].usage()).shortage
         except (ObjstoreError, TimeoutError, KeyError):
             return False
 

@@ -141,7 +141,7 @@ class RedundancyHandler:
         if not self._is_served(slot):
             return False
         try:
-            return (await self._drives[slot].usage()).takes(0)
+            return not (await self._drives[slot].usage()).shortage
         except ObjstoreError:
             return False
 

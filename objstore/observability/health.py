@@ -32,7 +32,7 @@ class NodeState(Enum):
 class Readiness:
     """The answer to "may I send requests here?", kept by the node and changed only forwards."""
 
-    __slots__ = ("_checks", "_notices", "_on_drain", "state", "step")
+    __slots__ = ("_checks", "_notices", "_on_drain", "_remote", "state", "step")
 
     def __init__(self) -> None:
         self.state = NodeState.STARTING
@@ -40,6 +40,7 @@ class Readiness:
         """What a start is busy with."""
         self._checks: dict[str, Callable[[], str]] = {}
         self._notices: dict[str, Callable[[], str]] = {}
+        self._remote: dict[str, Callable[[], bool]] = {}
         self._on_drain: list[Callable[[], None]] = []
 
     def on_drain(self, callback: Callable[[], None]) -> None:
@@ -53,9 +54,19 @@ class Readiness:
     def remove_check(self, name: str) -> None:
         del self._checks[name]
 
-    def add_notice(self, name: str, notice: Callable[[], str]) -> None:
-        """Add a quick call that returns what somebody should do although requests can be sent, or an empty text."""
+    def add_notice(
+        self, name: str, notice: Callable[[], str], *, is_remote: Callable[[], bool] = bool
+    ) -> None:
+        """Add a quick call that returns a warning which does not affect readiness, or an empty text.
+
+        `is_remote` returns True while the cause is not on this node.
+        """
         self._notices[name] = notice
+        self._remote[name] = is_remote
+
+    def remote_notices(self) -> tuple[str, ...]:
+        """Return the names of the notices whose cause is not on this node."""
+        return tuple(name for name, is_remote in self._remote.items() if is_remote())
 
     def notices(self) -> dict[str, str]:
         """Return what somebody should do, by name."""

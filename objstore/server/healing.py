@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from objstore.integrity.scrub.service import Scrub
 from objstore.jobs.heal_progress import HEALING, HealingStatus, HealProgress
 from objstore.jobs.healing import HealingJob, HealingNodes
 from objstore.jobs.rebalance import Rebalancer
 from objstore.jobs.rebuild import Rebuilder
+from objstore.model.errors import ObjstoreError
 from objstore.observability.metrics import Gauge
 from objstore.server.backends.interface import Backend
 from objstore.server.request_path import RequestPath
@@ -19,6 +22,8 @@ if TYPE_CHECKING:
     from objstore.drives.cluster_drives import ClusterDrives
 
 __all__ = ["healing_jobs"]
+
+_PRUNE_S: Final = 2.0
 
 
 def healing_jobs(backend: Backend, path: RequestPath, scrub: Scrub) -> tuple[Rebuilder, Rebalancer]:
@@ -39,10 +44,15 @@ def healing_jobs(backend: Backend, path: RequestPath, scrub: Scrub) -> tuple[Reb
         guard=repairer.guard,
         node=backend.directories.node_id,
         late_writes_s=0.0 if peers is None else backend.settings.storage.sweep_age_s,
+        on_loss=scrub.report_loss,
         nodes=nodes,
     )
 
     async def status(_request: None) -> HealingStatus:
+        # Listing drops the objects that were just deleted, which `cluster wait` must not report as lost.
+        with suppress(ObjstoreError, TimeoutError):
+            async with asyncio.timeout(_PRUNE_S):
+                await scrub.unrecoverable()
         return HealingStatus(
             rebuild=(await rebuilder.status()).progress,
             rebalance=(await rebalancer.status()).progress,

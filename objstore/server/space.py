@@ -26,7 +26,15 @@ def watch_space(backend: Backend, readiness: Readiness) -> DriveGauges:
 
     job = DriveGauges(backend.directories.drives, backend.drives, on_remote_low)
     readiness.add_notice(
-        "space", lambda: space_notice(job.usages, backend.rings, backend.failure_domain)
+        "space",
+        lambda: space_notice(job.usages, backend.rings, backend.failure_domain),
+        is_remote=lambda: (
+            not any(
+                usage.shortage
+                for slot, usage in job.usages.items()
+                if slot in backend.directories.drives
+            )
+        ),
     )
     return job
 

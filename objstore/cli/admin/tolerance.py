@@ -23,7 +23,8 @@ __all__ = ["report_lines", "tolerance"]
     "tolerance",
     "Show the losses that the store survives, or choose to survive one or two.\n\n"
     "With LOSSES 2, any two nodes, or any two drives of a standalone server, can fail while all requests keep working. "
-    "That needs five of them. The choice applies to the whole store, and existing data is converted in the background.",
+    "That needs five of them. The choice applies to the whole store, and existing data is converted in the background. "
+    "It also raises the feature level to 3, after which you cannot roll back to an older release.",
     "  objstore-node tolerance\n  objstore-node tolerance 2 --dry-run\n  objstore-node tolerance 2",
 )
 @click.argument("losses", metavar="[LOSSES]", type=click.IntRange(1, 2), required=False)
@@ -60,6 +61,12 @@ def _plan_lines(plan: Mapping[str, Any], *, is_dry_run: bool) -> Iterator[str]:
     yield from plan["lines"]
     if plan["rewrites_data"]:
         yield "The scheme changes, so the rebalancer rewrites existing objects. Check that they fit."
+    if level := plan.get("new_feature_level"):
+        yield (
+            f"This raises the feature level to {level}, after which you cannot roll back to an older release."
+            if is_dry_run
+            else f"The feature level is now {level}, so you cannot roll back to an older release."
+        )
     yield (
         "Nothing was changed."
         if is_dry_run

@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from objstore.cli.cluster.connection import Given, call_node
-from objstore.cli.healing import progress_text
+from objstore.cli.healing import duration_text, progress_text
 from objstore.cli.output import format_size
 from objstore.jobs.rebalance_progress import obstacle
 from objstore.membership.changes import CHANGE, ChangeRequest, Outlook
@@ -17,7 +17,8 @@ from objstore.model.plural import counted
 
 __all__ = ["ask_for_change", "plan_lines"]
 
-_HOUR_S: Final = 3_600
+_ESTIMATE_S_MIN: Final = 120
+"""The estimate ignores the fixed costs of a rebalance, so a smaller one means little."""
 
 
 def ask_for_change(
@@ -28,8 +29,11 @@ def ask_for_change(
     return msgspec.json.format(msgspec.json.encode(outlook), indent=2).decode(), outlook
 
 
-def plan_lines(outlook: Outlook) -> Iterator[str]:
-    """Yield the redundancy, each node's share of the data, and the state of the rebalance."""
+def plan_lines(outlook: Outlook, *, is_proposal: bool = False) -> Iterator[str]:
+    """Yield the redundancy, each node's share of the data, and the state of the rebalance.
+
+    `is_proposal` means that the change was only planned, so the state of the rebalance does not describe it.
+    """
     yield f"{outlook.scheme}"
     width = max((len(node.address) for node in outlook.nodes), default=0)
     for node in outlook.nodes:
@@ -44,11 +48,29 @@ def plan_lines(outlook: Outlook) -> Iterator[str]:
         )
         yield f"etcd runs on {', '.join(outlook.etcd)}: {what}"
     if outlook.moves_bytes:
-        hours = outlook.takes_s / _HOUR_S
         size = format_size(outlook.moves_bytes, is_decimal=True)
-        yield f"this change moves {size}, which takes about {hours:.1f} hours with the throttle at {outlook.pace}%"
+        yield f"this change moves {size}{_estimate(outlook)}"
     for warning in outlook.warnings:
         yield f"WARNING: {warning}"
+    if not is_proposal:
+        yield from _rebalance_lines(outlook)
+    if not outlook.is_in_place and (
+        text := obstacle(outlook.move, outlook.ring_version, outlook.pace)
+    ):
+        yield f"WARNING: {text}"
+    if is_proposal:
+        yield "Nothing was changed."
+
+
+def _estimate(outlook: Outlook) -> str:
+    if not outlook.pace:
+        return " when the rebalance is resumed"
+    is_short = outlook.takes_s < _ESTIMATE_S_MIN
+    time = "a few minutes at most" if is_short else f"about {duration_text(outlook.takes_s)}"
+    return f", which takes {time} with the throttle at {outlook.pace}%"
+
+
+def _rebalance_lines(outlook: Outlook) -> Iterator[str]:
     if outlook.is_in_place:
         yield "the data is balanced"
         return
@@ -64,5 +86,3 @@ def plan_lines(outlook: Outlook) -> Iterator[str]:
         yield f"{done}; {move.moved} objects and parts moved, {size}"
     elif outlook.pace:
         yield "the rebalance is starting"
-    if text := obstacle(move, outlook.ring_version, outlook.pace):
-        yield f"WARNING: {text}"

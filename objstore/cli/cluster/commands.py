@@ -39,9 +39,9 @@ _HELP_OF_STATUS = """Show the nodes of the cluster and its problems.
 The command queries one node on its peer port. It takes the address from the options, the environment or the settings file.
 Below the table it lists nodes that are not ready, settings and versions that differ, problems of etcd, a blocked rebalance, and
 policies that are not fully enforced. A second table shows how many nodes, drives and zones can be lost. The last line says
-whether the cluster survives the loss of any one node.
+whether the cluster survives the loss of any one node, or of any two.
 
-Exit code: 0 all nodes respond and are ready; 1 some are not; 2 the node cannot be reached.
+Exit code: 0 all nodes respond and are ready, even if there are warnings; 1 some are not; 2 the node cannot be reached.
 
 \b
 Examples:
@@ -308,7 +308,8 @@ def _change(
         if request.get("is_trial"):
             return print_startup_error(error, "No plan was computed:")
         return print_failure(error)
-    for line in [text] if is_json else plan_lines(outlook):
+    is_proposal = bool(request.get("is_trial") and (request.get("add") or request.get("drain")))
+    for line in [text] if is_json else plan_lines(outlook, is_proposal=is_proposal):
         click.echo(line)
     return 0
 

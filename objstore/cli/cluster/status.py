@@ -75,10 +75,11 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
         yield from level_lines(self.feature_level, self.nodes)
         if len(versions := {view.version for view in self.nodes if view.version}) > 1:
             yield f"WARNING: nodes run different versions ({', '.join(sorted(versions))}). Finish the rolling upgrade."
-        for problem in self.problems:
+        # Each node caches its own count of unrecoverable objects, so `loss` replaces those notices.
+        for problem in (problem for problem in self.problems if problem.name != "scrub"):
             where = f" {', '.join(problem.nodes)}" if problem.nodes else ""
             yield f"{'NOT READY' if problem.is_blocking else 'WARNING'}{where}: {problem.text}"
-        if self.loss and not any(problem.name == "scrub" for problem in self.problems):
+        if self.loss:
             yield f"WARNING: {self.loss}"
         for warning in self.policy_warnings:
             yield from warning.lines()
@@ -88,7 +89,20 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
                 yield f"{job}: {progress_text(progress)}"
         if self.fault_tolerance is not None:
             yield from self.fault_tolerance.lines()
-        yield _NO_VERDICT if self.safety is None else line_of(self.safety)
+        yield self._verdict()
+
+    def _verdict(self) -> str:
+        safety, report = self.safety, self.fault_tolerance
+        if safety is None:
+            return _NO_VERDICT
+        if report is not None and report.tolerance > 1 and safety.is_whole:
+            limits = (of.nodes for of in (report.no_data_loss, report.reads, report.writes))
+            if all(limit is not None and limit.count > 1 for limit in limits):
+                return f"Any two {'more ' if safety.is_missing_some else ''}machines can be lost."
+        is_failing = report is not None and report.writes.drives.count < 0
+        if is_failing and msgspec.structs.replace(safety, is_writable=True).is_whole:
+            return "Large objects cannot be written now: too few nodes have working drives and free space."
+        return line_of(safety)
 
 
 def ask_for_status(given: Given, environ: Mapping[str, str], config: Path | None) -> ClusterStatus:

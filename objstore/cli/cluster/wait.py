@@ -12,6 +12,7 @@ import msgspec
 from objstore.cli.cluster.connection import Given, dial_node
 from objstore.cli.cluster.status import query_status
 from objstore.cli.errors import NodeUnavailable, UnknownOutcome
+from objstore.jobs.rebalance_progress import loss_advice
 from objstore.membership.changes import CHANGE, ChangeRequest
 from objstore.membership.redundancy import line_of
 from objstore.rpc.client import Client
@@ -26,7 +27,7 @@ _OBSTACLES: Final = frozenset({"catalogue", "etcd", "rebalance"})
 
 
 class DataLoss(str):
-    """The reason why a settled cluster is not healthy: objects are unrecoverable. Waiting does not change that."""
+    """The reason why a cluster does not become healthy: objects are unrecoverable. Waiting does not change that."""
 
     __slots__ = ()
 
@@ -64,7 +65,13 @@ async def _unsettled(node: Client) -> str:
         return f"{', '.join(blocking.nodes)} is not ready: {blocking.text}"
     if status.safety is None:
         return "the node is still starting"
-    if not (await CHANGE.call(node, ChangeRequest(is_trial=True))).is_in_place:
+    plan = await CHANGE.call(node, ChangeRequest(is_trial=True))
+    if not plan.is_in_place:
+        move = plan.move
+        if move and move.ring_version == plan.ring_version and move.has_only_lost:
+            if status.loss or move.superseded:
+                return DataLoss(loss_advice(move))
+            return "the rebalance retries the objects that were unrecoverable"
         blocked = (problem.text for problem in status.problems if problem.name in _OBSTACLES)
         return next(
             blocked, "the rebalance is running; `objstore-node cluster plan` shows its progress"

@@ -72,8 +72,11 @@ class Scrub:
         self.unrecoverable_count = await self._findings.count()
         return self.unrecoverable_count
 
-    async def report_loss(self, partition: PartitionId, lost: Reference, cause: str) -> None:
-        """List an extent that another job found unrecoverable. The entry belongs to the latest pass, so that one keeps it."""
+    async def report_loss(self, partition: PartitionId, lost: Reference, cause: str) -> bool:
+        """List an extent that another job found unrecoverable. Return False instead if its damage is superseded.
+
+        The entry belongs to the latest pass, so that one keeps it.
+        """
         from objstore.integrity.scrub.report import Report  # noqa: PLC0415 - see the module docstring
 
         state = await read_state(self.parts.control)
@@ -90,8 +93,9 @@ class Scrub:
             upload_id=lost.upload_id or "",
             part=lost.extent.part if lost.upload_id else 0,
         )
-        await cached[2].add(partition, subject, cause, data_id=lost.extent.data_id)
+        is_listed = await cached[2].add(partition, subject, cause, data_id=lost.extent.data_id)
         self.unrecoverable_count = self.unrecoverable_count or await self._findings.count()
+        return is_listed
 
     async def unrecoverable(
         self, after: str = "", limit: int = _PRUNE_BATCH

@@ -8,7 +8,7 @@ import pytest
 from objstore.cluster.rings import BALANCED_RING, is_balanced
 from objstore.jobs.gc import GarbageCollector
 from objstore.jobs.rebalance import Rebalancer, Urgency
-from objstore.jobs.rebalance_progress import read_progress, set_throttle
+from objstore.jobs.rebalance_progress import obstacle, read_progress, set_throttle
 from objstore.jobs.repair import MoveGuard
 from objstore.model.errors import DriveUnavailable, NoSuchKey
 from objstore.model.names import DataId
@@ -26,7 +26,7 @@ BIG = bytes(range(256)) * 40
 class Grown:
     """A world whose ring has become wider since its objects were stored."""
 
-    def __init__(self, world, late_writes_s=0.0):
+    def __init__(self, world, late_writes_s=0.0, on_loss=None):
         self.world = world
         self.pauses = []
         self.mover = Rebalancer(
@@ -39,6 +39,7 @@ class Grown:
             guard=MoveGuard(),
             pause=self.pause,
             late_writes_s=late_writes_s,
+            on_loss=on_loss,
         )
         world.store._homes.scheme = NEW
 
@@ -322,3 +323,33 @@ def test_what_the_next_loss_would_take_is_the_most_urgent(scheme, standing, urge
     mover = Rebalancer(None, None, Store(), int, None, None, guard=MoveGuard())
     extent = Extent(DataId(bytes(16)), 0, 1, 1, scheme, 1)
     assert anyio.run(mover._urgency, extent) is urgency
+
+
+@pytest.mark.parametrize("is_listed", [True, False])
+def test_an_unrecoverable_object_is_reported_and_blocks_until_it_is_replaced(run, is_listed):
+    async def story(world):
+        reported = []
+
+        async def on_loss(_partition, reference, _cause):
+            reported.append(reference.key)
+            return is_listed
+
+        bucket = await world.bucket()
+        await world.put(bucket, b"lost", BIG)
+        for place in world.places.values():
+            place.files.clear()
+        await world.put(bucket, b"kept", BIG)
+        mover = Grown(world, on_loss=on_loss).mover
+        for _ in range(2):
+            await mover.work()
+            progress = await read_progress(world.control)
+            assert (progress.moved, progress.lost, progress.has_only_lost) == (1, 1, True)
+        assert set(reported) == {b"lost"}
+        advice = obstacle(progress, 7, 50)
+        assert "scrub list`, then restore or delete" in advice
+        assert ("of 'lost'" in advice) != is_listed
+        await world.put(bucket, b"lost", BIG)
+        await mover.work()
+        assert mover.is_done
+
+    run(story, drives_count=3, scheme=OLD)

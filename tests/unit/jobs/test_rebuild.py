@@ -199,6 +199,7 @@ def test_what_is_lost_is_not_waited_for(world, story):
             await rebuilder.work()
         assert not await is_marked(control)
         assert [each["event"] for each in logs].count("rebuild_lost") == 1
+        assert [each["missed"] for each in logs if each["event"] == "rebuild_ended"] == [1]
         assert world.lost == [(0, extent_of(2))]
 
     story(scenario)
@@ -354,7 +355,8 @@ async def missed_in_pass(rebuilder):
     """Run a pass, and return the number that tells an operator whether the rebuild is complete."""
     with capture_logs() as logs:
         await rebuilder.work()
-    (ended,) = (line for line in logs if line["event"] == "rebuild_ended")
+    (ended,) = (line for line in logs if line["event"] in {"rebuild_ended", "rebuild_retrying"})
+    assert (ended["event"] == "rebuild_retrying") == (await rebuilder.status()).is_running
     return ended["missed"]
 
 

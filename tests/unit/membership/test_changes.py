@@ -58,7 +58,7 @@ def test_a_plan_says_what_would_move_and_changes_nothing(play) -> None:
         assert trial.moves_bytes == pytest.approx(STORED_BYTES * 3 / 4, rel=0.01)
         assert await ask(ChangeRequest(is_trial=True)) == now
         text = "\n".join(plan_lines(trial))
-        assert "moves 9.0 GB, which takes about 0.1 hours with the throttle at 50%" in text
+        assert "moves 9.0 GB, which takes about 6 minutes with the throttle at 50%" in text
 
     play(scenario, 4)
 

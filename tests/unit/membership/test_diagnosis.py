@@ -82,3 +82,10 @@ def test_a_shared_problem_is_listed_once_after_those_that_block():
         ("no quorum", ("b",), True),
         ("etcd is full", ("a", "b"), False),
     ]
+
+
+def test_a_notice_names_only_the_nodes_that_have_its_cause():
+    full = NodeCondition(notices={"space": "1 of 2 drives out of space"})
+    other = NodeCondition(notices=full.notices, remote_notices=("space",))
+    assert [problem.nodes for problem in problems_in({"a": other, "b": full})] == [("b",)]
+    assert [problem.nodes for problem in problems_in({"a": other})] == [()]

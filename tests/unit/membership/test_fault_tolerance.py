@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
+from objstore.cli.admin.tolerance import _plan_lines
+from objstore.cli.cluster.status import ClusterStatus
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.rings import BALANCED_RING
@@ -11,22 +14,23 @@ from objstore.cluster.tolerance import read_tolerance, require_enough, store_tol
 from objstore.jobs.rebuild import mark_for_rebuild
 from objstore.membership.changes import ChangeRequest
 from objstore.membership.fault_tolerance import Survey, ToleranceHandler
+from objstore.membership.redundancy import Redundancy
 from objstore.model.errors import InvalidArgument, UpgradeIncomplete
 from objstore.model.fault_tolerance import LossLimit
 from objstore.model.startup import StartupError
 from objstore.replication.data_rings import read_rings, update_ring
 from tests.unit.membership.conftest import add_node, address_of
 from tests.unit.membership.test_changes import changes
-from tests.unit.membership.test_redundancy import Room
+from tests.unit.membership.test_redundancy import Room, desk
 
 
-def handler(control, *, has_repairs=False, is_reduced=False):
+def handler(control, *, has_repairs=False, is_reduced=False, free_bytes=100):
     """Return the handler of a cluster in which only the data sets limits."""
 
     async def survey():
         return Survey((), has_repairs)
 
-    drives = {f"d{number}": Room() for number in range(8)}
+    drives = {f"d{number}": Room(free_bytes) for number in range(8)}
     return ToleranceHandler(
         control=control, drives=drives, survey=survey, domain="nodes", is_reduced=is_reduced
     )
@@ -95,5 +99,48 @@ def test_the_fifth_node_leaves_only_after_its_replacement_has_joined(play, is_go
         await add_node(control, 5)
         outlook = await changes(control, down=[4]).carry_out(request)
         assert outlook.scheme == "3 copies, acknowledged on 3 nodes"
+
+    play(scenario, 5)
+
+
+def test_drives_just_above_their_reserve_take_no_writes(play):
+    """Uploads stop before a drive reaches its reserve exactly."""
+
+    async def scenario(control):
+        full = handler(control, free_bytes=15)
+        assert (await full.report()).writes.nodes == LossLimit(-1, ("data",))
+        assert not (await desk(control, 10, full.drives).look()).is_writable
+        safety = Redundancy(catalogue=1, data=1, is_writable=False)
+        status = ClusterStatus(nodes=(), safety=safety, fault_tolerance=await full.report())
+        assert "cannot be written now" in [*status.lines()][-1]
+
+    play(scenario, 3)
+
+
+def test_the_choice_says_when_it_ends_the_rollback(play):
+    async def scenario(control):
+        async def warns(tolerance, *, is_dry_run):
+            plan = await handler(control).choose(tolerance, is_dry_run=is_dry_run)
+            lines = _plan_lines(msgspec.to_builtins(plan), is_dry_run=is_dry_run)
+            return "cannot roll back" in "".join(lines)
+
+        assert not await warns(1, is_dry_run=True)
+        assert await warns(2, is_dry_run=True)
+        assert await warns(2, is_dry_run=False)
+        assert not await warns(2, is_dry_run=True)
+
+    play(scenario, 5)
+
+
+def test_the_last_line_of_status_promises_two_losses_once_they_are_survived(play):
+    async def scenario(control):
+        async def verdict():
+            report, safety = await handler(control).report(), Redundancy(catalogue=1, data=1)
+            return [*ClusterStatus(nodes=(), safety=safety, fault_tolerance=report).lines()][-1]
+
+        await handler(control).choose(2)
+        assert await verdict() == "Any one machine can be lost."
+        await control.put(BALANCED_RING, b"2")
+        assert await verdict() == "Any two machines can be lost."
 
     play(scenario, 5)

@@ -14,6 +14,8 @@ from objstore.clock import SystemClock
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.peers import VIEWS
 from objstore.cluster.peers.secret import new_secret
+from objstore.jobs.heal_progress import HEALING, HealingStatus
+from objstore.jobs.rebalance_progress import MoveProgress
 from objstore.membership.changes import CHANGE, Outlook
 from objstore.membership.diagnosis import Diagnosis
 from objstore.membership.redundancy import SAFETY, Redundancy
@@ -116,3 +118,45 @@ def test_wait_reports_each_reason_until_the_cluster_is_settled(run, monkeypatch)
     assert "b:1" in offline
     assert "rebalance" in rebalance
     assert "0% of the catalog" in redundancy
+
+
+def responding(responses):
+    router = Router()
+    for method, response in responses:
+        router.register(method, lambda _, response=response: asyncio.sleep(0, response))
+    return router
+
+
+@pytest.mark.parametrize(
+    ("move", "listed", "result"),
+    [
+        ({"has_only_lost": True}, 1, "Data is lost"),
+        ({"has_only_lost": True, "superseded": "version 1 of 'k'"}, 0, "Data is lost"),
+        ({"has_only_lost": True}, 0, "Timed out"),
+        ({"has_only_lost": True, "ring_version": 0}, 1, "Timed out"),
+        ({}, 1, "Timed out"),
+    ],
+)
+def test_wait_ends_when_only_unrecoverable_objects_block_the_rebalance(run, move, listed, result):
+    numbers = dict.fromkeys(("ring_version", "moves_bytes", "takes_s", "pace"), 1)
+    progress = MoveProgress(**{"ring_version": 1, "waiting": 1, "lost": 1} | move)
+    router = responding(
+        [
+            (SAFETY, Redundancy(catalogue=1, data=1)),
+            (VIEWS, []),
+            (HEALING, HealingStatus(unrecoverable=listed)),
+            (CHANGE, Outlook(scheme="", nodes=(), is_in_place=False, move=progress, **numbers)),
+        ]
+    )
+    code, output = run(router, "wait", "--timeout", "0")
+    assert (code, output.split(":")[0]) == (1, result)
+
+
+@pytest.mark.parametrize("is_in_place", [True, False])
+def test_a_planned_change_does_not_show_the_state_of_the_current_ring(run, is_in_place):
+    numbers = {"ring_version": 1, "moves_bytes": 9_100_000, "takes_s": 0, "pace": 50}
+    plan = Outlook(scheme="3 copies", nodes=(), is_in_place=is_in_place, move=None, **numbers)
+    assert run(responding([(CHANGE, plan)]), "plan", "--add", "b")[1].splitlines()[1:] == [
+        "this change moves 9.1 MB, which takes a few minutes at most with the throttle at 50%",
+        "Nothing was changed.",
+    ]

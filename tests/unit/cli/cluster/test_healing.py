@@ -21,3 +21,9 @@ def test_status_shows_the_progress_the_time_left_and_the_losses():
 def test_the_losses_of_a_node_that_sends_no_count_come_from_its_problems():
     assert ClusterStatus(nodes=()).loss == ""
     assert ClusterStatus(nodes=(), problems=[Problem(name="scrub", text="one")]).loss == "one"
+
+
+def test_the_losses_are_shown_once_although_the_nodes_disagree():
+    stale = [Problem(name="scrub", text=f"{count} damaged objects") for count in (2, 3)]
+    status = ClusterStatus(nodes=(), problems=stale, healing=HealingStatus(unrecoverable=3))
+    assert [line for line in status.lines() if "damaged" in line] == [f"WARNING: {status.loss}"]
