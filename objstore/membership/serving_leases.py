@@ -99,8 +99,9 @@ class ServingLeases:
         router.register(_CONFIRM, self._confirm)
 
     def problem(self) -> str:
-        """Return why the node is not ready, or an empty string."""
-        return NO_LEASE if self._now_s() > self._end_s + _NOT_READY_S else ""
+        """Return why the node is not ready, or an empty string. A mirror that is behind reports that itself."""
+        is_lost = self._now_s() > self._end_s + _NOT_READY_S and not self._mirror.is_behind
+        return NO_LEASE if is_lost else ""
 
     # --- changes
 
@@ -183,10 +184,9 @@ class ServingLeases:
     async def renew(self) -> None:
         """Keep the lease until cancelled."""
         busy: set[RemoteNode | None] = set()
-        had_problem = False
-        self._end_s = (
-            self._now_s()
-        )  # Expired, but not yet a reason to report the node as not ready.
+        had_problem, position = False, Position()
+        # Expired, but not yet a reason to report the node as not ready.
+        self._end_s = self._now_s()
         async with asyncio.TaskGroup() as group:
             while True:
                 self._rounds += 1
@@ -197,6 +197,9 @@ class ServingLeases:
                         renewal.add_done_callback(partial(_release, busy, source))
                 if self._is_majority({self._node_id}):
                     await self._extend(self._now_s())
+                if position != self._mirror.newest:
+                    position = self._mirror.newest
+                    await self._etcd_leases()  # Seen early, an old item delays no change.
                 await asyncio.sleep(until_tick(_ROUND_S))
                 if (has_problem := bool(self.problem())) and not had_problem:
                     _log.error("serving_lease_lost", cause=NO_LEASE)
@@ -217,6 +220,8 @@ class ServingLeases:
 
     def _sources(self) -> Sequence[RemoteNode | None]:
         """Return the peers to ask in this round. None stands for etcd."""
+        if self._mirror.is_behind:
+            return ()  # This node could not use a grant, but every change would wait for it.
         voters = self._voters()
         peers = [peer for peer in self._peers if peer.is_connected and peer.node_id in voters]
         if self._rounds == 1:

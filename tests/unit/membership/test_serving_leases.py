@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from objstore.cluster.control.view import Write
+from objstore.membership.control_sync import BEHIND_S
 from objstore.membership.serving_leases import LEASE_S, LEASES
 from objstore.model.errors import Unavailable
 from objstore.rpc.router import Router
@@ -67,6 +68,19 @@ def test_an_isolated_node_delays_one_change_and_then_refuses_requests(tmp_path):
         await asyncio.sleep(10)
         await isolated.leases.lease.wait(lambda: None)
         assert (isolated.values()[KEY], isolated.leases.problem()) == (b"still private", "")
+
+    play(tmp_path, scenario)
+
+
+def test_a_node_whose_mirror_hangs_stops_delaying_changes(tmp_path):
+    async def scenario(cluster, first, _second, hung):
+        async with hung.mirror._writing:
+            await change(cluster, first, b"private")
+            await asyncio.sleep(2 * BEHIND_S)
+            assert (hung.mirror.is_behind, hung.leases.problem()) == (True, "")
+            assert await change(cluster, first, b"still private") < 0.1
+        await asyncio.sleep(BEHIND_S)
+        assert (serves(hung), hung.values()[KEY]) == (True, b"still private")
 
     play(tmp_path, scenario)
 
