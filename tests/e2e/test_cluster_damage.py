@@ -66,7 +66,12 @@ def discarded_files(store):
 
 
 def are_readable(store, keys):
-    return all(s3(store, "GET", key).body == key.encode() for key in keys)
+    """Ask every node, because a node may read its own replica and then never meets damage in the leader's."""
+    return all(
+        server.clients[ROOT].s3("GET", f"/data/{key}").body == key.encode()
+        for server in store.servers
+        for key in keys
+    )
 
 
 def peer_options(store):
