@@ -275,6 +275,14 @@ NEEDS = {
     "amqp": Need("notifications over AMQP", programs(RABBITMQ, "epmd"), f"{GET} as root"),
     "kafka": Need("notifications to Kafka", built("kafka", "jars", "java"), f"{GET} (needs Maven)"),
     "vault": Need("master keys in Vault", programs("vault"), GET_CONDA),
+    "slapd": Need(
+        "sign-in with LDAP", programs("slapd", "slapadd"), f"{GET} as root", tiers=(FAST, SYSTEM)
+    ),
+    "samba": Need(
+        "sign-in with Active Directory",
+        lambda: programs("samba", "samba-tool")() or _why_no_machines(),
+        "run `make clients-all` as root",
+    ),
     "helm": Need("the Helm chart", programs("helm"), GET_CONDA),
     "kube-apiserver": Need(
         "the Helm chart on a Kubernetes API server",
@@ -295,6 +303,7 @@ NEEDS = {
 }
 OPTIONAL_IN_CI = {
     "more-clients": "four more environments with large packages",
+    "samba": "only an extended test uses it",
     "litestream": "takes many minutes to compile",
     "opentofu": "its AWS provider takes 1.3 GB",
 }

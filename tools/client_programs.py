@@ -54,9 +54,15 @@ PACKAGES = {
     "nats-server": "/usr/sbin/nats-server",
     "redis-server": "redis-server",
     "mosquitto": "/usr/sbin/mosquitto",
+    "slapd": "/usr/sbin/slapd",
     "rabbitmq-server": "/usr/lib/rabbitmq/bin/rabbitmq-server",
 }
 """Debian packages, each with a program or file that shows whether it is installed."""
+SAMBA_PACKAGES = {
+    "samba-ad-dc": "/usr/share/doc/samba-ad-dc/copyright",
+    "samba-ad-provision": "/usr/share/samba/setup/provision.ldif",
+}
+"""An Active Directory domain controller. Installed only with `all`, because only an extended test uses it."""
 CONDA_PACKAGES = (
     "docker-compose",
     "kubernetes-client",
@@ -103,6 +109,7 @@ def main(arguments: list[str]) -> int:
     with ThreadPoolExecutor(len(jobs)) as pool:
         results = list(pool.map(_report, jobs, jobs.values()))
     if arguments:
+        results.append(_report("samba", lambda: install_packages(SAMBA_PACKAGES)))
         results.append(_report("opentofu", lambda: install_conda("opentofu", OPENTOFU_PACKAGES)))
         results += [_report(name, partial(compile_command, name)) for name in GO_COMMANDS]
     return 0 if all(results) else 1
