@@ -34,6 +34,7 @@ __all__ = [
     "AccessSettings",
     "ClusterSettings",
     "KmsSettings",
+    "LdapSettings",
     "ListenSettings",
     "LogSettings",
     "S3Settings",
@@ -51,6 +52,7 @@ GROUP_TITLES = {
     "s3": "S3 API",
     "storage": "Storage",
     "access": "Credentials and OIDC",
+    "ldap": "LDAP and Active Directory",
     "kms": "Encryption keys",
     "cluster": "Cluster",
     "log": "Logging",
@@ -460,6 +462,69 @@ class AccessSettings:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class LdapSettings:
+    """Sign-in with the accounts of an LDAP directory."""
+
+    ldap_servers: tuple[str, ...] = all_or_none(
+        Kind.TEXTS,
+        "LDAP servers (`HOST` or `HOST:PORT`) of one directory. If one fails, the next is used. Setting this enables LDAP.",
+        default=(),
+        flag="--ldap-server",
+    )
+    ldap_tls: str = per_node(
+        Kind.CHOICE,
+        "Encryption of LDAP connections. The default port is 636 for `ldaps`, and otherwise 389.",
+        default="ldaps",
+        choices=("ldaps", "starttls", "none"),
+        danger="With `none`, passwords are sent unencrypted.",
+    )
+    ldap_ca_file: Path | None = per_node(
+        Kind.PATH,
+        "PEM file, or directory of such files, with CA certificates that are trusted for LDAP in addition to the system's.",
+    )
+    ldap_tls_skip_verify: bool = per_node(
+        Kind.FLAG,
+        "Accept any certificate from the LDAP servers.",
+        default=False,
+        danger="Anyone on the network path can read passwords and impersonate the directory. Prefer `ldap_ca_file`.",
+    )
+    ldap_bind_dn: str = per_node(
+        Kind.TEXT,
+        "DN of the read-only lookup account that searches for users and groups.",
+        default="",
+    )
+    ldap_bind_password: Secret = per_node(
+        Kind.SECRET,
+        "Password of the lookup account. Without one, searches are anonymous. `ldap_bind_password_file` reads it from a file.",
+        default=Secret(""),
+        flag="",
+    )
+    ldap_user_base_dn: str = shared(
+        Kind.TEXT, "DNs below which users are searched, separated by `;`.", default=""
+    )
+    ldap_user_filter: str = shared(
+        Kind.TEXT,
+        "Filter that finds a user, such as `(uid=%s)`. `%s` is the user name. A user who no longer matches loses access.",
+        default="",
+    )
+    ldap_group_base_dn: str = shared(
+        Kind.TEXT, "DNs below which groups are searched, separated by `;`.", default=""
+    )
+    ldap_group_filter: str = shared(
+        Kind.TEXT,
+        "Filter that finds a user's groups, such as `(member=%d)`. `%d` is the user's DN, and `%s` the user name.",
+        default="",
+    )
+    ldap_refresh_s: float = shared(
+        Kind.SECONDS,
+        "Time within which removals and group changes in the directory take effect.",
+        default=300.0,
+        least=1,
+        most=_DAY_S,
+    )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class KmsSettings:
     """The master keys of server-side encryption."""
 
@@ -608,6 +673,7 @@ class Settings:
     s3: S3Settings = S3Settings()
     storage: StorageSettings = StorageSettings()
     access: AccessSettings = AccessSettings()
+    ldap: LdapSettings = LdapSettings()
     kms: KmsSettings = KmsSettings()
     cluster: ClusterSettings = ClusterSettings()
     log: LogSettings = LogSettings()

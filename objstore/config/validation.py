@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 
 from objstore.config.addresses import host_names, parse_address, parse_network
 from objstore.config.kms import kms_problems
+from objstore.config.ldap import ldap_problems
 from objstore.config.nodes import cluster_problems
 from objstore.config.settings import Secret, Settings, setting_rows, value_of
 from objstore.model.names import is_bucket_name
@@ -313,5 +314,6 @@ _RULES = (
     _choices,
     _keys,
     kms_problems,
+    ldap_problems,
     cluster_problems,
 )

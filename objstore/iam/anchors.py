@@ -1,4 +1,4 @@
-"""Session anchors: the access key or OIDC provider, roles and managed session policies that temporary credentials depend on.
+"""Session anchors: the access key, OIDC provider or LDAP user, roles and managed policies that a session depends on.
 
 A session token lists its anchors, and every request checks them. A session passes its anchors on to the sessions that it creates,
 so revoking one of them ends the whole chain. An anchor includes an ID or a fingerprint: a new role, policy or secret under the
@@ -34,9 +34,15 @@ def _client_version(directory: Directory, client: str) -> str | None:
     return dict(found[1].client_versions).get(client_id, str(found[1].created))
 
 
+def _ldap_generation(directory: Directory, identity_id: str) -> str | None:
+    user = directory.ldap.active(identity_id)
+    return None if user is None else str(user.generation)
+
+
 _VERSIONS: Final[Mapping[str, Callable[[Directory, str], str | None]]] = {
     "key": Directory.fingerprint,
     "client": _client_version,
+    "ldap": _ldap_generation,
     "role": _role_id,
     "policy": _policy_id,
 }
@@ -44,7 +50,7 @@ _VERSIONS: Final[Mapping[str, Callable[[Directory, str], str | None]]] = {
 
 
 def anchor(directory: Directory, kind: str, name: str) -> str:
-    """Return the anchor for an access key, an OIDC client, a role ID or a policy ARN as it is now."""
+    """Return the anchor for an access key, an OIDC client, the ID of a role or an LDAP user, or a policy ARN as it is now."""
     version = _VERSIONS[kind](directory, name)
     return f"{kind} {'revoked' if version is None else version} {name}"
 

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from objstore.iam.call import Answer, IamCall, page_of
 from objstore.iam.directory import Directory, compiled_policy
+from objstore.iam.ldap_view import groups_note
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.names import CanonicalId
 from objstore.model.objects import BucketRecord
@@ -110,7 +111,7 @@ class DenialLog:
 
     def _reason(self, caller: Caller, bucket: BucketRecord | None, decision: Decision) -> str:
         if decision.statement is None:
-            return f"nothing allows it ({decision.source.value})"
+            return f"nothing allows it ({decision.source.value}){groups_note(caller)}"
         name = statement_name(self._directory, caller, bucket, decision)
         return f"{POLICY_TYPES[decision.source]}, {name}"
 
@@ -147,6 +148,8 @@ def statement_name(
     if decision.source is Source.IDENTITY:
         identity = caller.identity
         named = directory.policies_of(identity.canonical_id, identity.name)
+        if (ldap_user := directory.ldap.of_caller(caller)) is not None:
+            named = directory.ldap.policies(ldap_user)
         policy = next(
             (name for name, text in named if statement in compiled_policy(text).statements), ""
         )

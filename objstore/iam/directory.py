@@ -22,9 +22,12 @@ from objstore.cluster.control.view import ControlView, Write
 from objstore.cluster.feature_level import FeatureGate
 from objstore.iam.builtin_policies import READY_MADE
 from objstore.iam.errors import ConcurrentModification, LimitExceeded
+from objstore.iam.ldap_view import LDAP_ACCOUNT, LDAP_NAME_PREFIX, LdapView
 from objstore.iam.records import (
     ACCOUNTS,
     ENTITIES,
+    LDAP_IDENTITIES,
+    LDAP_MAPPINGS,
     POLICIES,
     PREFIX,
     PROVIDERS,
@@ -34,6 +37,8 @@ from objstore.iam.records import (
     Account,
     Entity,
     Kind,
+    LdapIdentity,
+    LdapMapping,
     ManagedPolicy,
     Provider,
     ServiceAccount,
@@ -62,9 +67,18 @@ from objstore.policy.statement import Policy
 
 __all__ = ["Directory", "LoadedEntity", "PolicyUses", "Role", "compiled_policy", "link_caller"]
 
-Record: TypeAlias = Entity | ManagedPolicy | Provider | Account | Share | ServiceAccount
+Record: TypeAlias = (
+    Entity
+    | ManagedPolicy
+    | Provider
+    | Account
+    | Share
+    | ServiceAccount
+    | LdapIdentity
+    | LdapMapping
+)
 _KeyRecord: TypeAlias = Entity | Account | Share | ServiceAccount
-Thing = TypeVar("Thing", Entity, ManagedPolicy, Provider, Account, Share, ServiceAccount)
+Thing = TypeVar("Thing", bound=Record)
 
 
 _ARN_PARTS: Final = 6
@@ -78,6 +92,8 @@ _CODECS: Final[Mapping[Kind, RecordCodec[Any]]] = {
     Kind.ACCOUNT: ACCOUNTS,
     Kind.SHARE: SHARES,
     Kind.SERVICE_ACCOUNT: SERVICE_ACCOUNTS,
+    Kind.LDAP_IDENTITY: LDAP_IDENTITIES,
+    Kind.LDAP_MAPPING: LDAP_MAPPINGS,
 }
 
 
@@ -130,6 +146,7 @@ class Directory:
         self._secrets: dict[str, str] = {}
         self._callers: dict[str, Caller] = {}
         self._quotas: dict[CanonicalId, Quota] = {}
+        self.ldap = LdapView(self.policy_text, compiled_policy)
         self.fixed_account: Callable[[str], Caller | None] = lambda _: None
         """Returns root or an account from the settings by name. The gateway sets this and the next two."""
         self.fixed_secret: Callable[[str], str | None] = lambda _: None
@@ -219,13 +236,17 @@ class Directory:
     def _has_active_owner(self, account: CanonicalId, record: ServiceAccount) -> bool:
         if record.owner_id:
             user = self._by_id.get(record.owner_id)
-            return user is not None and user.has_active_key
+            return user.has_active_key if user else self.ldap.active(record.owner_id) is not None
         if self.fixed_account(record.owner) is not None:
             return True
         owner = self._records.get(item_key(account, Kind.ACCOUNT, record.owner))
         if not isinstance(owner, Account) or owner.is_of_settings:
             return False
         return any(key.is_active for key in owner.keys)
+
+    def has_service_accounts(self, owner_id: str) -> bool:
+        records = self._records.values()
+        return any(isinstance(one, ServiceAccount) and one.owner_id == owner_id for one in records)
 
     def policy_text(self, arn: str) -> str | None:
         """Return the default version of a built-in or customer managed policy."""
@@ -271,6 +292,9 @@ class Directory:
 
     def user_caller(self, account: CanonicalId, name: str) -> Caller | None:
         """Return the caller for a user, which need not have a key, or None if there is no such user."""
+        if name.startswith(LDAP_NAME_PREFIX):
+            found = self.ldap.named(name) if account == LDAP_ACCOUNT else None
+            return None if found is None else self.ldap.caller(found.identity_id)
         user = self._records.get(item_key(account, Kind.USER, name))
         if not isinstance(user, Entity):
             return None
@@ -301,6 +325,7 @@ class Directory:
             if isinstance(record, Entity) and key.startswith(f"{PREFIX}{account}/"):
                 uses.attached.update(record.attached)
                 uses.boundaries[record.boundary] += 1
+        uses.attached.update(self.ldap.attached(account))
         return uses
 
     def provider(self, account_id: str, issuer: str) -> tuple[CanonicalId, Provider] | None:
@@ -382,6 +407,7 @@ class Directory:
         if isinstance(before, _KeyRecord):
             self._unindex(before)
         self._callers.clear()
+        self.ldap.remove(before)
         if kind is Kind.ACCOUNT:
             self._quotas.pop(account, None)
             self._names.pop(account, None)
@@ -389,6 +415,7 @@ class Directory:
             return
         record: Record = _CODECS[kind].decode(change.value)
         self._records[change.key] = record
+        self.ldap.add(record)
         if isinstance(record, Entity):
             self._by_id[record.entity_id] = record
         if isinstance(record, Account):
@@ -452,13 +479,16 @@ class Directory:
 
     def _service_caller(self, account: CanonicalId, record: ServiceAccount) -> Caller:
         """Return the owner of a usable service account, in a session that the account's policy limits."""
-        owner = (
-            self._by_id[record.owner_id]
-            if record.owner_id
-            else Account(record.owner, record.created)
-        )
+        caller = self.ldap.caller(record.owner_id)
+        if caller is None:
+            owner = (
+                self._by_id[record.owner_id]
+                if record.owner_id
+                else Account(record.owner, record.created)
+            )
+            caller = self._caller(_Holder(account, owner, record.keys[0]))
         return in_session(
-            self._caller(_Holder(account, owner, record.keys[0])),
+            caller,
             access_key=record.name,
             temporary=Temporary(record.created, record.expires or _NEVER, is_service_account=True),
             policies=(compiled_policy(record.policy),) if record.policy else None,
@@ -512,6 +542,16 @@ class Directory:
         return await self._load(
             SERVICE_ACCOUNTS, item_key(account, Kind.SERVICE_ACCOUNT, access_key)
         )
+
+    async def load_ldap_identity(self, name: str) -> LoadedEntity[LdapIdentity] | None:
+        return await self._load(LDAP_IDENTITIES, item_key(LDAP_ACCOUNT, Kind.LDAP_IDENTITY, name))
+
+    async def load_ldap_mapping(self, name: str) -> LoadedEntity[LdapMapping] | None:
+        return await self._load(LDAP_MAPPINGS, item_key(LDAP_ACCOUNT, Kind.LDAP_MAPPING, name))
+
+    async def list_ldap_identities(self) -> Sequence[LoadedEntity[LdapIdentity]]:
+        items = await self._items(LDAP_ACCOUNT, Kind.LDAP_IDENTITY)
+        return [LoadedEntity(LDAP_IDENTITIES.decode(one.value), one.revision) for one in items]
 
     async def _load(self, codec: RecordCodec[Thing], key: str) -> LoadedEntity[Thing] | None:
         item = await self._control.get(key)

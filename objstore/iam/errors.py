@@ -12,12 +12,19 @@ __all__ = [
     "Denied",
     "EntityAlreadyExists",
     "InvalidInput",
+    "InvalidLdapCredentials",
     "InvalidSecretKey",
+    "LdapNotConfigured",
+    "LdapUnavailable",
     "LimitExceeded",
     "MalformedPolicyDocument",
+    "MissingParameter",
+    "NoLdapPolicy",
     "NoSuchEntity",
+    "NoSuchLdapEntry",
     "PackedPolicyTooLarge",
     "QueryRefusal",
+    "Throttling",
     "ValidationError",
 ]
 
@@ -62,6 +69,48 @@ class NoSuchEntity(QueryRefusal):
 
     code = "NoSuchEntity"
     status = 404
+
+
+class NoSuchLdapEntry(NoSuchEntity):
+    """The LDAP directory has no such user or group."""
+
+
+class MissingParameter(QueryRefusal):
+    """An LDAP sign-in lacks the user name or the password."""
+
+    code = "MissingParameter"
+
+
+class InvalidLdapCredentials(QueryRefusal):
+    """The LDAP user is unknown, ambiguous or disabled, or the password is wrong."""
+
+    code = "InvalidParameterValue"
+
+
+class NoLdapPolicy(QueryRefusal):
+    """Neither an LDAP user nor one of its groups has a policy."""
+
+    code = "InvalidParameterValue"
+
+
+class LdapNotConfigured(QueryRefusal):
+    """The server has no LDAP settings."""
+
+    code = "LdapNotConfigured"
+
+
+class LdapUnavailable(QueryRefusal):
+    """No LDAP server gave a complete response."""
+
+    code = "LdapUnavailable"
+    status = 503
+
+
+class Throttling(QueryRefusal):
+    """Too many sign-ins have failed."""
+
+    code = "Throttling"
+    status = 429
 
 
 class EntityAlreadyExists(QueryRefusal):

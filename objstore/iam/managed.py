@@ -87,7 +87,8 @@ class PolicyActions:
         held = await find_policy(self._directory, call)
         arn = call.parameters.text("PolicyArn")
         holders = [one for kind in await self._holders(call) for one in kind]
-        if any(arn in (*one.attached, one.boundary) for one in holders):
+        is_mapped = arn in self._directory.ldap.attached(call.account)
+        if is_mapped or any(arn in (*one.attached, one.boundary) for one in holders):
             raise DeleteConflict("Cannot delete a policy attached to entities.")
         if len(held.record.versions) > 1:
             raise DeleteConflict(

@@ -66,6 +66,9 @@ async def _changes_permissions(
     ids = () if owner is None else (owner_id, *owner.groups)
     entities = filter(None, map(directory.entity_with, ids))
     policies = {arn for entity in entities for arn in (*entity.attached, entity.boundary)}
+    if (ldap_user := directory.ldap.of_caller(call.caller)) is not None:
+        mappings = directory.ldap.mappings_of(ldap_user.dn, ldap_user.groups)
+        policies |= {arn for mapping in mappings for arn in mapping.attached}
     anchors = () if call.caller.temporary is None else call.caller.temporary.anchors
     policies |= {anchor.split(" ", 2)[2] for anchor in anchors if anchor.startswith("policy ")}
     return resource.entity_id in ids or resource.arn in policies

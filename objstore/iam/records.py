@@ -20,6 +20,8 @@ from objstore.model.versioned import RecordCodec
 __all__ = [
     "ACCOUNTS",
     "ENTITIES",
+    "LDAP_IDENTITIES",
+    "LDAP_MAPPINGS",
     "POLICIES",
     "PREFIX",
     "PROVIDERS",
@@ -29,6 +31,8 @@ __all__ = [
     "Account",
     "Entity",
     "Kind",
+    "LdapIdentity",
+    "LdapMapping",
     "ManagedPolicy",
     "PolicyVersion",
     "Provider",
@@ -56,6 +60,8 @@ class Kind(Enum):
     ACCOUNT = "account"
     SHARE = "share"
     SERVICE_ACCOUNT = "service-account"
+    LDAP_IDENTITY = "ldap-identity"
+    LDAP_MAPPING = "ldap-mapping"
 
 
 class AccessKey(msgspec.Struct, frozen=True, array_like=True):
@@ -192,7 +198,7 @@ class ServiceAccount(msgspec.Struct, frozen=True, array_like=True):
     owner: str
     """The name of the user or account at the time of creation."""
     owner_id: str
-    """The ID of that user; empty for the account itself."""
+    """The ID of that user, who can be an LDAP user; empty for the account itself."""
     keys: tuple[AccessKey, ...]
     """Exactly one."""
     policy: str = ""
@@ -202,6 +208,40 @@ class ServiceAccount(msgspec.Struct, frozen=True, array_like=True):
     description: str = ""
 
 
+class LdapIdentity(msgspec.Struct, frozen=True, array_like=True):
+    """An LDAP user who has signed in or owns access keys, as the directory last described it. DNs are in their normal form."""
+
+    name: str
+    """`dn_key` of the DN."""
+    identity_id: str
+    created: Instant
+    dn: str
+    username: str
+    login: str
+    """The name with which the user filter finds the entry. It differs from `username` if the filter has alternatives."""
+    unique_id: str
+    """The entry's `objectGUID`, `entryUUID` or `nsUniqueId` in hex; empty if the lookup account can read none."""
+    groups: tuple[str, ...]
+    is_active: bool = True
+    generation: int = 0
+    """Sessions are anchored to this count, so they do not return with a user who is enabled again."""
+
+
+class LdapMapping(msgspec.Struct, frozen=True, array_like=True):
+    """The managed policies that are attached to the DN of an LDAP user or group."""
+
+    name: str
+    """`user/` or `group/`, and `dn_key` of the DN."""
+    dn: str
+    attached: tuple[str, ...]
+
+    @property
+    def kind(self) -> str:
+        return self.name.partition("/")[0]
+
+
+LDAP_IDENTITIES: Final = RecordCodec(LdapIdentity, version=1)
+LDAP_MAPPINGS: Final = RecordCodec(LdapMapping, version=1)
 ENTITIES: Final = RecordCodec(Entity, version=1)
 POLICIES: Final = RecordCodec(ManagedPolicy, version=1)
 PROVIDERS: Final = RecordCodec(Provider, version=1)

@@ -46,7 +46,7 @@ class Session(msgspec.Struct, frozen=True, array_like=True):
     issued: Instant
     expires: Instant
     parent: str = ""
-    """The access key whose permissions the session has; empty for a role."""
+    """The access key whose permissions the session has; empty for a role or an LDAP user."""
     account: CanonicalId = CanonicalId("")
     role: str = ""
     name: str = ""
@@ -55,7 +55,7 @@ class Session(msgspec.Struct, frozen=True, array_like=True):
     """Session policies, one of which must allow a request; None if the session is not limited."""
     tags: Tags = ()
     role_id: str = ""
-    """Another role may have got the name since; empty in tokens of older versions."""
+    """Another role may have got the name since; empty in tokens of older versions. Without `role`, the ID of an LDAP user."""
     anchors: tuple[str, ...] = ()
     policy_arns: tuple[str, ...] = ()
     """Managed session policies, in addition to `policies`. Their current text applies."""
@@ -139,6 +139,8 @@ class Sessions:
 
     def _owner(self, session: Session) -> Caller | None:
         """Return the user, account or role whose permissions the session has."""
+        if session.role_id and not session.role:
+            return self._directory.ldap.caller(session.role_id)
         if not session.role:
             try:
                 return self._parent_of(session.parent)

@@ -14,6 +14,7 @@ from objstore.iam.call import Answer, IamCall
 from objstore.iam.denials import POLICY_TYPES, statement_name
 from objstore.iam.directory import Directory
 from objstore.iam.errors import InvalidInput, NoSuchEntity, ValidationError
+from objstore.iam.ldap_view import groups_note
 from objstore.iam.parameters import PAGE_ITEMS_MAX
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, ObjectVersion
@@ -138,7 +139,7 @@ class SimulationActions:
             element["MatchedStatements"] = [matched]
         else:
             is_of_writer = bucket is not None and rights.owner_account != bucket.owner
-            why = _OF_WRITER if is_of_writer else decision.source.value
+            why = _OF_WRITER if is_of_writer else decision.source.value + groups_note(caller)
             reason = {"key": "reason", "value": why}
             element["EvalDecisionDetails"] = {"entry": reason}
         return element

@@ -119,6 +119,7 @@ ETCD_ZONES: Final = Feature("etcd members by zone", 3, ())
 """Older releases would add the members again that were removed for the sake of zones."""
 
 FEATURES: Final = (
+    Feature("LDAP users", 3, ("LdapIdentity", "LdapMapping")),
     TWO_LOSSES,
     ETCD_ZONES,
     TARGET_GRANTS,

@@ -24,6 +24,7 @@ __all__ = [
     "note_caller",
     "note_operation",
     "note_parameters",
+    "note_signed_in",
 ]
 
 _PARAMETERS: Final = (
@@ -84,6 +85,12 @@ def note_caller(caller: Caller) -> None:
     """Record the authenticated caller. Later calls, such as those of a policy simulation, change nothing."""
     record = CURRENT.get()
     if record is not None and record.caller is None:
+        record.caller = caller
+
+
+def note_signed_in(caller: Caller) -> None:
+    """Record the user whom an unsigned request has authenticated with a password."""
+    if (record := CURRENT.get()) is not None:
         record.caller = caller
 
 

@@ -20,6 +20,7 @@ __all__ = [
     "account_caller",
     "federated_caller",
     "in_session",
+    "ldap_caller",
     "role_caller",
     "user_caller",
     "with_claims",
@@ -188,6 +189,34 @@ def role_caller(
         policies=policies,
         boundary=boundary,
     )
+
+
+def ldap_caller(
+    identity: Identity,
+    *,
+    user_id: str,
+    username: str,
+    dn: str,
+    groups: tuple[str, ...],
+    policies: tuple[Policy, ...],
+) -> Caller:
+    """Return the caller for an LDAP user. As on MinIO, its principal type is `AssumedRole`, and `aws:username` is its DN."""
+    account = identity.account_id
+    arn = f"arn:aws:iam::{account}:ldap-user/{username}"
+    principal = Principal(
+        account=identity.canonical_id,
+        names={
+            EVERYONE: Reach.EVERYONE,
+            f"arn:aws:iam::{account}:root": Reach.ACCOUNT,
+            identity.canonical_id: Reach.ACCOUNT,
+            arn: Reach.PARENT,
+        },
+    )
+    names = {"aws:username": dn, "ldap:user": dn, "ldap:username": username}
+    facts = _facts("AssumedRole", arn, account, user_id, names)
+    if groups:
+        facts["ldap:groups"] = groups
+    return Caller(identity=identity, principal=principal, facts=facts, policies=policies)
 
 
 def _facts(

@@ -52,6 +52,7 @@ GLOBAL_KEYS: Final = _keys(
 
 _KEYS: Final[Mapping[str, frozenset[str]]] = {
     **GLOBAL_KEYS,
+    **_keys("ldap:groups ldap:user ldap:username", SERVED_ACTIONS),
     **_keys("aws:RequestTag/", _TAGGING),
     **_keys("aws:TagKeys", _TAGGING | _UNTAGGING),
     **_keys("aws:ResourceTag/", OBJECT_ACTIONS | BUCKET_ACTIONS | _IAM | _STS),
@@ -112,7 +113,7 @@ _KEYS: Final[Mapping[str, frozenset[str]]] = {
     ),
 }
 MULTIVALUED_KEYS: Final = frozenset(
-    {"aws:tagkeys", "s3:requestobjecttagkeys", "sts:transitivetagkeys"}
+    {"aws:tagkeys", "ldap:groups", "s3:requestobjecttagkeys", "sts:transitivetagkeys"}
 )
 """Condition keys with several values, which cannot be used as policy variables."""
 

@@ -27,7 +27,7 @@ _NEVER_ABSENT: Final = (
 _VARIABLE: Final = re.compile(r"\$\{([^{}$]*)\}")
 _COMMON_VARIABLES: Final = (
     *("aws:username", "aws:Referer", "aws:UserAgent", "aws:SourceIp", "aws:SecureTransport"),
-    *("aws:EpochTime", "s3:authType", "s3:signatureversion"),
+    *("aws:EpochTime", "s3:authType", "s3:signatureversion", "ldap:user", "ldap:username"),
 )
 _EXISTING_TAG: Final = "s3:ExistingObjectTag"
 _REQUEST_TAG: Final = "s3:RequestObjectTag"
@@ -173,11 +173,11 @@ def _for_deny(clause: Clause) -> list[Clause]:
 
 
 def _negates_whole_set(clause: Clause) -> bool:
-    """Return whether the clause applies a `StringNot...` operator to the request's tag keys with `ForAllValues` or `ForAnyValue`.
+    """Return whether a clause applies a `StringNot...` operator to tag keys or LDAP groups with `ForAllValues` or `ForAnyValue`.
 
     MinIO negates the result for the whole set of keys, whereas AWS negates the test of each key.
     """
-    return clause.key == _TAG_KEYS and ":StringNot" in clause.operator
+    return clause.key in (_TAG_KEYS, "ldap:groups") and ":StringNot" in clause.operator
 
 
 def _holds_if_absent(clause: Clause) -> bool:

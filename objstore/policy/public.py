@@ -24,6 +24,9 @@ _RESTRICTING_KEYS: Final = {
     "aws:principalaccount",
     "aws:principalarn",
     "aws:principalorgid",
+    "ldap:groups",
+    "ldap:user",
+    "ldap:username",
     "s3:dataaccesspointarn",
     "s3:dataaccesspointaccount",
 }
@@ -63,6 +66,8 @@ def _is_restricted(conditions: Mapping[str, Mapping[str, Any]]) -> bool:
 def _restricts(operator: str, key: str, values: list[Any]) -> bool:
     if operator == "ipaddress" and key == "aws:sourceip":
         return all(map(_is_narrow, values))
+    if key == "ldap:groups":
+        operator = operator.removeprefix("foranyvalue:")
     if operator in _RESTRICTING_OPERATORS and key in _RESTRICTING_KEYS:
         texts = [str(value) for value in values]
         return not any(text.lower() == "anonymous" or set(text) & set("*?$") for text in texts)

@@ -25,7 +25,9 @@ _IS_PLAIN: Final = re.compile(r"[!#-\[\]-~]{1,1024}").fullmatch
 _HEADER_CHARS_MAX: Final = 1024
 _URI_CHARS_MAX: Final = 8192
 _PARAMETER: Final = re.compile(r"(?<=[?&])([^=&?]*)=[^&?]*")
-_SECRET: Final = re.compile(r"signature|security-token|customer-key|^policy$", re.IGNORECASE)
+_SECRET: Final = re.compile(
+    r"signature|security-token|customer-key|password|^policy$", re.IGNORECASE
+)
 _AUTHENTICATION: Final = {
     Mechanism.V4_HEADER: "SigV4 - AuthHeader",
     Mechanism.V4_PRESIGNED: "SigV4 - QueryString",

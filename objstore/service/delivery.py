@@ -149,7 +149,7 @@ def present_caller(directory: Directory, author: Author) -> Caller | None:
     if not author.entity_id:
         return directory.fixed_account(author.name) or directory.account_caller(author.name)
     if (entity := directory.entity_with(author.entity_id)) is None:
-        return None
+        return directory.ldap.caller(author.entity_id)
     if session := author.name.partition("/")[2]:
         return directory.role_caller(author.account, entity.name, session)
     return directory.user_caller(author.account, entity.name) if entity.has_active_key else None

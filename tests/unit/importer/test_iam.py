@@ -30,7 +30,7 @@ EXPORT = {
     "policies": {
         "readwrite": policy("Allow", "s3:*"),
         "no-create": policy("Deny", "s3:CreateBucket"),
-        "ldap-only": policy("Deny", "s3:*", Condition={"StringEquals": {"ldap:user": ["x"]}}),
+        "oidc-only": policy("Deny", "s3:*", Condition={"StringEquals": {"jwt:sub": ["x"]}}),
     },
     "users": {
         **{name: {"secretKey": f"{name}-secret"} for name in ("alice", "bob", "carol", "taken")},
@@ -41,7 +41,7 @@ EXPORT = {
         name: {"policy": "readwrite,deleted"}
         for name in ("alice", "bob", "carol", "taken", "off", "cn=x")
     },
-    "group_mappings": {"limited": {"policy": "no-create"}, "broken": {"policy": "ldap-only"}},
+    "group_mappings": {"limited": {"policy": "no-create"}, "broken": {"policy": "oidc-only"}},
     "svcaccts": {
         "robot": {
             "parent": "alice",
@@ -125,7 +125,7 @@ def test_a_later_export_takes_access_away(server, run_import, tmp_path):
     del second["user_mappings"]["detached"]
     second["users"]["disabled"]["status"] = "disabled"
     second["users"]["rekeyed"]["secretKey"] = "second-secret"
-    second["policies"]["changed"] = EXPORT["policies"]["ldap-only"]
+    second["policies"]["changed"] = EXPORT["policies"]["oidc-only"]
     second["svcaccts"]["emptied"]["sessionPolicy"] = {"Version": "2012-10-17", "Statement": []}
     clients = {
         name: server.client(aws_access_key_id=name, aws_secret_access_key="first-secret")

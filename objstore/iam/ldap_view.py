@@ -1,0 +1,122 @@
+"""The in-memory view of LDAP users and of the policies attached to DNs. Requests use it and never contact an LDAP server."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from objstore.iam.records import LdapIdentity, LdapMapping, account_id_of, account_named
+from objstore.model.distinguished_names import dn_key, is_dn
+from objstore.model.objects import Identity
+from objstore.policy.caller import Caller, ldap_caller
+from objstore.policy.statement import Policy
+
+__all__ = [
+    "LDAP_ACCOUNT",
+    "LDAP_ID_PREFIX",
+    "LDAP_NAME_PREFIX",
+    "LdapView",
+    "groups_note",
+    "mapping_name",
+]
+
+LDAP_ACCOUNT: Final = account_named("root")
+"""The account to which all LDAP users belong."""
+LDAP_ID_PREFIX: Final = "AIDL"
+LDAP_NAME_PREFIX: Final = "ldap:"
+"""Starts the name of an LDAP caller. No local name has a colon, so the two are never confused."""
+_GROUPS_SHOWN: Final = 10
+
+
+def mapping_name(dn: str, *, is_group: bool) -> str:
+    """Return the name of the `LdapMapping` of a DN. Raises `ValueError`."""
+    return f"{'group' if is_group else 'user'}/{dn_key(dn)}"
+
+
+def groups_note(caller: Caller) -> str:
+    """Return the end of an explanation that lists an LDAP caller's groups; empty for other callers."""
+    if "ldap:user" not in caller.facts:
+        return ""
+    groups = caller.facts.get("ldap:groups", ())
+    more = f" and {len(groups) - _GROUPS_SHOWN} more" if len(groups) > _GROUPS_SHOWN else ""
+    return f", LDAP groups: {'; '.join(groups[:_GROUPS_SHOWN]) or 'none'}{more}"
+
+
+class LdapView:
+    """The LDAP records of the IAM directory, which keeps this view up to date."""
+
+    def __init__(
+        self, policy_text: Callable[[str], str | None], compile_policy: Callable[[str], Policy]
+    ) -> None:
+        self._policy_text = policy_text
+        self._compile = compile_policy
+        self.is_enabled = False
+        """Without LDAP settings no removal would be noticed, so no LDAP user has access."""
+        self.identities: dict[str, LdapIdentity] = {}
+        """By ID."""
+        self.mappings: dict[str, LdapMapping] = {}
+        """By name."""
+        self._callers: dict[str, Caller] = {}
+
+    def remove(self, before: object) -> None:
+        """Forget the old state of any IAM record. Any change can affect permissions."""
+        self._callers.clear()
+        if isinstance(before, LdapIdentity):
+            self.identities.pop(before.identity_id, None)
+        if isinstance(before, LdapMapping):
+            self.mappings.pop(before.name, None)
+
+    def add(self, after: object) -> None:
+        if isinstance(after, LdapIdentity):
+            self.identities[after.identity_id] = after
+        if isinstance(after, LdapMapping):
+            self.mappings[after.name] = after
+
+    def attached(self, account: str) -> list[str]:
+        """Return the ARN of the policy of each attachment in an account."""
+        mappings = self.mappings.values() if account == LDAP_ACCOUNT else ()
+        return [arn for mapping in mappings for arn in mapping.attached]
+
+    def active(self, identity_id: str) -> LdapIdentity | None:
+        """Return a user who may make requests."""
+        user = self.identities.get(identity_id)
+        return user if self.is_enabled and user is not None and user.is_active else None
+
+    def of_caller(self, caller: Caller) -> LdapIdentity | None:
+        """Return the LDAP user behind a session or an access key."""
+        return self.identities.get(caller.facts.get("aws:userid", ("",))[0])
+
+    def named(self, name: str) -> LdapIdentity | None:
+        """Return the user with a user name or a DN, preferring an active one."""
+        name = name.removeprefix(LDAP_NAME_PREFIX)
+        key = dn_key(name) if is_dn(name) else name.lower()
+        users = (one for one in self.identities.values() if key in (one.username.lower(), one.name))
+        return max(users, key=lambda one: one.is_active, default=None)
+
+    def caller(self, identity_id: str) -> Caller | None:
+        """Return an active user with its present permissions."""
+        caller = self._callers.get(identity_id)
+        if caller is None and (user := self.active(identity_id)) is not None:
+            name = LDAP_NAME_PREFIX + user.username
+            caller = self._callers[identity_id] = ldap_caller(
+                Identity(name, "", LDAP_ACCOUNT, account_id_of(LDAP_ACCOUNT)),
+                user_id=identity_id,
+                username=user.username,
+                dn=user.dn,
+                groups=user.groups,
+                policies=tuple(self._compile(text) for _, text in self.policies(user)),
+            )
+        return caller
+
+    def mappings_of(self, dn: str, groups: tuple[str, ...]) -> list[LdapMapping]:
+        """Return the mappings of a user and of its groups."""
+        names = [mapping_name(dn, is_group=False)]
+        names += [mapping_name(group, is_group=True) for group in groups]
+        return [self.mappings[name] for name in names if name in self.mappings]
+
+    def policies(self, user: LdapIdentity) -> Iterator[tuple[str, str]]:
+        """Yield the name and text of each policy of a user. The name says to which DN it is attached."""
+        for mapping in self.mappings_of(user.dn, user.groups):
+            for arn in mapping.attached:
+                if (text := self._policy_text(arn)) is not None:
+                    yield f"{arn} of the LDAP {mapping.kind} {mapping.dn}", text
