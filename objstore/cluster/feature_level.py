@@ -4,8 +4,8 @@ Each node records the highest level that its release supports. The store's level
 needs it (`objstore.model.features`), and only if all nodes support it. Until then any node can be rolled back. The level never
 falls, and a release refuses to open a store above its own.
 
-Two more things raise the level: `objstore-node cluster finalize`, and the first CreateBucket of a cluster that no older release
-has ever run. Such a cluster has nothing to roll back to.
+Two more things raise the level: `objstore-node cluster finalize`, and the first use of an optional feature, such as a linked
+copy, in a store that no older release has ever run. Such a store has nothing to roll back to.
 
 Raising the level is a compare-and-set on the control store item that holds it. A node also rewrites that item after it records a
 different supported level. So if a node on an older release starts during a raise, either the compare-and-set fails and the retry
@@ -39,6 +39,7 @@ __all__ = [
     "OutdatedNode",
     "check_level",
     "join_level",
+    "mark_new_store",
     "mirrored_level",
     "register_feature_level",
 ]
@@ -93,6 +94,12 @@ def check_level(item: Item | None) -> None:
 async def mirrored_level(control: ControlStore) -> int:
     """Return the feature level in a node's mirror. Unlike a lookup, a listing never waits for etcd."""
     return _level_in(next((i for i in await control.list(LEVEL_KEY) if i.key == LEVEL_KEY), None))
+
+
+async def mark_new_store(control: ControlStore) -> None:
+    """Record that this release has created a standalone store. A cluster gets the same mark at its bootstrap."""
+    if await control.get(CLUSTER_KEY) is None:
+        await control.put(NEW_CLUSTER_KEY, b"")
 
 
 async def join_level(control: ControlStore, node_id: NodeId) -> None:

@@ -37,7 +37,7 @@ from objstore.cluster.drive_records import (
     records_in,
     slot_of,
 )
-from objstore.cluster.feature_level import LEVEL_KEY, check_level, join_level
+from objstore.cluster.feature_level import LEVEL_KEY, check_level, join_level, mark_new_store
 from objstore.cluster.nodes import GATEWAY, STORAGE, NodeRecord, record_node
 from objstore.drives.capacity import record_capacities
 from objstore.drives.discovery import discover_directories
@@ -190,6 +190,8 @@ class DataDirectories:
         """
         check_level(await control.get(LEVEL_KEY))
         records = await self._claim_records(control)
+        if self._is_bootstrap and not records:
+            await mark_new_store(control)
         for data_dir, planned in zip(self.listed, self._plan.places, strict=True):
             known = records.get(planned.replaces)
             if data_dir.drive is None and planned.action in {Action.FORMAT, Action.REINITIALIZE}:

@@ -94,6 +94,11 @@ class DataKey:
         self._secret = secret
         self.encryption = encryption
 
+    @property
+    def secret(self) -> bytes:
+        """The key itself, to be wrapped again for a copy that has the same ciphertext."""
+        return self._secret
+
     def chunks(self, part: int = 0, salt: bytes = b"") -> ChunkCipher:
         """Return the cipher of a part. An object without parts needs no salt, because its data key encrypts only one body."""
         return ChunkCipher(_derive(self._secret, salt, _CHUNKS), part)

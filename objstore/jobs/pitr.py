@@ -292,7 +292,7 @@ class RestoreJob(Job):
                 break
             plan.position = history.key
             if isinstance(outcome, _Copy):
-                self._parts.capacity.add(plan.demand, *outcome)
+                self._parts.capacity.add(plan.demand, *outcome[:2], is_linked=outcome.is_linked)
             elif plan.phase is Phase.COPY and needs_deletion(history):
                 plan.deletions += 1
             elif plan.phase is Phase.COPY:
@@ -335,6 +335,7 @@ class RestoreJob(Job):
 class _Copy(NamedTuple):
     source: ObjectVersion
     replaced: ObjectVersion | None
+    is_linked: bool
 
 
 async def _measure(restorer: KeyRestorer, history: KeyHistory) -> _Copy | None:
@@ -342,7 +343,8 @@ async def _measure(restorer: KeyRestorer, history: KeyHistory) -> _Copy | None:
     change = await restorer.check(history)
     if change is None or change.source is None or change.to is None:
         return None
-    return _Copy(change.source, await restorer.losses.replaced(history.key))
+    is_linked = await restorer.writer.can_link(restorer.bucket, change.source)
+    return _Copy(change.source, await restorer.losses.replaced(history.key), is_linked)
 
 
 def _needs_work(run: RestoreRun, plan: Plan, history: KeyHistory) -> bool:

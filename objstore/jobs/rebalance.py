@@ -26,7 +26,6 @@ import structlog
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.rings import BALANCED_RING, is_balanced
-from objstore.jobs.extent_copy import copy_extent
 from objstore.jobs.heal_batch import BATCH_TIMEOUT_S, Batch, Failure, Outcomes, Task, Verdict
 from objstore.jobs.heal_checkpoint import Goal, HealCheckpoint, Urgency
 from objstore.jobs.healing import Found, HealingJob, HealingNodes, LossReport
@@ -60,6 +59,7 @@ from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.model.objects import Extent, Scheme
 from objstore.model.versioned import RecordCodec
 from objstore.observability.metrics import Gauge
+from objstore.replication.extent_copy import copy_extent
 from objstore.replication.locations import located
 from objstore.replication.store import DataStore
 from objstore.rpc.method import SizedMethod

@@ -10,7 +10,6 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from objstore.jobs.extent_copy import copy_extent
 from objstore.jobs.job import Pause
 from objstore.jobs.lifecycle import DueItem, LifecycleContext, LifecycleJob
 from objstore.metadata.catalog import Catalog
@@ -23,6 +22,7 @@ from objstore.metadata.state_machine.due import REDUCED, REWRITE_LANE
 from objstore.model.errors import Conflict, DriveUnavailable, StorageFull
 from objstore.model.names import DataId, VersionId
 from objstore.model.objects import Extent
+from objstore.replication.extent_copy import copy_extent
 from objstore.replication.store import DataStore
 
 __all__ = ["TransitionJob"]

@@ -275,6 +275,10 @@ class InvalidDigest(InvalidRequest):
     """Content-MD5 is not a digest (`content_md5`)."""
 
 
+class IdempotencyParameterMismatch(InvalidRequest):
+    """A client token was used before with other parameters."""
+
+
 class BadDigest(InvalidRequest):
     """A digest does not match the body (`expected_digest`, `calculated_digest`)."""
 

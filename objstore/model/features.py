@@ -23,6 +23,7 @@ __all__ = [
     "FEATURES",
     "INVENTORY",
     "LIFECYCLE",
+    "LINKED_DATA",
     "OBJECT_LOCK",
     "OUTBOUND_TARGETS",
     "POINT_IN_TIME_RESTORE",
@@ -118,7 +119,11 @@ TWO_LOSSES: Final = Feature("a tolerance of two losses", 3, ("_RingRecord.tolera
 ETCD_ZONES: Final = Feature("etcd members by zone", 3, ())
 """Older releases would add the members again that were removed for the sake of zones."""
 
+LINKED_DATA: Final = Feature("renames and linked copies", 3, ("CopyVersion", "RenameKey"))
+"""Also data IDs with an origin, and the RPC `drive.link`."""
+
 FEATURES: Final = (
+    LINKED_DATA,
     Feature("LDAP users", 3, ("LdapIdentity", "LdapMapping")),
     TWO_LOSSES,
     ETCD_ZONES,

@@ -30,7 +30,9 @@ __all__ = [
     "is_bucket_name",
     "is_upload_id",
     "is_version_id",
+    "linked_data_id",
     "make_stamped_id",
+    "origin_of",
     "stamp_of",
 ]
 
@@ -47,7 +49,7 @@ Imported versions keep the IDs of other stores: UUIDs (MinIO), or 31 to 32 URL-s
 UploadId = NewType("UploadId", str)
 """The hex form of a `DataId`. It sorts by initiation time, as ListMultipartUploads requires (s3 rule 5.5.1)."""
 DataId = NewType("DataId", bytes)
-"""16 bytes that identify the data of one write. Never reused or shared between objects."""
+"""16 bytes that identify the data of one write, or 36 from `linked_data_id`. Never reused or shared between objects."""
 OpId = NewType("OpId", bytes)
 """16 bytes that identify one mutation, so that a retry gets the first result."""
 CanonicalId = NewType("CanonicalId", str)
@@ -73,6 +75,7 @@ _VERSION_ID = re.compile(
 )
 
 _STAMP_BYTES = 6
+_ID_BYTES = 16
 
 
 def is_bucket_name(name: str) -> bool:
@@ -103,3 +106,21 @@ def make_stamped_id(now: Instant, entropy: bytes) -> bytes:
 
 def stamp_of(stamped_id: bytes) -> Instant:
     return Instant(int.from_bytes(stamped_id[:_STAMP_BYTES], "big"))
+
+
+def linked_data_id(fresh: DataId, source: DataId, part: int) -> DataId:
+    """Return the ID for hard links to the shards of an extent: a fresh ID, followed by the extent's origin.
+
+    The part number splits the origin's ID, because the catalog finds the owner of an ID by searching undecoded records for it.
+    """
+    origin, part = origin_of(source, part)
+    return DataId(fresh + origin[:_STAMP_BYTES] + part.to_bytes(4, "big") + origin[_STAMP_BYTES:])
+
+
+def origin_of(data_id: DataId, part: int) -> tuple[DataId, int]:
+    """Return the data ID and part number under which an extent's bytes were first written."""
+    if len(data_id) <= _ID_BYTES:
+        return data_id, part
+    rest = data_id[_ID_BYTES:]
+    stamp, number, entropy = rest[:_STAMP_BYTES], rest[_STAMP_BYTES:-10], rest[-10:]
+    return DataId(stamp + entropy), int.from_bytes(number, "big")

@@ -14,9 +14,11 @@ from objstore.model.instant import Instant
 from objstore.model.names import DriveId
 from objstore.rpc.method import BulkMethod
 from objstore.storage import DriveUsage, ShardHeader, ShardId, TrashReport
+from objstore.storage.drive import ShardLink
 
 __all__ = [
     "DELETE",
+    "LINK",
     "LIST_NAMES",
     "PING",
     "PURGE_TRASH",
@@ -26,6 +28,7 @@ __all__ = [
     "USAGE",
     "VERIFY",
     "WRITE",
+    "Links",
     "OfDirectory",
     "OfDrive",
     "OfRange",
@@ -62,6 +65,12 @@ class Shards(OfDrive, frozen=True):
     headers: tuple[ShardHeader, ...]
 
 
+class Links(OfDrive, frozen=True):
+    """A request to link shards."""
+
+    links: tuple[ShardLink, ...]
+
+
 class Removal(OfDrive, frozen=True):
     """A request to delete shards."""
 
@@ -87,6 +96,7 @@ _TIMEOUT_S: Final = 30.0
 PING: Final = BulkMethod[OfDrive, None]("drive.ping", _TIMEOUT_S)
 USAGE: Final = BulkMethod[OfDrive, DriveUsage]("drive.usage", _TIMEOUT_S)
 WRITE: Final = BulkMethod[Shards, None]("drive.write", _TIMEOUT_S)
+LINK: Final = BulkMethod[Links, None]("drive.link", _TIMEOUT_S)
 READ: Final = BulkMethod[OfRange, None]("drive.read", _TIMEOUT_S)
 STAT: Final = BulkMethod[OfShard, ShardHeader]("drive.stat", _TIMEOUT_S)
 VERIFY: Final = BulkMethod[OfShard, ShardHeader]("drive.verify", _TIMEOUT_S)

@@ -41,6 +41,7 @@ class DriveService:
         router.register_bulk(calls.READ, self._read)
         serve(calls.PING, lambda drive, _: drive.ping())
         serve(calls.USAGE, lambda drive, _: drive.usage())
+        serve(calls.LINK, lambda drive, request: drive.link(request.links))
         serve(calls.STAT, lambda drive, request: drive.stat(request.shard_id))
         serve(calls.VERIFY, lambda drive, request: drive.verify(request.shard_id))
         serve(calls.DELETE, lambda drive, one: drive.delete(one.shard_ids, at_once=one.at_once))

@@ -11,7 +11,7 @@ from typing import NamedTuple, Protocol, TypeAlias
 import xxhash
 
 from objstore.model.errors import ObjstoreError
-from objstore.model.names import DataId, DriveId
+from objstore.model.names import DataId, DriveId, origin_of
 from objstore.model.objects import Extent, Scheme
 from objstore.replication.domains import Nodes, Zones
 from objstore.replication.hedged_read import ReadTimes
@@ -84,7 +84,8 @@ class ShardLocations(Protocol):
 
 
 def block_id(data_id: DataId, part: int, block: int) -> bytes:
-    """Return the name of a block, which the ring hashes."""
+    """Return the name of a block, which the ring hashes. Linked data has the name of its origin, and so the same drives."""
+    data_id, part = origin_of(data_id, part)
     return b"".join((data_id, part.to_bytes(4, "big"), block.to_bytes(4, "big")))
 
 

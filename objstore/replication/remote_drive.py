@@ -16,6 +16,7 @@ from objstore.replication import drive_calls as calls
 from objstore.rpc.client import BulkClient
 from objstore.rpc.method import BulkMethod
 from objstore.storage import Buffer, DriveUsage, NewShard, ShardHeader, ShardId, TrashReport
+from objstore.storage.drive import ShardLink
 
 __all__ = ["RemoteDrive"]
 
@@ -39,6 +40,9 @@ class RemoteDrive:
     async def write(self, shards: Sequence[NewShard]) -> None:
         request = calls.Shards(self.drive_id, tuple(shard.header for shard in shards))
         await self._call(calls.WRITE, request, [shard.payload for shard in shards])
+
+    async def link(self, links: Sequence[ShardLink]) -> None:
+        await self._call(calls.LINK, calls.Links(self.drive_id, tuple(links)))
 
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
         request = calls.OfRange(self.drive_id, shard_id, start, length)

@@ -41,14 +41,19 @@ def evaluate_read(
 
 
 def evaluate_copy_source(
-    conditions: ReadConditions, *, etag: str, last_modified: Instant, now: Instant
+    conditions: ReadConditions,
+    *,
+    etag: str,
+    last_modified: Instant,
+    now: Instant,
+    prefix: str = _COPY_SOURCE_PREFIX,
 ) -> None:
-    """Like `evaluate_read` for a copy source, where every failure is `PreconditionFailed` (s3 rule 4.1.6)."""
+    """Like `evaluate_read` for a copy source or a rename, where every failure is `PreconditionFailed` (s3 rule 4.1.6)."""
     modified_s = last_modified // MS_PER_SECOND
-    _require_match(conditions, etag=etag, modified_s=modified_s, prefix=_COPY_SOURCE_PREFIX)
+    _require_match(conditions, etag=etag, modified_s=modified_s, prefix=prefix)
     condition = _unmodified_by(conditions, etag=etag, modified_s=modified_s, now=now)
     if condition is not None:
-        raise PreconditionFailed(condition=_COPY_SOURCE_PREFIX + condition)
+        raise PreconditionFailed(condition=prefix + condition)
 
 
 def _require_match(conditions: ReadConditions, *, etag: str, modified_s: int, prefix: str) -> None:

@@ -16,7 +16,13 @@ from objstore.s3.encryption import source_customer_key
 from objstore.s3.inputs import CopySource, ReadConditions
 from objstore.s3.request import Headers
 
-__all__ = ["check_source_range", "copy_source", "parse_source", "parse_source_range"]
+__all__ = [
+    "check_source_range",
+    "copy_source",
+    "parse_source",
+    "parse_source_range",
+    "source_conditions",
+]
 
 _HEADER: Final = "x-amz-copy-source"
 _RANGE_HEADER: Final = "x-amz-copy-source-range"
@@ -27,15 +33,19 @@ _RANGE: Final = re.compile(r"bytes=([0-9]{1,19})-([0-9]{1,19})", re.ASCII)
 def copy_source(headers: Headers) -> CopySource:
     """Parse the source of a copy and its conditions. Raises `InvalidArgument` or `KeyTooLong`."""
     bucket, key, version_id = parse_source(headers.get(_HEADER, ""))
-    prefix = f"{_HEADER}-if-"
-    conditions = ReadConditions(
-        if_match=parse_etags(headers.get(f"{prefix}match")),
-        if_none_match=parse_etags(headers.get(f"{prefix}none-match")),
-        if_modified_since_s=_date(headers.get(f"{prefix}modified-since")),
-        if_unmodified_since_s=_date(headers.get(f"{prefix}unmodified-since")),
-    )
+    conditions = source_conditions(headers, f"{_HEADER}-")
     owner = headers.get("x-amz-source-expected-bucket-owner")
     return CopySource(bucket, key, version_id, conditions, owner, source_customer_key(headers))
+
+
+def source_conditions(headers: Headers, prefix: str) -> ReadConditions:
+    """Parse the four `If-*` headers whose names start with `prefix`."""
+    return ReadConditions(
+        if_match=parse_etags(headers.get(f"{prefix}if-match")),
+        if_none_match=parse_etags(headers.get(f"{prefix}if-none-match")),
+        if_modified_since_s=_date(headers.get(f"{prefix}if-modified-since")),
+        if_unmodified_since_s=_date(headers.get(f"{prefix}if-unmodified-since")),
+    )
 
 
 def parse_source(value: str) -> tuple[BucketName, ObjectKey, VersionId | None]:

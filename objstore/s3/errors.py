@@ -80,6 +80,10 @@ _BAD_REQUESTS: Final[dict[type[ObjstoreError], tuple[str, str]]] = {
         "AuthorizationQueryParametersError",
         "Query-string authentication requires valid parameters.",
     ),
+    model.IdempotencyParameterMismatch: (
+        "IdempotencyParameterMismatch",
+        "This client token was used before with other parameters. Use a new token for each rename.",
+    ),
     model.BadDigest: (
         "BadDigest",
         "The Content-MD5 you specified did not match what we received.",

@@ -233,7 +233,11 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         "PUT /B/K?renameObject",
         "s3:PutObject",
         WRITE,
+        further=(
+            Further("s3:GetObject", ("if-match", "if-modified-since", "if-unmodified-since")),
+        ),
         headers=("x-amz-rename-source",),
+        handler="rename_object",
     ),
     row(
         "RestoreObject",

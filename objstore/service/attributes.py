@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from typing import Final
+from urllib.parse import urlencode
 
 from msgspec.structs import replace
 
 from objstore.model.names import CanonicalId
-from objstore.model.objects import BucketRecord, ObjectAttributes
-from objstore.s3.acl import takes_acls
+from objstore.model.objects import BucketRecord, ObjectAttributes, ObjectVersion
+from objstore.s3.acl import judge_list, takes_acls
 from objstore.s3.inputs import NewObject
 
-__all__ = ["resolve_attributes"]
+__all__ = ["attribute_headers", "resolve_attributes"]
 
 _ANONYMOUS: Final = CanonicalId("65a011a29cdf8ec533ec3d1ccaae921c")
 """Owner of objects that unsigned requests write (s3 rule 6.12.2)."""
@@ -31,6 +32,19 @@ def resolve_attributes(
         if new.for_owner:
             acl = f"{new.for_owner}={bucket.owner}"
     return replace(new, owner=owner, acl=acl, storage_class=new.storage_class or default_class)
+
+
+def attribute_headers(source: ObjectVersion, bucket: BucketRecord) -> dict[str, str]:
+    """Return what policies would see of a PutObject with the attributes of `source`. Raises if the bucket forbids its ACL."""
+    headers = {"x-amz-storage-class": source.storage_class}
+    if source.system.website_redirect_location:
+        headers["x-amz-website-redirect-location"] = source.system.website_redirect_location
+    if source.tags:
+        headers["x-amz-tagging"] = urlencode(source.tags)
+    if source.acl and takes_acls(bucket):
+        judge_list(source.acl, bucket)
+        headers["x-amz-acl"] = source.acl
+    return headers
 
 
 def _is_given_to_owner(new: NewObject, bucket: BucketRecord) -> bool:

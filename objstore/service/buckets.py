@@ -44,6 +44,7 @@ from objstore.s3.outputs import (
     ListBucketsOutput,
     TaggingOutput,
 )
+from objstore.s3.rename import wants_one_partition
 from objstore.s3.signature.outcome import RegionPolicy
 from objstore.service.change_log import prepare_deletion
 from objstore.service.configurations import ConfigurationService
@@ -143,9 +144,10 @@ class BucketService:
         acl = for_others(request.acl, call.identity.canonical_id)
         if acl and ownership not in WITH_LISTS:
             raise InvalidBucketAclWithObjectOwnership
+        spread = 1 if wants_one_partition(request.tags) else self._spread
         existing = await self._registry.find(request.bucket)
         if existing is None:
-            is_spread = self._spread > 1 and await self._registry.may_spread()
+            is_spread = spread > 1 and await self._registry.may_spread()
             record = BucketRecord(
                 name=request.bucket,
                 bucket_id=self._ids.bucket(),
@@ -153,7 +155,7 @@ class BucketService:
                 owner_account=call.identity.account_id,
                 created=call.now,
                 region=self._region_of_new(request.location_constraint),
-                spread=self._spread if is_spread else 1,
+                spread=spread if is_spread else 1,
                 tags=request.tags,
                 ownership=ownership,
                 acl=acl,

@@ -1,6 +1,6 @@
 """Server-side copies: a stored object as the source of a new object or of a part (s3 rules 4.9 and 4.10).
 
-A copy gets its own data. Objects share nothing, so deleting one cannot affect another.
+This module reads the source and writes its bytes again. That is the fallback of `objstore.service.linked_copies`.
 """
 
 from __future__ import annotations
@@ -9,10 +9,8 @@ from collections.abc import AsyncIterator
 from concurrent.futures import Executor
 from functools import partial
 
-from msgspec import Struct
 from msgspec.structs import replace
 
-from objstore.encryption.cipher import DataKey
 from objstore.metadata.catalog import Catalog
 from objstore.model.checksum import ChecksumAlgorithm
 from objstore.model.digests import DigestSet
@@ -24,8 +22,8 @@ from objstore.model.errors import (
     UnreadableData,
 )
 from objstore.model.limits import COPY_SOURCE_BYTES_MAX
-from objstore.model.names import NULL_VERSION, VersionId
-from objstore.model.objects import BucketRecord, Conditions, ObjectVersion, Versioning
+from objstore.model.names import NULL_VERSION
+from objstore.model.objects import Conditions, ObjectVersion, Versioning
 from objstore.s3 import conditional
 from objstore.s3.access import check_expected_owner
 from objstore.s3.inputs import CopyDestination, CopyObjectInput, CopySource, NewObject
@@ -33,6 +31,7 @@ from objstore.s3.outputs import CopyObjectOutput
 from objstore.service.encryption import DataKeys, require_signature
 from objstore.service.hashing import RunningDigests
 from objstore.service.ingest import Ingest
+from objstore.service.linked_copies import LinkedCopies, OpenedSource
 from objstore.service.ports import BodyDigests, Buffer, Call, Ids
 from objstore.service.quota import judge_room
 from objstore.service.reading import ObjectReader, one_piece
@@ -41,7 +40,7 @@ from objstore.service.versions import dated, key_text
 from objstore.service.writes.objects import ObjectWriter, judge_early
 from objstore.service.writes.path import WritePath
 
-__all__ = ["CopyService", "CopySources", "OpenedSource", "StoredSource"]
+__all__ = ["CopyService", "CopySources", "StoredSource"]
 
 _SELF_COPY = (
     "This copy request is illegal because it is trying to copy an object to itself without changing "
@@ -125,16 +124,6 @@ class StoredSource:
         return self._running
 
 
-class OpenedSource(Struct, frozen=True):
-    """A copy source that exists, is authorized and meets its preconditions."""
-
-    bucket: BucketRecord
-    version: ObjectVersion
-    version_id: VersionId | None
-    """The version ID for the response header."""
-    key: DataKey | None
-
-
 class CopySources:
     """Looks up and authorizes the object in `x-amz-copy-source`."""
 
@@ -194,7 +183,7 @@ class CopySources:
 class CopyService:
     """CopyObject."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - its dependencies
         self,
         catalog: Catalog,
         writes: WritePath,
@@ -202,7 +191,10 @@ class CopyService:
         sources: CopySources,
         ids: Ids,
         keys: DataKeys,
+        *,
+        links: LinkedCopies,
     ) -> None:
+        self._links = links
         self._keys = keys
         self._catalog = catalog
         self._writes = writes
@@ -227,11 +219,14 @@ class CopyService:
             await judge_early(self._catalog, call.bucket, request.key, request.conditions)
         await judge_room(self._catalog, call.bucket, request.key, source.size)
         algorithm = _algorithm(request, source)
-        body = await self._sources.stream(opened, 0, source.size)
         new = _copied_attributes(request.destination, source)
-        version, result = await self._writer.write(
-            call, request.key, new, body, algorithm, request.conditions
-        )
+        copied = await self._links.copy_object(call, request, opened, new, algorithm)
+        if copied is None:
+            body = await self._sources.stream(opened, 0, source.size)
+            copied = await self._writer.write(
+                call, request.key, new, body, algorithm, request.conditions
+            )
+        version, result = copied
         # A suspended bucket shows `null` here although PutObject shows nothing (s3 rule 4.9.6).
         is_shown = result.versioning is not Versioning.UNSET
         return CopyObjectOutput(

@@ -97,8 +97,13 @@ class DataKeys:
         return condition_headers(await self.choose(bucket, request))
 
     async def create(
-        self, bucket: BucketRecord, request: EncryptionRequest | None, writer: Identity
+        self,
+        bucket: BucketRecord,
+        request: EncryptionRequest | None,
+        writer: Identity,
+        reused: DataKey | None = None,
     ) -> DataKey | None:
+        """Return the key of a write. A linked copy passes its source's key as `reused`, and must encrypt nothing with it."""
         has_default = bucket.configurations and bucket.has_configuration(ENCRYPTION.subresource)
         if not (request or has_default or self._keys.has_auto_encryption()):
             return None
@@ -108,7 +113,7 @@ class DataKeys:
         require_signature(writer, chosen)
         if has_default and (default := await self._configurations.read(bucket, ENCRYPTION)):
             check_blocked(default, chosen.mode)
-        secret = new_secret()
+        secret = new_secret() if reused is None else reused.secret
         if chosen.customer_key is not None:
             wrapped = wrap_with_customer_key(secret, chosen.customer_key)
             encryption = Encryption(EncryptionMode.CUSTOMER, wrapped)
@@ -119,6 +124,13 @@ class DataKeys:
             encryption = Encryption(EncryptionMode.S3, await self._keys.wrap(secret, "", b""))
         self._created[encryption.mode.value] += 1
         return DataKey(secret, encryption)
+
+    async def rewrapped(self, encryption: Encryption | None) -> Encryption | None:
+        """Wrap a data key under the current version of its master key. A renamed object could otherwise evade the rewrap job."""
+        if encryption is None or encryption.mode is EncryptionMode.CUSTOMER:
+            return encryption
+        wrapped = await self._keys.rewrap(encryption.key, encryption.key.key_id, encryption.context)
+        return replace(encryption, key=wrapped)
 
     async def of_version(
         self, version: ObjectVersion, customer_key: CustomerKey | None, *, is_needed: bool = True

@@ -23,12 +23,18 @@ from objstore.s3.storage_class import REDUCED, STANDARD
 from objstore.service.ports import BodyDigests, BodySource, Buffer, DataSource, DataStore
 from objstore.tasks import shielded
 
-__all__ = ["Ingest", "Ingested"]
+__all__ = ["DISCARD_S", "Ingest", "Ingested", "is_rejection"]
 
 _NEVER_TAKEN: Final = (SlowDown, StorageFull)
 """The `Unavailable` errors with a known outcome: the command was rejected before anything was stored."""
-_DISCARD_S: Final = 5.0
+DISCARD_S: Final = 5.0
 """How long a rejected request waits for the deletion of its data before it leaves that to the sweep."""
+
+
+def is_rejection(error: BaseException | None) -> bool:
+    """Return whether the error of a commit proves that it did not happen."""
+    is_unknown = isinstance(error, Unavailable) and not isinstance(error, _NEVER_TAKEN)
+    return isinstance(error, ObjstoreError) and not is_unknown
 
 
 class Ingested(msgspec.Struct, frozen=True, gc=False):
@@ -69,7 +75,7 @@ class Ingest:
 
     async def discard(self, extent: Extent) -> None:
         """Delete unreferenced data, even if the caller has been cancelled."""
-        await shielded(self.data.discard(extent), timeout_s=_DISCARD_S)
+        await shielded(self.data.discard(extent), timeout_s=DISCARD_S)
 
 
 class _Ingestion(msgspec.Struct):
@@ -110,11 +116,10 @@ class _Ingestion(msgspec.Struct):
         if self.written is None:
             return
         extent, lives = self.written
-        is_unknown = isinstance(error, Unavailable) and not isinstance(error, _NEVER_TAKEN)
-        if error is None or is_unknown:
-            self.ingest.data.report_replaced(extent, lives)
-        elif isinstance(error, ObjstoreError):
+        if is_rejection(error):
             await self.ingest.discard(extent)
+        elif error is None or isinstance(error, Unavailable):
+            self.ingest.data.report_replaced(extent, lives)
 
     async def _write(self, body: DataSource) -> tuple[ExtentBody, BodyDigests]:
         data = self.ingest.data

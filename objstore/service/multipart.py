@@ -45,6 +45,7 @@ from objstore.service.completing import UploadCompleter
 from objstore.service.copying import CopySources
 from objstore.service.encryption import DataKeys, require_signature, shown_part, stored_part
 from objstore.service.ingest import Ingest
+from objstore.service.linked_copies import LinkedCopies
 from objstore.service.ports import BodyDigests, BodySource, Call, Ids
 from objstore.service.quota import judge_room_for_part
 from objstore.service.versions import written_id
@@ -57,7 +58,7 @@ __all__ = ["MultipartService"]
 class MultipartService:
     """The operations of multipart uploads."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - its dependencies
         self,
         catalog: Catalog,
         writes: WritePath,
@@ -65,7 +66,10 @@ class MultipartService:
         sources: CopySources,
         ids: Ids,
         keys: DataKeys,
+        *,
+        links: LinkedCopies,
     ) -> None:
+        self._links = links
         self._keys = keys
         self._completer = UploadCompleter(catalog, writes, keys, ids)
         self._writes = writes
@@ -126,8 +130,12 @@ class MultipartService:
         key = await self._keys.of_upload(upload, request.sse)
         opened = await self._sources.find(call, request.source)
         start, length = _copy_span(request, opened.version.size)
-        body = await self._sources.stream(opened, start, length)
-        part = await self._store_part(call, upload, request.part_number, body, key)
+        part = await self._links.copy_part(
+            call, upload, request.part_number, opened, (start, length)
+        )
+        if part is None:
+            body = await self._sources.stream(opened, start, length)
+            part = await self._store_part(call, upload, request.part_number, body, key)
         return CopyPartOutput(
             part.etag,
             part.last_modified,

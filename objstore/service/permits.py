@@ -31,7 +31,8 @@ from objstore.s3.encryption import condition_headers
 from objstore.s3.inputs import UpdateObjectEncryptionInput
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.rules import judge
-from objstore.service.ports import ImpliedRequest
+from objstore.service.attributes import attribute_headers
+from objstore.service.ports import ImpliedRequest, Permission
 
 __all__ = ["FindEncryption", "FindVersion", "Permits"]
 
@@ -196,6 +197,17 @@ class Permits:
         if not self.may_read_tags(source):
             raise AccessDenied
         await self.to_perform("s3:putobjecttagging")
+
+    async def to_write_like(self, source: ObjectVersion, reading: Permission) -> None:
+        if source.tags and not reading.may_read_tags(source):
+            raise AccessDenied
+        asked = self._asked
+        sent = asked.request.headers
+        headers = {name: sent[name] for name in ("if-match", "if-none-match") if name in sent}
+        headers |= attribute_headers(source, cast("BucketRecord", asked.bucket))
+        write = self._as("PutObject", asked.key, None, headers)
+        write = replace(write, encryption=condition_headers(source.encryption))
+        await self._for(write).granted_by(judge)
 
     async def as_writer(self, bucket: BucketRecord, key: bytes) -> Author | None:
         write = about(replace(self._as("PutObject", key, None, {}), bucket=bucket), bucket, None)

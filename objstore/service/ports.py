@@ -263,6 +263,10 @@ class Permission(Protocol):
         """Authorize reading the tags of a copy's source and writing them to its target."""
         ...
 
+    async def to_write_like(self, source: ObjectVersion, reading: Permission) -> None:
+        """Authorize a PutObject to the request's target with the attributes of `source`, whose read `reading` has authorized."""
+        ...
+
     async def as_writer(self, bucket: BucketRecord, key: bytes) -> Author | None:
         """Return the caller if it may put this object, which can be in another bucket than the request's."""
         ...

@@ -16,7 +16,7 @@ Cancelling a call stops the wait but not the work: a cancelled write may or may 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeAlias
 
 import msgspec
 
@@ -25,9 +25,12 @@ from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 
-__all__ = ["Drive", "DriveIdentity", "DriveUsage", "TrashReport"]
+__all__ = ["Drive", "DriveIdentity", "DriveUsage", "ShardLink", "TrashReport"]
 
 _BLOCK_BYTES: Final = 4 * MIB
+
+ShardLink: TypeAlias = tuple[ShardId, ShardId]
+"""A stored shard, and a new name for it with the same origin."""
 
 
 class DriveIdentity(msgspec.Struct, frozen=True):
@@ -70,7 +73,7 @@ class DriveUsage(msgspec.Struct, frozen=True):
 
 
 class TrashReport(msgspec.Struct, frozen=True):
-    """The number and total size of the shards that a trash purge removed."""
+    """The number of shards that a trash purge removed, and the space that this freed."""
 
     shards_count: int
     size_bytes: int
@@ -94,6 +97,14 @@ class Drive(Protocol):
         Writing an identical shard again succeeds. A corrupt shard of the same name is quarantined and replaced. Raises
         `StorageFull` before anything is stored, and `CorruptShard` if an intact but different shard has the name. After an
         error, any shard of the batch may or may not exist.
+        """
+        ...
+
+    async def link(self, links: Sequence[ShardLink]) -> None:
+        """Give stored shards further names, durably and without reading them. Each directory is synced once per batch.
+
+        Deleting or repairing one name never affects another. Repeating the call succeeds. Raises `ShardMissing` if a shard
+        cannot be linked, such as one in the trash, and `StorageFull`. After an error, any new name may or may not exist.
         """
         ...
 
@@ -132,7 +143,7 @@ class Drive(Protocol):
         ...
 
     async def trash_bytes(self) -> int:
-        """Return the total size of the deleted shards in the trash. The drive frees this space when it runs full."""
+        """Return the space that a purge of the whole trash would free. The drive does that when it runs full."""
         ...
 
     async def list_names(self, directory: int) -> tuple[str, ...]:

@@ -23,7 +23,7 @@ import xxhash
 
 from objstore.model.errors import CorruptShard, UnknownFormat, check
 from objstore.model.limits import KIB, MIB
-from objstore.model.names import DataId
+from objstore.model.names import DataId, origin_of, stamp_of
 from objstore.model.objects import Scheme
 
 __all__ = [
@@ -65,7 +65,7 @@ _HEADER_PADDING: Final = bytes(_CHECKSUM_OFFSET - _FIELDS.size)
 _TABLE_BYTES: Final = PREFIX_BYTES - _HEADER_BYTES
 _NO_CHECKSUM: Final = bytes(_CHECKSUM_BYTES)
 _NAME: Final = re.compile(
-    r"([0-9a-f]{32})-(0|[1-9][0-9]{0,9})-(0|[1-9][0-9]{0,9})-(0|[1-9][0-9]{0,2})"
+    r"([0-9a-f]{32}|[0-9a-f]{72})-(0|[1-9][0-9]{0,9})-(0|[1-9][0-9]{0,9})-(0|[1-9][0-9]{0,2})"
 )
 _U32_MAX: Final = 2**32 - 1
 
@@ -91,6 +91,12 @@ class ShardId(msgspec.Struct, frozen=True, array_like=True):
         """The shard's file name. It consists only of IDs, never of client input."""
         return f"{self.data_id.hex()}-{self.part}-{self.block}-{self.shard}"
 
+    @property
+    def origin(self) -> ShardId:
+        """The ID in the file's header. For a hard link, that is the ID under which the file was first written."""
+        data_id, part = origin_of(self.data_id, self.part)
+        return self if data_id is self.data_id else ShardId(data_id, part, self.block, self.shard)
+
 
 class ShardHeader(msgspec.Struct, frozen=True, array_like=True):
     """The header of a shard file, which describes the shard and its block."""
@@ -103,6 +109,10 @@ class ShardHeader(msgspec.Struct, frozen=True, array_like=True):
     """Length of this shard: `ceil(block_bytes / k)`, where `k` is the number of data shards."""
     block_checksum: bytes = _NO_CHECKSUM
     """The xxh3-64 checksum of the whole block that this shard is part of; zeros if the block is replicated, not erasure-coded."""
+
+    def named(self, shard_id: ShardId) -> ShardHeader:
+        """Return the header of the same file under another of its names."""
+        return msgspec.structs.replace(self, shard_id=shard_id)
 
 
 class NewShard(msgspec.Struct, frozen=True):
@@ -124,8 +134,14 @@ class ShardPrefix(msgspec.Struct, frozen=True):
 
 
 def extent_hash(data_id: DataId, part: int) -> int:
-    """Return the 64-bit hash of an extent's data ID and part number. Its lowest byte selects the directory for the shards."""
-    return xxhash.xxh3_64_intdigest(data_id + part.to_bytes(4, "big"))
+    """Return the 64-bit hash of an extent's data ID and part number. Its lowest byte selects the directory for the shards.
+
+    For linked data, that byte comes from the ID's timestamp. Up to 256 parts of a copy then share one directory and its fsync.
+    """
+    number = xxhash.xxh3_64_intdigest(data_id + part.to_bytes(4, "big"))
+    if origin_of(data_id, part)[0] is data_id:
+        return number
+    return number & ~0xFF | (stamp_of(data_id) + part // 256) & 0xFF
 
 
 def directory_name(shard_id: ShardId) -> str:
@@ -149,7 +165,7 @@ def encode_prefix(shard: NewShard) -> bytes:
     check(len(payload) == header.payload_bytes, "payload and header disagree about the length")
     check(0 < len(payload) <= SHARD_PAYLOAD_BYTES_MAX, "payload is empty or too large for a shard")
     table = _digests(payload).ljust(_TABLE_BYTES, b"\0")
-    shard_id, scheme = header.shard_id, header.scheme
+    shard_id, scheme = header.shard_id.origin, header.scheme
     fields = _FIELDS.pack(
         _MAGIC,
         _VERSION,
@@ -200,7 +216,7 @@ def decode_prefix(data: Buffer) -> ShardPrefix:
 
 def check_identity(prefix: ShardPrefix, expected: ShardId, file_bytes: int) -> None:
     """Raise `CorruptShard` unless the file has the expected shard ID and size. Detects misdirected and truncated writes."""
-    if prefix.header.shard_id != expected:
+    if prefix.header.shard_id != expected.origin:
         raise CorruptShard(
             "shard file contains a different shard",
             shard=expected.name,

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
-from objstore.storage.drive import DriveUsage, TrashReport
+from objstore.storage.drive import DriveUsage, ShardLink, TrashReport
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 
 __all__ = ["OfflineDrive"]
@@ -27,6 +27,9 @@ class OfflineDrive:
         raise self._error()
 
     async def write(self, shards: Sequence[NewShard]) -> None:  # noqa: ARG002 - required by the interface
+        raise self._error()
+
+    async def link(self, links: Sequence[ShardLink]) -> None:  # noqa: ARG002
         raise self._error()
 
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:  # noqa: ARG002

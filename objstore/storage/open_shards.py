@@ -101,7 +101,7 @@ def verify_all(fd: int, shard_id: ShardId) -> ShardHeader:
         if len(data) < size:
             raise CorruptShard("shard file is truncated", size=PREFIX_BYTES + start + len(data))
         check_chunks(prefix, first_chunk=start // CHUNK_BYTES, data=data)
-    return prefix.header
+    return prefix.header.named(shard_id)
 
 
 class OpenShard:

@@ -25,7 +25,7 @@ from objstore import tracing
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import DriveId
-from objstore.storage.drive import DriveIdentity, DriveUsage, TrashReport
+from objstore.storage.drive import DriveIdentity, DriveUsage, ShardLink, TrashReport
 from objstore.storage.flow import Flow
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 from objstore.storage.layout import IDENTITY_NAME, complete_drive, read_identity
@@ -204,6 +204,10 @@ class PosixDrive:
         work = partial(self._write, shards, self._suspensions_count)
         with tracing.span("disk write", drive=self.drive_id):
             await self._run_tracked(self._writes, work)
+
+    async def link(self, links: Sequence[ShardLink]) -> None:
+        with tracing.span("disk write", drive=self.drive_id):
+            await self._run_tracked(self._writes, partial(self._shards.link, links))
 
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
         self._schedule_maintenance()

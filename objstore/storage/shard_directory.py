@@ -19,6 +19,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -42,7 +43,7 @@ from objstore.model.instant import Instant
 from objstore.model.limits import GIB, MIB
 from objstore.model.names import DriveId
 from objstore.storage.aligned import ALIGNMENT_BYTES, BUFFERS, is_aligned
-from objstore.storage.drive import DriveUsage, TrashReport
+from objstore.storage.drive import DriveUsage, ShardLink, TrashReport
 from objstore.storage.format import (
     PREFIX_BYTES,
     Buffer,
@@ -213,6 +214,25 @@ class ShardDirectory:
                 raise self._translated(error) from error
             raise
 
+    def link(self, links: Sequence[ShardLink]) -> None:
+        """A failed link does not count against the drive: its source may be gone, or have the filesystem's maximum of links."""
+        self._check_space(0)
+        changed: dict[Path, None] = {}
+        try:
+            for source, target in links:
+                parent = self._directory(target)
+                changed[parent] = None
+                with suppress(FileExistsError):
+                    self._system.link(self._path(source), parent / target.name)
+            for parent in changed:
+                self._sync_directory(parent)
+        except OSError as error:
+            self.check_in_service()
+            reason = error.strerror or str(error)
+            raise ShardMissing(
+                "shard cannot be linked", drive=self._drive_id, reason=reason
+            ) from error
+
     def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
         self._check_identity_if_due()
         stop = start + length
@@ -290,7 +310,7 @@ class ShardDirectory:
     def stat(self, shard_id: ShardId) -> ShardHeader:
         fd = self._open(shard_id, with_trash=False)
         try:
-            return read_prefix(fd, shard_id).header
+            return read_prefix(fd, shard_id).header.named(shard_id)
         except (OSError, Corrupt) as error:
             raise self._damaged(shard_id, error) from error
         finally:
@@ -367,7 +387,7 @@ class ShardDirectory:
                         if (shard_id := parse_name(entry.name)) is not None:
                             self._open_shards.drop((shard_id,))
                         count += 1
-                        size += status.st_size
+                        size += status.st_size if status.st_nlink == 1 else 0
                     elif now is not None and status.st_mtime_ns > now * _NS_PER_MS:
                         os.utime(entry.path, ns=(now * _NS_PER_MS, now * _NS_PER_MS))
         except OSError as error:
@@ -377,11 +397,17 @@ class ShardDirectory:
     def trash_bytes(self) -> int:
         self.check_in_service()
         size = 0
+        names: Counter[int] = Counter()
         try:
             with os.scandir(self.trash) as entries:
                 for entry in entries:
                     with suppress(FileNotFoundError):
-                        size += 0 if entry.is_dir() else entry.stat().st_size
+                        status = entry.stat()
+                        if status.st_nlink > 1:  # Its space is freed only with its last name.
+                            names[status.st_ino] += 1
+                            if names[status.st_ino] != status.st_nlink:
+                                continue
+                        size += 0 if entry.is_dir() else status.st_size
         except OSError as error:
             raise self._translated(error) from error
         return size

@@ -95,6 +95,11 @@ ADDED = {
     "clock.trusted": (Method, [b""], [pack([1_800_000_000_000, 1_800_000_000_001])]),
     "replicas.intact": (Method, [pack(7)], [pack(["d"])]),
     "replicas.settled": (Method, [b""], [SETTLED_INDEXES]),
+    "drive.link": (
+        BulkMethod,
+        [pack(["d", [[[bytes(16), 0, 1, 2], [bytes(36), 3, 1, 2]]]])],
+        [b""],
+    ),
     "drive.trash-bytes": (BulkMethod, [pack(["d"])], [pack(7)]),
     "control.updates": (
         SizedMethod,

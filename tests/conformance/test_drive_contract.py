@@ -9,7 +9,7 @@ import pytest
 
 from objstore.model.errors import CorruptShard, DriveUnavailable, ShardMissing, StorageFull
 from objstore.model.instant import Instant
-from objstore.model.names import DataId, DriveId
+from objstore.model.names import DataId, DriveId, linked_data_id
 from objstore.model.objects import Scheme
 from objstore.replication.remote_drive import RemoteDrive
 from objstore.storage import (
@@ -298,6 +298,35 @@ def test_deleted_shard_serves_running_downloads(bench):
             await bench.drive.stat(shard.header.shard_id)
         assert bytes(await bench.drive.read(shard.header.shard_id, start=0, length=7)) == b"payload"
         assert await bench.drive.delete([shard.header.shard_id]) == 0
+
+    anyio.run(story)
+
+
+def test_a_link_outlives_its_source(bench):
+    shard = make(b"payload", block=1)
+    source = shard.header.shard_id
+    name = ShardId(
+        linked_data_id(DataId(b"n" * 16), source.data_id, source.part), 9, 1, source.shard
+    )
+
+    async def story():
+        await bench.drive.write([shard])
+        for _ in range(2):
+            await bench.drive.link([(source, name)])
+        await bench.drive.delete([source])
+        await bench.drive.purge_trash(Instant(2**40))
+        assert bytes(await bench.drive.read(name, start=0, length=7)) == b"payload"
+        assert (
+            await bench.drive.stat(name)
+            == await bench.drive.verify(name)
+            == shard.header.named(name)
+        )
+        assert name.name in await bench.drive.list_names(int(directory_name(name), 16))
+        await bench.drive.delete([name], at_once=True)
+        with pytest.raises(ShardMissing):
+            await bench.drive.link([(source, name)])
+        await bench.drive.write([NewShard(shard.header.named(name), b"payload")])
+        assert await bench.drive.verify(name) == shard.header.named(name)
 
     anyio.run(story)
 

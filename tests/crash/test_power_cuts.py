@@ -65,6 +65,7 @@ class Session:
         """For each path its states in their order: since when it may be so, since when it must, and what is there."""
         self.uploads = [] if before is None else before.uploads
         """Open ones: path, id, ETag and bytes of the part, and since when that is stored."""
+        self.renames = []
         self.number = 0 if before is None else before.number + 1
 
     def connect(self, server):
@@ -105,6 +106,14 @@ class Session:
         headers = (("x-amz-copy-source", source),)
         self.do(path, self.known[source][-1][2], "PUT", path, headers=headers)
 
+    def rename(self, path, source):
+        """Both names change at one moment."""
+        begun, body = self.moment(), self.known[source][-1][2]
+        headers = (("x-amz-rename-source", source),)
+        self.do(path, body, "PUT", path, ("renameObject", ""), headers=headers)
+        self.known[source].append((begun, self.moment(), None))
+        self.renames.append((source, path, begun, self.moment()))
+
     def begin_upload(self, path):
         answer = self.ask("POST", path, ("uploads", ""))
         [upload] = re.findall(r"<UploadId>(.*?)<", answer.body.decode())
@@ -126,6 +135,7 @@ class Session:
             self.put(second, LARGE)
             self.copy(first, second)
             self.complete(second, *self.begin_upload(second))
+            self.rename(f"/{BUCKET}/c{number}-{self.number}", (first, second)[number % 2])
             self.do(first, None, "DELETE", first)
             self.put(first, self.rng.choice((LITTLE, LARGE)))
         self.do(other, None, "DELETE", other)
@@ -167,6 +177,9 @@ class Session:
             ]
             if seen.bodies[path] not in allowed:
                 yield f"{path} is not one of {len(allowed)} states"
+        for source, path, begun, acknowledged in self.renames:
+            if begun <= moment <= acknowledged and (source in there) == (path in there):
+                yield f"the rename of {source} left both names or neither"
         if seen.listed != there:
             yield f"LIST and GET disagree: {seen.listed ^ there}"
         for path, _, _, body, known in self.uploads:

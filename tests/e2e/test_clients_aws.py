@@ -47,7 +47,8 @@ def test_high_level_commands(aws, shell, url, pattern):
     summary = aws("s3", "ls", "--recursive", "--summarize", url)
     assert "Total Objects: 2" in summary
     assert f"Total Size: {20 * MIB + 3 + 1000}" in summary
-    aws("s3", "cp", f"{url}/a/large", f"{url}/b/large", "--no-progress")
+    aws("s3", "cp", f"{url}/a/large", f"{url}/b/copy", "--no-progress")
+    aws("s3", "mv", f"{url}/b/copy", f"{url}/b/large", "--no-progress")
     aws("s3", "mv", f"{url}/a/small", f"{url}/b/moved")
     aws("s3", "ls", f"{url}/a/small", code=1)
     aws("s3", "cp", f"{url}/b/large", "back", "--no-progress")

@@ -92,6 +92,7 @@ from objstore.s3.merge import provenance_of
 from objstore.s3.merge_batch import decode_batch
 from objstore.s3.operation import BodyKind
 from objstore.s3.operations import OPERATIONS_BY_NAME
+from objstore.s3.rename import parse_rename
 from objstore.s3.request import Query, RawRequest, S3Request
 from objstore.s3.resolve import resolve
 from objstore.s3.signature import (
@@ -396,6 +397,13 @@ def fuzz_copy_source(data: bytes) -> None:
         again = f"/{bucket}/{quote(key)}"
         again += "" if version is None else f"?versionId={version}"
         assert copy_source.parse_source(again) == (bucket, key, version)
+    with _refusals_are_answers():
+        headers = {"x-amz-rename-source": source, "x-amz-rename-source-if-match": etags}
+        key = parse_rename("box", b"new", headers | {"x-amz-client-token": span or "t"}).source
+        assert 0 < len(key) <= KEY_BYTES_MAX
+        assert (
+            parse_rename("box", b"new", {"x-amz-rename-source": f"/box/{quote(key)}"}).source == key
+        )
     with _refusals_are_answers():
         read = copy_source.parse_source_range(span)
         if read is not None:

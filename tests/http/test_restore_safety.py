@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import os
 from base64 import b64encode
 from hashlib import md5
 from random import Random
 
 import anyio
+import anyio.lowlevel
 import pytest
 from msgspec.structs import replace
 
@@ -16,6 +18,7 @@ from objstore.jobs import pitr as restore_job
 from objstore.model.errors import MasterKeyUnavailable
 from objstore.service.pitr import history
 from objstore.service.pitr.writer import RestoreWriter
+from objstore.storage.drive import DriveUsage
 from objstore.storage.posix_drive import PosixDrive
 from tests.http.conftest import Clock
 from tests.kit.clients.iam import Iam
@@ -262,7 +265,37 @@ def test_a_quota_with_room_for_one_upload_is_enough(play):
     play(story)
 
 
+def test_a_restore_by_links_needs_no_free_space(play, folder, monkeypatch):
+    """The drive is 90% full, and most of that is the deleted folder."""
+    size = len(LARGE) * 2
+
+    def usage_of(_root, _reserve):
+        used = sum(
+            {one.st_ino: one.st_size for one in map(os.stat, shard_files([folder]))}.values()
+        )
+        return DriveUsage(size * 10 // 9, size * 10 // 9 - used, 0, 0, 0, 0)
+
+    async def story(client):
+        await client.window(HOUR_S)
+        await client.ok("PUT", "a/file", LARGE)
+        await client.upload("a/parts", [LARGE])
+        at = client.mark()
+        for key in ("a/file", "a/parts"):
+            await client.ok("DELETE", key)
+        monkeypatch.setattr("objstore.storage.shard_directory.usage_of", usage_of)
+        monkeypatch.setattr("objstore.storage.shard_directory._AMPLE_S", 0)
+        assert counts(await predicted(client, at)) == {"restored": 2}
+        assert await client.contents() == {"a/file": LARGE, "a/parts": LARGE}
+        assert [path.stat().st_nlink for path in shard_files([folder])] == [2] * 4
+
+    play(story)
+
+
 def test_copies_must_fit_the_drives_with_their_trash(play, monkeypatch):
+    """As in an upgraded store whose feature level does not allow links yet."""
+    monkeypatch.setattr(
+        "objstore.drives.directories.mark_new_store", lambda _: anyio.lowlevel.checkpoint()
+    )
     usage = PosixDrive.usage
 
     async def almost_full(self):

@@ -35,6 +35,12 @@ picks = st.integers(0, 11)
 """Positions for `pick`."""
 
 
+_ONE_PARTITION = (
+    "<CreateBucketConfiguration><Tags><Tag><Key>objstore:partitions</Key><Value>1</Value></Tag></Tags>"
+    "</CreateBucketConfiguration>"
+)
+
+
 def pick(items: Sequence[T], position: int) -> T:
     return items[position % len(items)]
 
@@ -84,7 +90,8 @@ class Machine(RuleBasedStateMachine):
         self.steps: Counter[str] = Counter()
         self._writes = 0
         self._read: dict[Listed, Version] = {}
-        self.configure("")
+        self.is_spread = self.store.is_cluster and campaign.started % 2 == 0
+        self.configure("", "" if self.is_spread else _ONE_PARTITION)
 
     def use_next_node(self) -> None:
         self._node_number += 1

@@ -131,6 +131,8 @@ class Change:
     """The version that it copies."""
     is_conditional: bool = False
     """Whether it has `If-None-Match: *`."""
+    frees_source: bool = False
+    """Whether it destroys `source` in the same commit, so that it adds no usage."""
 
     @property
     def is_update(self) -> bool:

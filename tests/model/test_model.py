@@ -17,6 +17,7 @@ from tests.model.rules.locks import Locks
 from tests.model.rules.merge import Merge
 from tests.model.rules.objects import Objects
 from tests.model.rules.policies import Policies
+from tests.model.rules.rename import Rename
 from tests.model.rules.replication import Replication
 from tests.model.rules.restarts import Restarts
 from tests.model.rules.restore import Restore
@@ -24,7 +25,7 @@ from tests.model.store import SHAPES
 
 pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(0)]
 
-REQUESTS = [Restore, Merge, Lifecycle, Limits, Policies, Encryption, Locks, Objects]
+REQUESTS = [Restore, Merge, Lifecycle, Limits, Rename, Policies, Encryption, Locks, Objects]
 """Subjects whose rules take milliseconds."""
 OPERATIONS = [Healing, Damage, Backups, Restarts]
 """Subjects whose rules stop the store or read all of it."""

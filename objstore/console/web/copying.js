@@ -41,6 +41,25 @@ export async function copyObject(source, target, { mayReplace = true } = {}) {
 }
 
 /**
+ * Rename an object atomically, without overwriting another. Returns false if the caller should copy and delete it instead, which
+ * is possible in more buckets and explains a denial.
+ *
+ * @param {string} bucket
+ * @param {string} key
+ * @param {string} newKey
+ */
+export async function renameObject(bucket, key, newKey) {
+  const headers = { "x-amz-rename-source": `/${bucket}/${encodeURIComponent(key)}`, "If-None-Match": "*" };
+  try {
+    await send({ method: "PUT", path: `${address(bucket, newKey)}?renameObject`, headers });
+    return true;
+  } catch (error) {
+    if (error instanceof RequestError && ["NotImplemented", "AccessDenied", "InvalidRequest"].includes(error.code)) return false;
+    throw error;
+  }
+}
+
+/**
  * Return the headers that give a copy the ACL of its source. The default ACL needs none.
  *
  * @param {Location} source

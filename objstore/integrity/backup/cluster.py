@@ -31,6 +31,7 @@ from objstore.integrity.backup.folder import (
     backup_errors,
     write_backup,
 )
+from objstore.integrity.backup.linked_shards import forget_origins
 from objstore.integrity.backup.manifest import BackupManifest, SavedDrive, backups_in
 from objstore.integrity.copy_check import missing_objects
 from objstore.integrity.database_check import check_databases
@@ -100,6 +101,7 @@ def _take(
         download = _Download(source, catalog, target, progress, catalog_progress)
         control = asyncio.run(download.run())
         buckets = catalog.keep_buckets(control.buckets())
+        forget_origins(target)
         if download.is_repeated:
             download.saver.keep_only(catalog.extents(_ALL))
         catalog.finish(single_copy)

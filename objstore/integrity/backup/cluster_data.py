@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from objstore.integrity.backup.file_errors import writing
+from objstore.integrity.backup.linked_shards import link_to_sibling, remember_origin
 from objstore.integrity.backup.shards import copy_shard, link_shard
 from objstore.model.errors import Corrupt, Unavailable
 from objstore.model.limits import MIB
@@ -113,12 +114,16 @@ class BlockSaver:
             else:
                 await asyncio.to_thread(_write, path, shard_id, data)
                 self.copied_bytes += length
+        if shard_id.origin != shard_id:
+            await asyncio.to_thread(remember_origin, self.target, shard_id)
         self.saved += 1
         self.on_saved(self.saved, self.copied_bytes)
 
     def _reuse(self, drives: Sequence[Path], shard_id: ShardId, path: Path) -> bool:
-        """Take a block from the first backup that has it intact."""
+        """Take a block from a linked copy in this backup, or else from the first backup that has it intact."""
         path.parent.mkdir(parents=True, exist_ok=True)
+        if link_to_sibling(self.target, shard_id):
+            return True
         for source in (shard_path(drive, shard_id) for drive in drives):
             with suppress(FileNotFoundError, Corrupt):
                 if not link_shard(source, path, shard_id):

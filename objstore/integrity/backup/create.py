@@ -26,6 +26,7 @@ from objstore.integrity.backup.folder import (
     backup_errors,
     write_backup,
 )
+from objstore.integrity.backup.linked_shards import forget_origins
 from objstore.integrity.backup.manifest import (
     DAMAGED_SHARD,
     BackupManifest,
@@ -248,4 +249,7 @@ def _save_shards(
         progress(saver.saved, total, saver.copied_bytes)
         return is_readable
 
-    return find_losses(walks, layout, save)
+    losses = find_losses(walks, layout, save)
+    for target in targets.values():
+        forget_origins(target)
+    return losses

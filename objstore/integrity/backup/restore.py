@@ -18,6 +18,7 @@ from objstore.config.root_keys import STORE_KEY_FILE
 from objstore.config.text import printable
 from objstore.drives.store_key import RESET_FILE, inspect_store_key
 from objstore.integrity.backup.file_errors import writing
+from objstore.integrity.backup.linked_shards import forget_origins, link_to_sibling, remember_origin
 from objstore.integrity.backup.manifest import (
     DAMAGED_SHARD,
     BackupManifest,
@@ -224,10 +225,13 @@ def _fill(source: Path, directory: Path, damaged: list[str]) -> Iterator[None]:
         if shard_id is None:
             continue
         try:
-            copy_shard(path, directory / path.relative_to(source), shard_id)
+            if not link_to_sibling(directory, shard_id):
+                copy_shard(path, directory / path.relative_to(source), shard_id)
+                remember_origin(directory, shard_id)
         except Corrupt as error:
             damaged.append(f"{path}: {error}")
         yield
+    forget_origins(directory)
 
 
 def _found(manifest: BackupManifest, places: Mapping[SavedDrive, Path], store: str) -> None:

@@ -16,6 +16,7 @@ from typing import Final
 import apsw
 
 from objstore.integrity.backup.file_errors import writing
+from objstore.integrity.backup.linked_shards import link_to_sibling, remember_origin
 from objstore.integrity.extent_check import DriveFindings, ExtentCheck
 from objstore.model.errors import Corrupt, CorruptShard, ShardMissing
 from objstore.model.names import DriveId
@@ -63,6 +64,9 @@ class ShardSaver:
         if target.exists():
             return  # The walk can return an extent twice.
         target.parent.mkdir(parents=True, exist_ok=True)
+        if link_to_sibling(self.targets[home], shard_id):
+            self.saved += 1
+            return
         for source in self._candidates(shard_id, home):
             try:
                 if not link_shard(source, target, shard_id):
@@ -72,6 +76,7 @@ class ShardSaver:
             except Corrupt:
                 self._damaged.add(shard_id)
             else:
+                remember_origin(self.targets[home], shard_id)
                 self._damaged.discard(shard_id)
                 self.saved += 1
                 return

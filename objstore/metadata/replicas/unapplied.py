@@ -27,6 +27,7 @@ from objstore.metadata.state_machine.commands import (
     ApplySettings,
     Command,
     CompleteUpload,
+    CopyVersion,
     MoveShards,
     PutPart,
     PutVersion,
@@ -72,11 +73,11 @@ class UnappliedWrites:
                     enabled[bucket] = command.versioning is Versioning.ENABLED
                 case ApplySettings() if command.settings.lock is not None:
                     enabled[bucket] = True
-                case PutVersion(version=version) if isinstance(version.body, ExtentBody):
+                case PutVersion(version=version):
                     version_id = version.version_id if enabled.get(bucket) else NULL_VERSION
-                    self._write(version.body.extent, Owner(bucket, version.key, version_id))
+                    self._write(_extents_of(command), Owner(bucket, version.key, version_id))
                 case PutPart(part=part) if isinstance(part.body, ExtentBody):
-                    self._write(part.body.extent, Owner(bucket, command.key, ""))
+                    self._write([part.body.extent], Owner(bucket, command.key, ""))
                     uploads.setdefault(command.upload_id, []).append(part.body.extent.data_id)
                 case CompleteUpload():
                     version_id = command.version_id if enabled.get(bucket) else NULL_VERSION
@@ -89,9 +90,9 @@ class UnappliedWrites:
                 case MoveShards():
                     self._moves.setdefault((command.data_id, command.part), []).append(command)
 
-    def _write(self, extent: Extent, owner: Owner) -> None:
-        self._added.append(extent)
-        self._owners[extent.data_id] = owner
+    def _write(self, extents: Sequence[Extent], owner: Owner) -> None:
+        self._added += extents
+        self._owners |= {extent.data_id: owner for extent in extents}
 
     def _replace(self, replacements: Iterable[tuple[DataId, Extent]]) -> None:
         for old, extent in replacements:
@@ -120,6 +121,12 @@ class UnappliedWrites:
         """
         ids = {*lost, *(old for new, old in self._replaces.items() if new in lost)}
         return [owner for data_id, owner in self._owners.items() if data_id in ids], ids
+
+
+def _extents_of(command: PutVersion) -> list[Extent]:
+    parts = command.parts if isinstance(command, CopyVersion) else ()
+    bodies = (command.version.body, *(part.body for part in parts))
+    return [body.extent for body in bodies if isinstance(body, ExtentBody)]
 
 
 def read_unapplied(

@@ -36,6 +36,7 @@ from objstore.metadata.state_machine.commands import (
     Command,
     CommandResult,
     CompleteUpload,
+    CopyVersion,
     CreateUpload,
     DeleteKey,
     DeleteVersion,
@@ -52,6 +53,7 @@ from objstore.metadata.state_machine.commands import (
     PutPart,
     PutVersion,
     RaiseFence,
+    RenameKey,
     ReopenShard,
     ReplaceExtent,
     RewrapKey,
@@ -64,6 +66,7 @@ from objstore.metadata.state_machine.commands import (
     UpdateAttributes,
     WalkBucket,
 )
+from objstore.metadata.state_machine.copies import copy_version, rename_key
 from objstore.metadata.state_machine.due import update_due_index
 from objstore.metadata.state_machine.lifecycle import (
     abort_idle_upload,
@@ -127,6 +130,8 @@ _ON_BUCKET: Final[
     UnfenceShard: unfence_bucket,
     PutVersion: put_version,
     MergeVersion: merge_version,
+    CopyVersion: copy_version,
+    RenameKey: rename_key,
     MarkDeletions: mark_deletions,
     MarkReplication: mark_replication,
     DeleteKey: delete_key,
@@ -171,4 +176,4 @@ def apply(
 def _adds_content(bucket: BucketPartition, command: Command) -> bool:
     if type(command) is DeleteKey:
         return bucket.versioning is not Versioning.UNSET
-    return type(command) in {PutVersion, MergeVersion, CreateUpload, CompleteUpload}
+    return isinstance(command, PutVersion | CreateUpload | CompleteUpload)

@@ -54,6 +54,7 @@ __all__ = [
     "CompletePart",
     "CompleteUpload",
     "CompletedUpload",
+    "CopyVersion",
     "CreateUpload",
     "DeleteKey",
     "DeleteVersion",
@@ -74,6 +75,7 @@ __all__ = [
     "PutPart",
     "PutVersion",
     "RaiseFence",
+    "RenameKey",
     "ReopenShard",
     "RewrapKey",
     "SetLegalHold",
@@ -193,6 +195,30 @@ class MergeVersion(PutVersion, frozen=True, array_like=True, tag=True, kw_only=T
     is_update: bool = False
     """Whether the command only updates the tags and lock settings of a version. If that is missing, it raises `NoSuchVersion`."""
     bypass_governance: bool = False
+
+
+class CopyVersion(PutVersion, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Write an object together with its parts, which have a new upload ID. Returns `Written`."""
+
+    parts: tuple[Part, ...] = ()
+
+
+class RenameKey(CopyVersion, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Write a copy of the object at `source` and delete that key. Returns `Written`, or `Done` if the token was used before.
+
+    Raises `PreconditionFailed` unless the source still has `source_sequence` and the attributes of the copy.
+    """
+
+    source: ObjectKey
+    source_sequence: int
+    marker_id: VersionId
+    """The version ID for the source's delete marker in a versioned bucket."""
+    token: UploadId
+    """Identifies the request across the client's retries. It is remembered like the ID of a completed upload."""
+    parameters: bytes
+    """A digest of the request. The same token with another digest raises `IdempotencyParameterMismatch`."""
+    trusted_earliest: Instant | None = None
+    """A lower bound on the current time, used to decide whether the source's retention has expired. If None, it has not."""
 
 
 class DeleteKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -578,8 +604,13 @@ AnyCommand: TypeAlias = (
     | MergeVersion
     | MarkReplication
     | MarkDeletions
+    | CopyVersion
+    | RenameKey
 )
-GROWING: Final = (PutVersion, MergeVersion, PutPart, CreateUpload, SetTags, UpdateAttributes)
+GROWING: Final = (
+    *(PutVersion, MergeVersion, CopyVersion, RenameKey),
+    *(PutPart, CreateUpload, SetTags, UpdateAttributes),
+)
 """Commands that add data. They are rejected on a nearly full drive, to leave space for deletes."""
 COMMAND_BYTES: Final = 512
 """Estimated size of a queued command, without inline data."""
@@ -587,6 +618,9 @@ COMMAND_BYTES: Final = 512
 
 def weight_of(command: Command) -> int:
     """Return the estimated size of a command in bytes, for queue limits."""
+    if isinstance(command, CopyVersion) and command.parts:
+        body = command.parts[-1].body
+        return COMMAND_BYTES * len(command.parts) + len(getattr(body, "data", b""))
     if isinstance(command, PutVersion):
         body = command.version.body
     elif type(command) is PutPart:

@@ -27,7 +27,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
-from typing import Final, cast
+from typing import Final
 
 import apsw
 from msgspec import Struct
@@ -44,6 +44,7 @@ from objstore.metadata.state_machine.commands import (
     Command,
     CommandResult,
     CompleteUpload,
+    CopyVersion,
     weight_of,
 )
 from objstore.metadata.unreplicated.checkpointer import Checkpointer
@@ -64,15 +65,15 @@ BATCH_BYTES_MAX: Final = 8 * MIB
 QUEUE_COMMANDS_MAX: Final = 8_192
 QUEUE_BYTES_MAX: Final = 64 * MIB
 LOOP_PARTS_MAX: Final = 500
-"""A `CompleteUpload` with more parts than this is applied on the writer thread, so that it does not block the event loop."""
+"""A command with more parts than this is applied on the writer thread, so that it does not block the event loop."""
 IDLE_S: Final = 0.5
+_WITH_PARTS: Final = (CompleteUpload, CopyVersion)
 
 
 def _is_slow(command: Command) -> bool:
     """Return whether a command visits every part of a possibly large upload, which can take many milliseconds."""
-    kind = type(command)
-    return kind is AbortUpload or (
-        kind is CompleteUpload and len(cast("CompleteUpload", command).parts) > LOOP_PARTS_MAX
+    return type(command) is AbortUpload or (
+        isinstance(command, _WITH_PARTS) and len(command.parts) > LOOP_PARTS_MAX
     )
 
 

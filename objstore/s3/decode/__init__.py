@@ -63,6 +63,7 @@ DECODERS: Final[Mapping[str, Decoder]] = {
     "PutObjectLegalHold": settings.put_object_legal_hold,
     "PutObjectRetention": settings.put_object_retention,
     "PutObjectTagging": settings.put_object_tagging,
+    "RenameObject": objects.rename_object,
     "RestoreObject": objects.restore_object,
     "TagResource": settings.tag_resource,
     "UntagResource": settings.untag_resource,

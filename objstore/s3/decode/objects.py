@@ -52,6 +52,7 @@ from objstore.s3.merge import MERGE_HEADERS, provenance_of
 from objstore.s3.metadata import system_metadata, user_metadata
 from objstore.s3.object_lock import bypass_of
 from objstore.s3.ranges import parse
+from objstore.s3.rename import RenameObjectInput, parse_rename
 from objstore.s3.request import Headers, Query, S3Request
 from objstore.s3.tagging import object_tags
 from objstore.s3.uris import is_address
@@ -66,6 +67,7 @@ __all__ = [
     "object_input",
     "post_object",
     "put_object",
+    "rename_object",
     "restore_object",
 ]
 
@@ -244,6 +246,11 @@ def copy_object(request: S3Request, _document: Element | None) -> CopyObjectInpu
         destination=destination,
         conditions=write_conditions(headers),
     )
+
+
+def rename_object(request: S3Request, _document: Element | None) -> RenameObjectInput:
+    """Read RenameObject (s3 rule 4.19)."""
+    return parse_rename(bucket_of(request), key_of(request), request.headers)
 
 
 def _replaces(headers: Headers, what: str) -> bool:

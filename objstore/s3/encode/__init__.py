@@ -64,6 +64,7 @@ ENCODERS: Final[Mapping[str, Encoder]] = {
     "PutObjectLegalHold": objects.done,
     "PutObjectRetention": objects.done,
     "PutObjectTagging": objects.done,
+    "RenameObject": objects.done,
     "RestoreObject": objects.done,
     "TagResource": objects.done_without_content,
     "UntagResource": objects.done_without_content,

@@ -38,6 +38,7 @@ from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Clock
 from objstore.model.trusted_time import ReadTrustedTime
 from objstore.observability.metrics import Metrics
+from objstore.replication.store import DataStore
 from objstore.s3.configurations.website import WEBSITE
 from objstore.s3.cors import default_configuration
 from objstore.s3.hosts import HostNames
@@ -53,7 +54,7 @@ from objstore.service.change_feed import ChangeFeed
 from objstore.service.command_pipeline import CommandPipeline
 from objstore.service.gated_catalog import GatedCatalog
 from objstore.service.identities import ROOT, Identities, UserEntry
-from objstore.service.ports import DataStore, Ids
+from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
 from objstore.service.share_counters import ShareCounters
 from objstore.service.targets import TargetRegistry

@@ -20,6 +20,7 @@ from objstore.model.errors import check
 from objstore.model.instant import Clock
 from objstore.model.trusted_time import ReadTrustedTime
 from objstore.observability.metrics import Metrics
+from objstore.replication.store import DataStore
 from objstore.s3.cors import default_configuration
 from objstore.s3.operations import OPERATIONS
 from objstore.s3.signature.outcome import RegionPolicy
@@ -41,6 +42,8 @@ from objstore.service.grants import Grants
 from objstore.service.ingest import Ingest
 from objstore.service.inventory import InventoryService
 from objstore.service.lifecycle import LifecycleService
+from objstore.service.linked_copies import LinkedCopies
+from objstore.service.linking import Linker
 from objstore.service.listing import ListingService
 from objstore.service.merge import MergeService
 from objstore.service.minio_replication import MinioReplicationService
@@ -50,10 +53,11 @@ from objstore.service.object_encryption import ObjectEncryptionService
 from objstore.service.object_lock import ObjectLockService
 from objstore.service.objects import ObjectService
 from objstore.service.pitr.writer import RestoreWriter
-from objstore.service.ports import DataStore, Ids
+from objstore.service.ports import Ids
 from objstore.service.quota import QuotaService
 from objstore.service.reading import ObjectReader
 from objstore.service.registry import BucketRegistry
+from objstore.service.renaming import RenameService
 from objstore.service.replication_rules import ReplicationRules
 from objstore.service.tagging import TaggingService
 from objstore.service.targets import TargetRegistry
@@ -115,6 +119,7 @@ class Services:
         self.deliveries = deliveries = DeliveryAuthorizer(directory, data_keys)
         self.access_logs = AccessLogTargets(registry, control, self.configurations, deliveries)
         self.inventories = InventoryService(registry, control, deliveries)
+        self._linker = Linker(catalog, data, FeatureGate(control), ids)
         self._all: tuple[object, ...] = (
             *self._data_services(settings, registry, catalog, writes, data, ids),
             self.inventories,
@@ -151,13 +156,18 @@ class Services:
         )
         reader = ObjectReader(catalog, data)
         sources = CopySources(registry, catalog, reader, hash_pool, keys)
-        self.restore_writer = partial(RestoreWriter, catalog, writes, ingest, keys, hash_pool, ids)
+        linker = self._linker
+        links = LinkedCopies(catalog, writes, linker, ids, keys, ingest.default_class)
+        self.restore_writer = partial(
+            RestoreWriter, catalog, writes, ingest, linker, keys, hash_pool, ids
+        )
         self._merges = MergeService(catalog, writes, ingest, ids, keys, hash_pool)
         return (
             self._merges,
             ObjectService(catalog, writes, ingest, reader, ids, keys),
-            CopyService(catalog, writes, ingest, sources, ids, keys),
-            MultipartService(catalog, writes, ingest, sources, ids, keys),
+            CopyService(catalog, writes, ingest, sources, ids, keys, links=links),
+            MultipartService(catalog, writes, ingest, sources, ids, keys, links=links),
+            RenameService(catalog, writes, linker, ids, keys),
         )
 
     def _bucket_service(

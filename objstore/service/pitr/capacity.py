@@ -41,8 +41,15 @@ class RestoreCapacity:
     drives: Mapping[DriveId, Drive]
     scheme_of: _Schemes
 
-    def add(self, demand: Demand, source: ObjectVersion, replaced: ObjectVersion | None) -> None:
-        """Count the next copy. Parts count in full until their upload replaces the old object."""
+    def add(
+        self,
+        demand: Demand,
+        source: ObjectVersion,
+        replaced: ObjectVersion | None,
+        *,
+        is_linked: bool = False,
+    ) -> None:
+        """Count the next copy. Parts count in full until their upload replaces the old object. Links need no drive space."""
         growth = source.size - (0 if replaced is None else replaced.size)
         needed = source.size if isinstance(source.body, PartsBody) else growth
         if needed > 0:
@@ -53,7 +60,7 @@ class RestoreCapacity:
         demand.net_bytes += growth
         demand.objects += replaced is None
         scheme = self.scheme_of(source.size, is_reduced=source.storage_class == REDUCED)
-        demand.drive_bytes += source.size * scheme.width // scheme.k
+        demand.drive_bytes += 0 if is_linked else source.size * scheme.width // scheme.k
 
     async def require_quota(self, bucket: BucketRecord, demand: Demand) -> bool:
         """Raise `QuotaExceeded` unless the copies fit. Return True if they fit only one at a time, in key order."""

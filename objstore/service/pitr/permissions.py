@@ -11,12 +11,12 @@ from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey, VersionId
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.s3.access import about
-from objstore.s3.acl import judge_list, takes_acls
 from objstore.s3.auth_context import AuthorizationContext, FactAway, actions_of
 from objstore.s3.encryption import condition_headers
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import RawRequest
 from objstore.s3.target import parse_target
+from objstore.service.attributes import attribute_headers
 from objstore.service.encryption import DataKeys
 from objstore.service.identities import Identities
 from objstore.service.permits import Permits
@@ -63,16 +63,9 @@ class RestorePermissions:
         bucket = self._bucket
         read = replace(self._context("GetObject", key), version_id=version_id)
         self._require(about(read, bucket, source))
-        headers = {"x-amz-storage-class": source.storage_class}
-        if source.system.website_redirect_location:
-            headers["x-amz-website-redirect-location"] = source.system.website_redirect_location
+        headers = attribute_headers(source, bucket)
         if current is None:
             headers["if-none-match"] = "*"  # The commit has this condition.
-        if source.tags:
-            headers["x-amz-tagging"] = urlencode(source.tags)
-        if source.acl and takes_acls(bucket):
-            judge_list(source.acl, bucket)
-            headers["x-amz-acl"] = source.acl
         write = self._context("PutObject", key)
         request = replace(write.request, headers={**write.request.headers, **headers})
         # A copy keeps the encryption of its source. Only plaintext gets the bucket's default.

@@ -1,8 +1,9 @@
 """The writes of a restore: a copy of an old version as the new current one, and a deletion.
 
-A copy has its own data, because an extent has one owner. It copies the stored bytes together with the wrapped data key, so it
-needs no key and keeps the ETag, the checksum and the part boundaries. Only plaintext in a bucket that now requires encryption is
-encrypted on the way. Every commit is conditional on the current version that the restore has seen.
+A copy links the stored bytes, or else copies them, and has the same wrapped data key. It therefore needs no key and keeps the
+ETag, the checksum and the part boundaries. Only plaintext in a bucket that now requires encryption is encrypted on the way.
+Linked bytes are read too, so that a damaged version never replaces an intact one. Every commit is conditional on the current
+version that the restore has seen.
 """
 
 from __future__ import annotations
@@ -46,7 +47,8 @@ from objstore.model.objects import (
 )
 from objstore.service.copying import StoredSource
 from objstore.service.encryption import DataKeys, stored_checksum, stored_part
-from objstore.service.ingest import Ingest, Ingested
+from objstore.service.ingest import Ingest
+from objstore.service.linking import Linker, extents_of
 from objstore.service.listing import scan_uploads
 from objstore.service.pitr.records import RestoreRun
 from objstore.service.ports import Call, Ids
@@ -86,6 +88,14 @@ class Destination(NamedTuple):
         return Actor(requester.access_key, requester.peer, self.run.id, cause=cause)
 
 
+class _Copied(NamedTuple):
+    """The new body of one write. The other fields are set only if it was encrypted on the way."""
+
+    body: InlineBody | ExtentBody
+    etag: str = ""
+    salt: bytes = b""
+
+
 class RestoreWriter:
     """Submits the commands of restores."""
 
@@ -94,6 +104,7 @@ class RestoreWriter:
         catalog: Catalog,
         writes: WritePath,
         ingest: Ingest,
+        linker: Linker,
         keys: DataKeys,
         hash_pool: Executor,
         ids: Ids,
@@ -102,6 +113,7 @@ class RestoreWriter:
         self._catalog = catalog
         self._writes = writes
         self._ingest = ingest
+        self._linker = linker
         self._keys = keys
         self._hash_pool = hash_pool
         self._ids = ids
@@ -161,6 +173,13 @@ class RestoreWriter:
                 actor=to.actor(Cause.COPY),
             )
             await self._writes.commit(to.call, command)
+
+    async def can_link(self, bucket: BucketRecord, source: ObjectVersion) -> bool:
+        """Predict whether `copy` will need no space on the drives."""
+        if source.encryption is None and await self._keys.choose(bucket, None):
+            return False
+        extents = extents_of(source, await self._linker.parts_of(bucket, source) or ())
+        return bool(extents) and await self._linker.can_link(extents, source.storage_class)
 
     def validate(self, to: Destination, source: ObjectVersion) -> None:
         """Raise the error with which the write path would reject the attributes of a copy."""
@@ -259,8 +278,17 @@ class RestoreWriter:
     @asynccontextmanager
     async def _copied(
         self, body: InlineBody | ExtentBody, part: int, storage_class: str, data_key: DataKey | None
-    ) -> AsyncIterator[Ingested]:
-        """Store the bytes of one write again, for a block that commits them."""
+    ) -> AsyncIterator[_Copied]:
+        """Link or store the bytes of one write again, for a block that commits them."""
+        if isinstance(body, ExtentBody) and data_key is None:
+            now = self._clock.now()
+            async with self._linker.duplicated([body.extent], storage_class, now) as linked:
+                if linked is not None:
+                    linked.is_unused = True  # until the bytes are verified
+                    await self._read_body(body)
+                    linked.is_unused = False
+                    yield _Copied(ExtentBody(linked.extents[0]))
+                    return
         if isinstance(body, InlineBody):
             pieces, size = one_piece(body.data), len(body.data)
         else:
@@ -276,7 +304,7 @@ class RestoreWriter:
                 source, data_id, part, storage_class=storage_class, key=data_key
             ) as taken,
         ):
-            yield taken
+            yield _Copied(taken.body, taken.etag, taken.salt)
 
     async def _abort(self, run: RestoreRun, bucket: BucketRecord, key: ObjectKey) -> None:
         command = AbortUpload(**self._header(run), key=key, upload_id=_upload_id(run, key))

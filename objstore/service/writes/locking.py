@@ -16,6 +16,7 @@ from objstore.metadata.state_machine.commands import (
     DeleteVersion,
     MergeVersion,
     PutVersion,
+    RenameKey,
     SetRetention,
 )
 from objstore.model.errors import ObjectLocked
@@ -73,6 +74,8 @@ class LockedBuckets:
     ) -> CommandResult:
         now = await self._trusted_time()
         start = now.earliest if type(command) is MergeVersion else now.latest
+        if type(command) is RenameKey:
+            command = replace(command, trusted_earliest=now.earliest)
         return await submit(bucket, key, replace(command, trusted_at=start))
 
     async def _release(

@@ -22,12 +22,14 @@ from objstore.metadata.state_machine.commands import (
     Command,
     CommandResult,
     CompleteUpload,
+    CopyVersion,
     CreateUpload,
     DeleteKey,
     DeleteVersion,
     MergeVersion,
     PutPart,
     PutVersion,
+    RenameKey,
     RewrapKey,
     SetLegalHold,
     SetRetention,
@@ -40,7 +42,7 @@ from objstore.model.objects import BucketRecord
 from objstore.s3.configurations.object_lock import has_object_lock
 from objstore.s3.configurations.restore_window import RESTORE_WINDOW
 from objstore.service.account_quota import AccountQuotas
-from objstore.service.ports import Call
+from objstore.service.ports import Call, Permission
 from objstore.service.writes.locking import LockedBuckets
 from objstore.service.writes.merge_rules import MergeRules
 from objstore.service.writes.validation import validate
@@ -65,6 +67,8 @@ _UPDATE: Final = ("s3:PutObjectTagging", "s3:DeleteObjectTagging", "s3:PutObject
 CLIENT_COMMANDS: Final[dict[type[Command], _Kind]] = {
     PutVersion: _Kind(_PUT, attrgetter("version.key")),
     MergeVersion: _Kind(_PUT + _DELETE, attrgetter("version.key")),
+    CopyVersion: _Kind(_PUT, attrgetter("version.key")),
+    RenameKey: _Kind(_PUT, attrgetter("version.key")),
     CreateUpload: _Kind(_PUT, attrgetter("upload.key")),
     PutPart: _Kind(_PUT),
     CompleteUpload: _Kind(_PUT),
@@ -99,12 +103,19 @@ class WritePath:
         self._merges = merges
         self._clock = clock
 
-    async def commit(self, call: Call, command: Command) -> CommandResult:
-        """Check a command, complete it with the quota and the times, and return the catalog's result."""
+    async def commit(
+        self, call: Call, command: Command, of_source: Permission | None = None
+    ) -> CommandResult:
+        """Check a command, complete it with the quota and the times, and return the catalog's result.
+
+        A rename also needs `of_source`, the authorization to delete its source.
+        """
         actions, key_of = CLIENT_COMMANDS[type(command)]
         key = key_of(command)
         if not call.is_from_server:
             call.permission.to_commit(actions, command.bucket_id, key)
+        if type(command) is RenameKey:
+            (of_source or call.permission).to_commit(_DELETE, command.bucket_id, command.source)
         validate(command)
         if isinstance(command, MergeVersion):
             command = await self._merges.admit_version(call, command)

@@ -101,6 +101,11 @@ class FaultyDrive:
             for shard in shards:
                 self._inner.flip(shard.header.shard_id, effect.offset, effect.mask)
 
+    async def link(self, links: Sequence[tuple[ShardId, ShardId]]) -> None:
+        """See `Drive.link`."""
+        await self._before("link")
+        await self._inner.link(links)
+
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
         """See `Drive.read`."""
         await self._before("read")

@@ -87,6 +87,14 @@ class MemoryDrive:
         for shard in shards:
             self._put(shard)
 
+    async def link(self, links: Sequence[tuple[ShardId, ShardId]]) -> None:
+        """See `Drive.link`."""
+        self._check_in_service()
+        for source, target in links:
+            if source.name not in self.files:
+                raise ShardMissing("shard cannot be linked", drive=self._drive_id)
+            self.files.setdefault(target.name, self.files[source.name])
+
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
         """See `Drive.read`."""
         self._check_in_service()
@@ -174,7 +182,7 @@ class MemoryDrive:
             raise ShardMissing("shard is not on its drive", drive=self._drive_id)
         prefix = decode_prefix(file[:PREFIX_BYTES])
         check_identity(prefix, shard_id, len(file))
-        return prefix.header
+        return prefix.header.named(shard_id)
 
     def _verified(self, file: bytes | None, shard_id: ShardId, start: int, stop: int) -> Buffer:
         header = self._header(file, shard_id)

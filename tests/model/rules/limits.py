@@ -30,7 +30,11 @@ class Limits(Machine):
     def objections(self, change):
         """A write that fits only after it has replaced a version may be rejected, because both exist for a moment."""
         yield from super().objections(change)
-        if self.quota_bytes is not None and "PutObject" in change.actions:
+        if (
+            self.quota_bytes is not None
+            and "PutObject" in change.actions
+            and not change.frees_source
+        ):
             excess = self.used_bytes() + change.new.size - self.quota_bytes
             freed = change.old.size if change.old else 0
             if excess > 0:

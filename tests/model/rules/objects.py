@@ -67,9 +67,17 @@ class Objects(Machine):
         )
 
     @precondition(has_objects)
-    @step(actor=actors, position=picks, key=keys, storage_class=classes)
-    def copy(self, actor, position, key, storage_class):
-        self._copy(actor, pick(self.bucket.objects(), position), key, storage_class)
+    @step(
+        actor=actors,
+        position=picks,
+        key=keys,
+        storage_class=classes,
+        keeps_encryption=st.booleans(),
+    )
+    def copy(self, actor, position, key, storage_class, keeps_encryption):
+        """A copy with the storage class and the encryption of its source is linked."""
+        source = pick(self.bucket.objects(), position)
+        self._copy(actor, source, key, storage_class, source.encryption * keeps_encryption)
 
     @precondition(lambda self: any(self.bucket.visible()))
     @step(actor=actors, position=picks, key=keys)
@@ -94,7 +102,7 @@ class Objects(Machine):
         change = Change(actor, old.key, frozenset({"PutObjectTagging"}), replace(old, tag=tag), old)
         self.update(change, "tagging", tagging_document(tag))
 
-    def _copy(self, actor, source, key, storage_class):
+    def _copy(self, actor, source, key, storage_class, encryption=""):
         headers = {
             "x-amz-copy-source": f"/{self.bucket.name}/{source.key}?versionId={source.id}",
             "x-amz-metadata-directive": "REPLACE",
@@ -105,7 +113,7 @@ class Objects(Machine):
                 name.replace("amz-", "amz-copy-source-"): value
                 for name, value in CUSTOMER_HEADERS.items()
             }
-        version = Version(key, source.body, storage_class=storage_class)
+        version = Version(key, source.body, storage_class=storage_class, encryption=encryption)
         return self.upload(actor, copy_object, version, headers, source=source)
 
 

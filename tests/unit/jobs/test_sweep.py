@@ -239,8 +239,15 @@ async def _put(world, bucket, catalog):
 
 
 async def _copy(world, bucket, catalog):
+    writes = world.write_path(catalog)
     copies = CopyService(
-        catalog, world.write_path(catalog), world.ingest, world.sources, world.ids, world.keys
+        catalog,
+        writes,
+        world.ingest,
+        world.sources,
+        world.ids,
+        world.keys,
+        links=world.links(writes),
     )
     source = CopySource(bucket.name, ObjectKey(b"source"), None, ReadConditions())
     destination = CopyDestination(
@@ -254,14 +261,26 @@ async def _copy(world, bucket, catalog):
     await copies.copy_object(world.call(bucket), request)
 
 
+async def _linked_copy(world, bucket, catalog):
+    await world.linker.enable()
+    await _copy(world, bucket, catalog)
+
+
 async def _part(world, bucket, catalog):
+    writes = world.write_path(catalog)
     service = MultipartService(
-        catalog, world.write_path(catalog), world.ingest, world.sources, world.ids, world.keys
+        catalog,
+        writes,
+        world.ingest,
+        world.sources,
+        world.ids,
+        world.keys,
+        links=world.links(writes),
     )
     await upload(world, bucket, BIG, service=service)
 
 
-@pytest.mark.parametrize("write", [_put, _copy, _part])
+@pytest.mark.parametrize("write", [_put, _copy, _linked_copy, _part])
 @pytest.mark.parametrize("days", [0, 2])
 def test_sweep_between_the_bytes_and_the_commit(run, write, days):
     """A write that took longer than a day is refused and stores nothing; a younger one is not touched."""

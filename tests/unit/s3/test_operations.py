@@ -95,6 +95,7 @@ BUILT = [
     "PutObject",
     "PutObjectAcl",
     "PutObjectTagging",
+    "RenameObject",
     "RestoreObject",
     "UpdateObjectEncryption",
     "UploadPart",

@@ -41,6 +41,8 @@ from objstore.service.configurations import ConfigurationService
 from objstore.service.copying import CopyService, CopySources
 from objstore.service.encryption import DataKeys
 from objstore.service.ingest import Ingest
+from objstore.service.linked_copies import LinkedCopies
+from objstore.service.linking import Linker
 from objstore.service.listing import ListingService
 from objstore.service.multipart import MultipartService
 from objstore.service.objects import ObjectService
@@ -169,17 +171,22 @@ class World:
         self.objects = ObjectService(
             self.catalog, self.writes, self.ingest, self.reader, self.ids, self.keys
         )
+        self.linker = Linker(self.catalog, self.store, FeatureGate(self.control), self.ids)
+        links = self.links(self.writes)
         self.copies = CopyService(
-            self.catalog, self.writes, self.ingest, self.sources, self.ids, self.keys
+            self.catalog, self.writes, self.ingest, self.sources, self.ids, self.keys, links=links
         )
         self.uploads = MultipartService(
-            self.catalog, self.writes, self.ingest, self.sources, self.ids, self.keys
+            self.catalog, self.writes, self.ingest, self.sources, self.ids, self.keys, links=links
         )
         self.listings = ListingService(self.catalog)
         self.updater = AttributeUpdater(self.writes, self.ids, FeatureGate(self.control))
         self.tagging = TaggingService(self.catalog, self.updater)
         self.asked = []
         """What callers wanted beyond their target: (bucket, key, version), or (key, version)."""
+
+    def links(self, writes):
+        return LinkedCopies(self.catalog, writes, self.linker, self.ids, self.keys, "STANDARD")
 
     def write_path(self, catalog):
         async def trusted_time():

@@ -1,7 +1,7 @@
-// Move, copy and rename. The server copies each object, and an existing object is never overwritten.
+// Move, copy and rename. The server renames or copies each object, and an existing object is never overwritten.
 
 import { s3Uri } from "../commands.js";
-import { copyObject } from "../copying.js";
+import { copyObject, renameObject } from "../copying.js";
 import { IncompleteError, targetsOf } from "../deletion.js";
 import { baseName, quoted } from "../format.js";
 import { readLock } from "../object_lock.js";
@@ -51,7 +51,8 @@ export function destination(key, { keys, folders }, place) {
 }
 
 /**
- * Copy a selection and, for a move, delete the objects that were copied. Throws `IncompleteError` unless all succeed.
+ * Copy a selection and, for a move, rename each object or else delete it after its copy. Throws
+ * `IncompleteError` unless all succeed.
  *
  * @param {string} bucket
  * @param {Selection} selection
@@ -65,9 +66,12 @@ async function carry(bucket, selection, { bucket: target, place, isMove, onProgr
   /** @type {import("../deletion.js").Failed[]} */
   const failures = [];
   let [copied, count] = [0, 0];
+  const renamed = new Set();
   const done = () => t(isMove ? "moved" : "copied.count", { count });
   const copy = async (/** @type {string} */ key) => {
-    await copyObject({ bucket, key }, { bucket: target, key: destination(key, selection, place) }, { mayReplace: false });
+    const newKey = destination(key, selection, place);
+    if (isMove && target === bucket && (await renameObject(bucket, key, newKey))) renamed.add(key);
+    else await copyObject({ bucket, key }, { bucket: target, key: newKey }, { mayReplace: false });
     onProgress(t("move.progress", { count: (copied += 1), total: sources.length }));
   };
   try {
@@ -76,7 +80,8 @@ async function carry(bucket, selection, { bucket: target, place, isMove, onProgr
       const results = await Promise.allSettled(batch.map(({ key }) => inTurn(() => copy(key))));
       const arrived = batch.filter((_, index) => results[index].status === "fulfilled");
       const failed = results.flatMap((one, index) => (one.status === "rejected" ? [{ ...batch[index], error: one.reason }] : []));
-      const kept = isMove ? (await deleteObjects(bucket, arrived)).failed : [];
+      const originals = arrived.filter(({ key }) => !renamed.has(key));
+      const kept = isMove && originals.length ? (await deleteObjects(bucket, originals)).failed : [];
       count += arrived.length - kept.length;
       failures.push(...failed, ...kept);
       for (const { error } of failed) if (!isDenial(error)) throw error;

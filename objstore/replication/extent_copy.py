@@ -1,4 +1,4 @@
-"""Copying an extent with the current ring and scheme, for the rebalancer and for lifecycle transitions."""
+"""Copying an extent with the current ring and scheme, for the rebalancer, lifecycle transitions and renames."""
 
 from __future__ import annotations
 

@@ -1,0 +1,133 @@
+"""Commands for copies with parts and for renames, built from the ordinary put and delete. Pure.
+
+A rename never moves a row to another key: the walks of the sweep and the rebalancer could miss such a row. The new version has
+its own extents, and those of the source are released like the data of any deleted object.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from objstore.metadata.state_machine.commands import (
+    CompletedUpload,
+    CopyVersion,
+    DeleteKey,
+    Done,
+    RenameKey,
+    Written,
+)
+from objstore.metadata.state_machine.due import update_due_index
+from objstore.metadata.state_machine.objects import (
+    check_fence,
+    delete_key,
+    has_lost_shards,
+    put_version,
+)
+from objstore.metadata.state_machine.records import Finished, RepairItem, VersionRow, part_row
+from objstore.metadata.state_machine.removal import removable_version
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.model.changes import Cause
+from objstore.model.errors import IdempotencyParameterMismatch, PreconditionFailed
+from objstore.model.instant import Instant
+from objstore.model.limits import DONE_UPLOAD_KEPT_MS
+from objstore.model.names import NULL_VERSION
+from objstore.model.objects import (
+    ExtentBody,
+    InlineBody,
+    ObjectAttributes,
+    ObjectVersion,
+    PartsBody,
+    Versioning,
+)
+
+__all__ = ["copy_version", "rename_key"]
+
+
+def copy_version(state: CatalogState, bucket: BucketPartition, command: CopyVersion) -> Written:
+    """Write an object and the rows of its parts."""
+    version = command.version
+    if type(version.body) is not PartsBody:
+        return put_version(state, bucket, command)
+    upload_id = version.body.upload_id
+    if state.part(bucket, upload_id, command.parts[0].number) is not None:
+        # A replay after its stored result has expired (`objstore.metadata.state_machine.replays`).
+        version_id = version.version_id if bucket.versioning is Versioning.ENABLED else NULL_VERSION
+        return Written(version_id, command.at, bucket.versioning, 0)
+    extents = [part.body.extent for part in command.parts if type(part.body) is ExtentBody]
+    for extent in extents:
+        check_fence(state, extent)
+    written = put_version(state, bucket, command)
+    for part in command.parts:
+        inline = part.body.data if type(part.body) is InlineBody else b""
+        inline_id = state.add_inline(inline) if inline else None
+        state.put_part(bucket, upload_id, part_row(part, inline_id))
+    for extent in filter(has_lost_shards, extents):
+        item = RepairItem(command.at, bucket.bucket_id, version.key, None, upload_id, extent)
+        state.put_repair(bucket, item)
+    return written
+
+
+def rename_key(state: CatalogState, bucket: BucketPartition, command: RenameKey) -> Written | Done:
+    """Write the new name and delete the old one. Every check of the deletion precedes the first write."""
+    if (finished := state.finished(bucket, command.token)) is not None:
+        return _repeated(command, finished)
+    row = _unchanged_source(state, bucket, command)
+    # A source that becomes noncurrent still counts as usage.
+    is_removed = row.version_id == NULL_VERSION and bucket.versioning is not Versioning.ENABLED
+    put = replace(
+        command,
+        quota=None if is_removed else command.quota,
+        actor=command.actor and replace(command.actor, cause=Cause.COPY),
+    )
+    written = copy_version(state, bucket, put)
+    marker = ObjectVersion(
+        command.source, command.marker_id, command.at, command.version.owner, is_delete_marker=True
+    )
+    deletion = DeleteKey(
+        op_id=command.op_id,
+        at=command.at,
+        bucket_id=command.bucket_id,
+        key=command.source,
+        marker=marker,
+        actor=command.actor,
+    )
+    update_due_index(state, bucket, bucket.settings, deletion, delete_key(state, bucket, deletion))
+    result = CompletedUpload(
+        command.op_id.hex(), 0, None, written.version_id, written.last_modified, written.versioning
+    )
+    state.forget_finished(Instant(command.at - DONE_UPLOAD_KEPT_MS))
+    record = Finished(command.version.key, command.parameters, result)
+    state.add_finished(bucket, command.token, record, command.at)
+    return written
+
+
+def _repeated(command: RenameKey, finished: Finished) -> Written | Done:
+    """Tell a replay of the command, whose data is in use, from a client's retry, whose data the gateway must discard."""
+    if finished.parts_digest != command.parameters:
+        raise IdempotencyParameterMismatch
+    first = finished.result
+    if first.etag != command.op_id.hex():
+        return Done()
+    return Written(first.version_id, first.last_modified, first.versioning, 0)
+
+
+def _unchanged_source(
+    state: CatalogState, bucket: BucketPartition, command: RenameKey
+) -> VersionRow:
+    """Tags, the ACL, the storage class and the master key change in place, so the sequence alone is not enough."""
+    row = state.current(bucket, command.source)
+    if row is not None and row.sequence == command.source_sequence:
+        source = removable_version(bucket, row, command.trusted_earliest)
+        if source is not None and _attributes(source) == _attributes(command.version):
+            return row
+    raise PreconditionFailed(condition="x-amz-rename-source")
+
+
+def _attributes(version: ObjectVersion) -> list[object]:
+    """The lock does not move with a rename, and the gateway has wrapped the data key again."""
+    found = version.encryption
+    names = (
+        name for name in ObjectAttributes.__struct_fields__ if name not in {"lock", "encryption"}
+    )
+    encryption = found and (found.mode, found.key.key_id, found.context, found.bucket_key)
+    return [encryption, *(getattr(version, name) for name in names)]

@@ -1,0 +1,137 @@
+"""Extent linking: gives the shard files of stored extents further names, so that a copy moves no data.
+
+A linked extent has its own data ID and its own file names. The filesystem counts the references. It is placed by the newest
+ring and has every shard on its primary drive, exactly like an upload that met no failure. The rebalancer and the rebuild
+therefore need not know about links. If any shard cannot be linked there, nothing is, and the caller copies the bytes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from typing import Final, TypeAlias
+
+import structlog
+from msgspec.structs import replace
+
+from objstore.model.errors import DriveUnavailable, ObjstoreError
+from objstore.model.names import DataId, DriveId, linked_data_id
+from objstore.model.objects import Extent
+from objstore.replication.locations import located, shard_ids
+from objstore.replication.migration import standing_of
+from objstore.replication.store import DataStore
+from objstore.storage.drive import ShardLink
+from objstore.tasks import gather, shielded
+
+__all__ = ["can_link", "link_extents", "remove_links"]
+
+_BATCH_BLOCKS: Final = 2048
+"""The blocks in one request to a drive: 8 GiB at the default block size."""
+_BATCH_S: Final = 5.0
+_REMOVE_S: Final = 2.0
+"""How long the removal of unused links may delay a request. The sweep removes the rest."""
+
+_Batch: TypeAlias = dict[DriveId, list[ShardLink]]
+
+_log = structlog.get_logger("objstore.data")
+
+
+async def can_link(data: DataStore, extents: Sequence[Extent], *, is_reduced: bool) -> bool:
+    """Return whether the extents have the scheme and the drives that a new write would get. No drive is called."""
+    homes, online = data.locations, data.lives()
+    for extent in extents:
+        await homes.catch_up(extent.ring_version)
+        schemes = (data.scheme_of(size, is_reduced=is_reduced) for size in (extent.size, 2**62))
+        if extent.scheme not in schemes or not standing_of(extent, homes, ()).is_at_home:
+            return False
+        for block in range(extent.blocks_count):
+            if not all(drive in online for drive in located(homes, extent, block)):
+                return False
+        await asyncio.sleep(0)
+    return True
+
+
+async def link_extents(
+    data: DataStore,
+    extents: Sequence[Extent],
+    new_id: Callable[[], DataId],
+    *,
+    is_reduced: bool,
+    part: int | None = None,
+) -> list[Extent] | None:
+    """Return durable extents with the same bytes, or None if they must be copied. `part` replaces their part number."""
+    version, lives = data.locations.version, data.lives()
+    if not await can_link(data, extents, is_reduced=is_reduced):
+        return None
+    linked = [
+        replace(
+            extent,
+            data_id=linked_data_id(new_id(), extent.data_id, extent.part),
+            part=extent.part if part is None else part,
+            ring_version=version,
+            misplaced=(),
+        )
+        for extent in extents
+    ]
+    try:
+        for batch in _batches(data, extents, linked):
+            async with asyncio.timeout(_BATCH_S):
+                errors = await gather(_link_on(data, *entry) for entry in batch.items())
+            if error := next(filter(None, errors), None):
+                raise error
+        if data.locations.version != version or not lives.items() <= data.lives().items():
+            raise DriveUnavailable("the ring or a drive changed")
+    except (ObjstoreError, TimeoutError) as error:
+        _log.info("link_failed", cause=str(error) or "a drive did not respond in time")
+        await remove_links(data, linked)
+        return None
+    return linked
+
+
+async def remove_links(data: DataStore, linked: Sequence[Extent]) -> None:
+    """Remove the names of a result of `link_extents` that was never committed, even if the caller has been cancelled."""
+
+    async def remove_from(drive_id: DriveId, links: list[ShardLink]) -> None:
+        with suppress(ObjstoreError, KeyError):
+            await data.drives[drive_id].delete([name for _, name in links], at_once=True)
+
+    async def remove() -> None:
+        with suppress(TimeoutError):
+            for batch in _batches(data, linked, linked):
+                async with asyncio.timeout(_REMOVE_S):
+                    await gather(remove_from(*entry) for entry in batch.items())
+
+    await shielded(remove())
+
+
+async def _link_on(
+    data: DataStore, drive_id: DriveId, links: list[ShardLink]
+) -> ObjstoreError | None:
+    """Return the error instead of raising it, so that the other drives finish before their links are removed."""
+    drive = data.drives.get(drive_id)
+    if drive is None:
+        return DriveUnavailable("the drive is offline", drive=drive_id)
+    try:
+        await drive.link(links)
+    except ObjstoreError as error:
+        return error
+    return None
+
+
+def _batches(
+    data: DataStore, sources: Sequence[Extent], linked: Sequence[Extent]
+) -> Iterator[_Batch]:
+    batch: _Batch = {}
+    count = 0
+    for source, extent in zip(sources, linked, strict=True):
+        for block in range(extent.blocks_count):
+            links = zip(shard_ids(source, block), shard_ids(extent, block), strict=True)
+            for drive, link in zip(located(data.locations, extent, block), links, strict=True):
+                batch.setdefault(drive or DriveId(""), []).append(link)
+            count += 1
+            if count % _BATCH_BLOCKS == 0:
+                yield batch
+                batch = {}
+    if batch:
+        yield batch

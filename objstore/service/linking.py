@@ -1,0 +1,171 @@
+"""Linked data for copies, renames and restores: new names for stored bytes, for a block that commits them.
+
+The rules are those of `objstore.service.ingest`. The names are durable before a command refers to them. They are removed if the
+command is rejected, and kept if its outcome is unknown.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from functools import partial
+from time import monotonic
+from typing import Final
+
+from msgspec.structs import replace
+
+from objstore.cluster.feature_level import FeatureGate
+from objstore.metadata.catalog import Catalog
+from objstore.model.errors import InvalidPart, ObjstoreError
+from objstore.model.features import LINKED_DATA
+from objstore.model.instant import Instant
+from objstore.model.limits import PARTS_MAX
+from objstore.model.objects import (
+    BucketRecord,
+    Extent,
+    ExtentBody,
+    InlineBody,
+    ObjectVersion,
+    Part,
+    PartsBody,
+)
+from objstore.replication.extent_copy import copy_extent
+from objstore.replication.linking import can_link, link_extents, remove_links
+from objstore.replication.store import DataStore
+from objstore.s3.storage_class import REDUCED
+from objstore.service.ingest import DISCARD_S, is_rejection
+from objstore.service.ports import Ids
+from objstore.tasks import shielded
+
+__all__ = ["Duplicate", "Linker", "extents_of"]
+
+_LEVEL_S: Final = 1.0
+"""How long a copy waits for the cluster feature level, which can need etcd, before it copies the bytes instead."""
+_LEVEL_AGAIN_S: Final = 2.0
+
+
+@dataclass
+class Duplicate:
+    """The same bytes as some stored extents, under new data IDs and in the same order."""
+
+    extents: list[Extent] = field(default_factory=list)
+    is_unused: bool = False
+    """Whether nothing refers to the extents, which are then removed. A rejected commit sets this by itself."""
+
+    def content(
+        self, source: ObjectVersion, parts: Sequence[Part], ids: Ids, now: Instant
+    ) -> tuple[InlineBody | ExtentBody | PartsBody, tuple[Part, ...]]:
+        """Return the body and the parts for a copy of the object whose extents were duplicated."""
+        extents = iter(self.extents)
+
+        def renewed(body: InlineBody | ExtentBody) -> InlineBody | ExtentBody:
+            return ExtentBody(next(extents)) if isinstance(body, ExtentBody) else body
+
+        if not isinstance(source.body, PartsBody):
+            return renewed(source.body), ()
+        new_parts = tuple(replace(part, body=renewed(part.body)) for part in parts)
+        return PartsBody(ids.upload(now), source.body.runs), new_parts
+
+
+class Linker:
+    """Duplicates stored extents by hard links, where the placement and the cluster feature level allow it."""
+
+    def __init__(self, catalog: Catalog, data: DataStore, gate: FeatureGate, ids: Ids) -> None:
+        self._catalog = catalog
+        self._data = data
+        self._gate = gate
+        self._ids = ids
+        self._is_enabled = False
+        self._disabled_until_s = 0.0
+
+    async def is_enabled(self, *, is_fresh: bool = False) -> bool:
+        """An ordinary copy never raises the feature level of an upgraded store, because that would prevent a rollback."""
+        if not self._is_enabled and (is_fresh or monotonic() >= self._disabled_until_s):
+            with suppress(ObjstoreError, TimeoutError):
+                async with asyncio.timeout(_LEVEL_S):
+                    self._is_enabled |= await self._gate.is_available(LINKED_DATA)
+            self._disabled_until_s = monotonic() + _LEVEL_AGAIN_S
+        return self._is_enabled
+
+    async def enable(self) -> None:
+        """Raise the feature level if necessary. Raises `UpgradeIncomplete`."""
+        await self._gate.require(LINKED_DATA)
+        self._is_enabled = True
+
+    async def parts_of(self, bucket: BucketRecord, version: ObjectVersion) -> list[Part] | None:
+        """Return the parts of an object with their inline bytes, or None if it has been deleted meanwhile."""
+        body, catalog = version.body, self._catalog
+        if not isinstance(body, PartsBody):
+            return []
+        found = await catalog.list_parts(
+            bucket, version.key, body.upload_id, after=0, limit=PARTS_MAX
+        )
+        parts = list(found)
+        try:
+            for index, part in enumerate(found):
+                if isinstance(part.body, InlineBody):
+                    (parts[index],) = await catalog.find_parts(
+                        bucket, version.key, body.upload_id, [part.number]
+                    )
+        except InvalidPart:
+            return None
+        return parts if len(parts) == body.parts_count else None
+
+    async def can_link(self, extents: Sequence[Extent], storage_class: str) -> bool:
+        """Predict whether `duplicated` will link."""
+        is_reduced = storage_class == REDUCED
+        return (
+            await can_link(self._data, extents, is_reduced=is_reduced) and await self.is_enabled()
+        )
+
+    @asynccontextmanager
+    async def duplicated(
+        self,
+        extents: Sequence[Extent],
+        storage_class: str,
+        now: Instant,
+        *,
+        part: int | None = None,
+        may_copy: bool = False,
+    ) -> AsyncIterator[Duplicate | None]:
+        """Yield links to the extents. If that is impossible, yield None, or with `may_copy` copies of their bytes."""
+        data, is_reduced, new_id = (
+            self._data,
+            storage_class == REDUCED,
+            partial(self._ids.data, now),
+        )
+        lives, linked = data.lives(), None
+        if await self.is_enabled():
+            linked = await link_extents(data, extents, new_id, is_reduced=is_reduced, part=part)
+        if linked is None and not may_copy:
+            yield None
+            return
+        duplicate, is_complete = Duplicate(linked or []), False
+        try:
+            for extent in extents if linked is None else ():
+                copy = await copy_extent(data, extent, new_id(), is_reduced=is_reduced)
+                duplicate.extents.append(copy)
+            is_complete = True
+            yield duplicate
+        except BaseException as error:
+            duplicate.is_unused |= not is_complete or is_rejection(error)
+            raise
+        finally:
+            if not duplicate.is_unused:
+                for extent in duplicate.extents:
+                    data.report_replaced(extent, lives)
+            elif linked is None:
+                await shielded(self._discard(duplicate.extents), timeout_s=DISCARD_S)
+            else:
+                await remove_links(data, linked)
+
+    async def _discard(self, extents: Sequence[Extent]) -> None:
+        for extent in extents:
+            await self._data.discard(extent)
+
+
+def extents_of(version: ObjectVersion, parts: Sequence[Part]) -> list[Extent]:
+    bodies = (version.body, *(part.body for part in parts))
+    return [body.extent for body in bodies if isinstance(body, ExtentBody)]
