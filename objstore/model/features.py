@@ -22,6 +22,7 @@ __all__ = [
     "ETCD_ZONES",
     "FEATURES",
     "INVENTORY",
+    "INVENTORY_MAPS",
     "LIFECYCLE",
     "LINKED_DATA",
     "OBJECT_LOCK",
@@ -92,6 +93,9 @@ LIFECYCLE: Final = Feature(
 INVENTORY: Final = Feature("inventory reports", 2, ())
 """The control-store items below `inventories/`."""
 
+INVENTORY_MAPS: Final = Feature("tags and user metadata in inventory reports", 3, ())
+"""An older coordinator would leave these columns empty."""
+
 ENCRYPTION: Final = Feature(
     "server-side encryption",
     2,
@@ -135,6 +139,8 @@ FEATURES: Final = (
     POINT_IN_TIME_RESTORE,
     LIFECYCLE,
     INVENTORY,
+    INVENTORY_MAPS,
+    Feature("Iceberg warehouses", 3, ("?iceberg",)),
     Feature("server access logs", 2, ("?logging",)),
     ENCRYPTION,
     Feature(

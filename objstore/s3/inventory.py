@@ -25,6 +25,7 @@ from objstore.s3.xml import Element, tag
 
 __all__ = [
     "BUCKET_ARN",
+    "MAP_FIELDS",
     "OPTIONAL_FIELDS",
     "Inventory",
     "InventoryInput",
@@ -33,6 +34,8 @@ __all__ = [
 ]
 
 BUCKET_ARN: Final = "arn:aws:s3:::"
+MAP_FIELDS: Final = ("ObjectTags", "UserMetadata")
+"""Extensions of S3's fields, named like the columns of S3 Metadata tables."""
 OPTIONAL_FIELDS: Final = (
     *("Size", "LastModifiedDate", "ETag", "StorageClass", "IsMultipartUploaded"),
     *("ReplicationStatus", "EncryptionStatus", "ObjectLockRetainUntilDate", "ObjectLockMode"),
@@ -40,6 +43,7 @@ OPTIONAL_FIELDS: Final = (
     *("ChecksumAlgorithm", "ObjectAccessControlList", "ObjectOwner", "LifecycleExpirationDate"),
     *("ObjectLockEventHoldStatus", "ObjectLockEventHoldDuration"),
     "IntelligentTieringReferenceDate",
+    *MAP_FIELDS,
 )
 """In the order of a report's columns."""
 _ROOT: Final = "InventoryConfiguration"

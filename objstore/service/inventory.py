@@ -22,12 +22,12 @@ from objstore.model.errors import (
     OperationAborted,
     TooManyConfigurations,
 )
-from objstore.model.features import INVENTORY
+from objstore.model.features import INVENTORY, INVENTORY_MAPS
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, VersionId
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
-from objstore.s3.inventory import Inventory, InventoryInput, InventoryPage
+from objstore.s3.inventory import MAP_FIELDS, Inventory, InventoryInput, InventoryPage
 from objstore.s3.outputs import EmptyOutput
 from objstore.service.delivery import INVENTORY_SERVICE, DeliveryAuthorizer, Route
 from objstore.service.ports import Call
@@ -118,7 +118,8 @@ class InventoryService:
         if item is None and len(await self._control.list(_key(bucket))) >= _CONFIGURATIONS_MAX:
             raise TooManyConfigurations
         if previous is None or previous.inventory != inventory:
-            await self._features.require(INVENTORY)
+            has_maps = any(field in MAP_FIELDS for field in inventory.fields)
+            await self._features.require(INVENTORY_MAPS if has_maps else INVENTORY)
             last = None if previous is None else previous.last
             state = InventoryState(bucket.name, bucket.bucket_id, inventory, call.now, last=last)
             await self._control.put(key, CODEC.encode(state))

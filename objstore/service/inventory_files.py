@@ -18,7 +18,7 @@ from urllib.parse import quote
 
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.s3.dates import iso_date
-from objstore.s3.inventory import BUCKET_ARN, Inventory
+from objstore.s3.inventory import BUCKET_ARN, MAP_FIELDS, Inventory
 from objstore.service.inventory import Run
 from objstore.service.inventory_rows import columns_of
 
@@ -30,6 +30,11 @@ _TYPES: Final = {
     "size": ("int64", "int64 {}", "bigint"),
     "time": ("timestamp[ms]", "int64 {} (TIMESTAMP_MILLIS)", "timestamp"),
     "text": ("string", "binary {} (STRING)", "string"),
+    "map": (
+        "",
+        "group {} (MAP) {{ repeated group key_value {{ required binary key (STRING); optional binary value (STRING); }} }}",
+        "map<string,string>",
+    ),
 }
 """The types of columns in Arrow, in a Parquet schema and in an ORC schema."""
 
@@ -78,8 +83,9 @@ class _ArrowWriter:
     def __init__(self, names: Sequence[str], buffer: io.BytesIO, file_format: str) -> None:
         self.suffix = file_format.lower()
         self._arrow = arrow = import_module("pyarrow")
+        text_map = arrow.map_(arrow.string(), arrow.string())
         self._schema = arrow.schema(
-            arrow.field(_snake(name), _TYPES[_kind(name)][0], not _is_required(name))
+            arrow.field(_snake(name), _TYPES[_kind(name)][0] or text_map, not _is_required(name))
             for name in names
         )
         self._pages: list[Any] = []
@@ -140,7 +146,7 @@ def _schema(inventory: Inventory) -> str:
         f"{'required' if _is_required(name) else 'optional'} {_TYPES[_kind(name)][1].format(_snake(name))};"
         for name in names
     )
-    return f"message s3.inventory {{ {' '.join(fields)} }}"
+    return f"message s3.inventory {{ {' '.join(fields)} }}".replace("};", "}")
 
 
 def _csv_column(name: str, values: list[Any]) -> list[Any]:
@@ -150,6 +156,8 @@ def _csv_column(name: str, values: list[Any]) -> list[Any]:
         return [None if value is None else str(value).lower() for value in values]
     if _kind(name) == "time":
         return [None if value is None else _timestamp(value) for value in values]
+    if _kind(name) == "map":
+        return [None if value is None else json.dumps(value) for value in values]
     return values
 
 
@@ -158,6 +166,8 @@ def _timestamp(at: Instant) -> str:
 
 
 def _kind(name: str) -> str:
+    if name in MAP_FIELDS:
+        return "map"
     if name.startswith("Is"):
         return "bool"
     return "time" if name.endswith("Date") else "size" if name == "Size" else "text"

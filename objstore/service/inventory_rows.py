@@ -19,7 +19,7 @@ from objstore.model.names import NULL_VERSION, ObjectKey, VersionId
 from objstore.model.object_lock import LATEST_DATE, ObjectLock
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.s3.acl import grants_of, takes_acls
-from objstore.s3.inventory import OPTIONAL_FIELDS, Inventory
+from objstore.s3.inventory import MAP_FIELDS, OPTIONAL_FIELDS, Inventory
 from objstore.s3.object_lock import status_text
 
 __all__ = ["InventoryRows", "Marker", "ReadReplicationStatus", "columns_of"]
@@ -63,7 +63,7 @@ _OF_RECORD: Final = frozenset(
     {
         *("EncryptionStatus", "BucketKeyStatus", "ObjectAccessControlList"),
         *("ObjectLockRetainUntilDate", "ObjectLockMode", "ObjectLockLegalHoldStatus"),
-        *("LifecycleExpirationDate", "ReplicationStatus"),
+        *("LifecycleExpirationDate", "ReplicationStatus", *MAP_FIELDS),
     }
 )
 
@@ -154,6 +154,8 @@ class InventoryRows:
             "ObjectLockLegalHoldStatus": None if hold is None else status_text(hold),
             "ObjectAccessControlList": self._acl(row, version) if has_acl else None,
             "LifecycleExpirationDate": self._expiration(version) if row.is_latest else None,
+            "ObjectTags": dict(version.tags),
+            "UserMetadata": dict(version.user),
         }
 
     def _expiration(self, version: ObjectVersion) -> int | None:

@@ -167,6 +167,8 @@ def test_a_report_of_all_versions_has_the_layout_and_the_columns_of_s3(run):
             ("x-amz-object-lock-mode", "GOVERNANCE"),
             ("x-amz-object-lock-retain-until-date", "2030-01-01T00:00:00.123Z"),
             ("x-amz-object-lock-legal-hold", "ON"),
+            ("x-amz-tagging", "team=a%20b"),
+            ("x-amz-meta-note", 'say "x", y'),
             ("content-md5", base64.b64encode(hashlib.md5(b"").digest()).decode()),
         )
         put = await web.ask("PUT", "/box/in/locked", (), headers)
@@ -203,6 +205,8 @@ def test_a_report_of_all_versions_has_the_layout_and_the_columns_of_s3(run):
             "ObjectLockMode": "GOVERNANCE",
             "ObjectLockRetainUntilDate": "2030-01-01T00:00:00.123Z",
             "ObjectLockLegalHoldStatus": "ON",
+            "ObjectTags": '{"team": "a b"}',
+            "UserMetadata": json.dumps({"note": 'say "x", y'}),
         }
         assert {name: locked[name] for name in expected} == expected
         folder, data_key = "reports/box/daily/", manifest["files"][0]["key"]
@@ -226,13 +230,16 @@ def test_columnar_reports_have_typed_columns(run, monkeypatch, name):
 
     async def story(web):
         for number in range(20):
-            await web.ask("PUT", f"/box/k%20{number:02}", body=b"x" * number)
+            headers = (("x-amz-tagging", "team=a"), ("x-amz-meta-n", "1")) if number else ()
+            await web.ask("PUT", f"/box/k%20{number:02}", (), headers, b"x" * number)
         await configure(web, OPTIONAL_FIELDS, versions="All", format=name)
         manifest, (data,) = await report(web)
         assert "e_tag" in manifest["fileSchema"]
         rows = import_module(f"pyarrow.{name.lower()}").read_table(io.BytesIO(data)).to_pylist()
         assert [(row["key"], row["size"]) for row in rows] == [(f"k {n:02}", n) for n in range(20)]
         assert (rows[0]["is_latest"], rows[0]["version_id"]) == (True, None)
+        maps = [(row["object_tags"], row["user_metadata"]) for row in rows[:2]]
+        assert maps == [([], []), ([("team", "a")], [("n", "1")])]
         modified = rows[0]["last_modified_date"].replace(tzinfo=None)
         assert modified == datetime.fromisoformat("2025-06-15T15:06:40")
 
