@@ -20,6 +20,7 @@ from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.names import CanonicalId
 from objstore.model.objects import BucketRecord, Quota, Versioning
 from objstore.model.restore_window import WINDOW_S_MAX, RestoreWindow
+from objstore.model.warehouse import is_warehouse
 from objstore.service.pitr.records import (
     Phase,
     Requester,
@@ -216,6 +217,9 @@ class RestoreViews:
         if len(prefix) > KEY_BYTES_MAX:
             raise ConsoleError(400, "InvalidParameter", "`prefix` is longer than 1,024 bytes.")
         _require_listing(principal, bucket, prefix)
+        if prefix and is_warehouse(bucket):
+            message = "Restore a warehouse without a prefix, so that its catalog and its files stay consistent."
+            raise ConsoleError(409, "InvalidBucketState", message)
         at, now, scope = _parse_time(request.at, principal.now), principal.now, principal.scope
         requester = Requester(
             principal.caller.arn,

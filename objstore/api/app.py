@@ -1,4 +1,4 @@
-"""The ASGI application of the S3 port: dispatches to S3, IAM and STS, the MinIO admin API, or the endpoints below `/_/`.
+"""The ASGI application of the S3 port: dispatches to S3, IAM and STS, the MinIO admin API, Iceberg, or `/_/`.
 
 `_` is not a valid bucket name, so the path prefix decides, unless the Host header names a bucket. This is not a Starlette router
 because it is on the S3 hot path. `OPTIONS /` without an Origin header is HAProxy's default health check and not an S3 request, so
@@ -7,6 +7,7 @@ it is served as `/_/health/ready`.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any, Final
 
@@ -15,7 +16,7 @@ from objstore.api.query_api import is_query_request
 from objstore.api.respond import Send
 from objstore.s3.hosts import HostNames, read_host
 
-__all__ = ["Asgi", "NodeApp"]
+__all__ = ["Asgi", "LazyApp", "NodeApp"]
 
 Asgi = Callable[[MutableMapping[str, Any], Receive, Send], Awaitable[None]]
 
@@ -29,6 +30,21 @@ _MINIO_HEALTH: Final = {
 _MINIO_APIS: Final = (b"/minio/admin/v", b"/minio/kms/v")
 _RESERVED: Final = (b"/_", b"/minio/")
 """Prefixes of all paths other than `/` that may not be for S3."""
+
+
+class LazyApp:
+    """An application that is built in a thread on its first request."""
+
+    def __init__(self, build: Callable[[], Asgi]) -> None:
+        self._build = build
+        self._app: Asgi | None = None
+        self._building = asyncio.Lock()
+
+    async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
+        async with self._building:
+            if self._app is None:
+                self._app = await asyncio.to_thread(self._build)
+        await self._app(scope, receive, send)
 
 
 class NodeApp:
@@ -46,6 +62,8 @@ class NodeApp:
         """The S3 pipeline alone, for callers that have already routed the request."""
         self._queries = queries or s3
         self._minio = minio or s3
+        self.iceberg = s3
+        """The Iceberg REST catalog."""
         self._endpoints = endpoints
         self._names = names
         self.websites: tuple[Callable[[MutableMapping[str, Any]], str | None], Asgi] | None = None
@@ -71,6 +89,8 @@ class NodeApp:
         """Return the application and the scope for a path-style request that may not be for S3."""
         if raw_path == b"/_" or raw_path.startswith(b"/_/"):
             return self._endpoints, scope
+        if raw_path.startswith(b"/_iceberg/"):
+            return self.iceberg, scope
         if raw_path == b"/" and is_query_request(scope):
             return self._queries, scope
         if raw_path == b"/" and _is_health_check(scope):

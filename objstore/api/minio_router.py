@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from collections.abc import Callable, MutableMapping
 from typing import Any, Final
 
-from objstore.api.app import Asgi
+from objstore.api.app import Asgi, LazyApp
 from objstore.api.body import Receive
 from objstore.api.respond import Send
 from objstore.model.errors import ObjstoreError
@@ -24,17 +23,12 @@ class MinioRouter:
     def __init__(self, s3: Asgi, registry: BucketRegistry, build: Callable[[], Asgi]) -> None:
         self._s3 = s3
         self._registry = registry
-        self._build = build
-        self._admin: Asgi | None = None
-        self._building = asyncio.Lock()
+        self._admin = LazyApp(build)
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         if not _is_admin_client(dict(scope["headers"])) and await self._may_be_object():
             await self._s3(scope, receive, send)
             return
-        async with self._building:
-            if self._admin is None:
-                self._admin = await asyncio.to_thread(self._build)
         await self._admin(scope, receive, send)
 
     async def _may_be_object(self) -> bool:

@@ -180,7 +180,7 @@ class QueryApi:
         await send_reply(send, reply, envelope, is_head=False)
 
 
-async def read_body(receive: Receive) -> bytes:
+async def read_body(receive: Receive, bytes_max: int = _BODY_BYTES_MAX) -> bytes:
     """Return the body. Raises `MaxMessageLengthExceeded`."""
     pieces, size, is_more = [], 0, True
     while is_more:
@@ -189,8 +189,8 @@ async def read_body(receive: Receive) -> bytes:
             raise ClientDisconnected
         pieces.append(bytes(message.get("body", b"")))
         size += len(pieces[-1])
-        if size > _BODY_BYTES_MAX:
-            raise MaxMessageLengthExceeded(max_message_length_bytes=_BODY_BYTES_MAX)
+        if size > bytes_max:
+            raise MaxMessageLengthExceeded(max_message_length_bytes=bytes_max)
         is_more = message.get("more_body", False)
     return b"".join(pieces)
 

@@ -36,6 +36,7 @@ from objstore.model.errors import (
 )
 from objstore.model.instant import Clock
 from objstore.model.objects import BucketRecord, ObjectVersion
+from objstore.model.warehouse import is_reserved
 from objstore.observability.metrics import Gauge
 from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.errors import error_code
@@ -297,6 +298,11 @@ class RestoreJob(Job):
                 plan.deletions += 1
             elif plan.phase is Phase.COPY:
                 plan.has_failed_copy |= self._record(run, history.key, outcome)
+                # The newer files of a warehouse must stay if its catalog still refers to them.
+                is_kept = isinstance(outcome, Exception) and is_reserved(
+                    restorer.bucket, history.key
+                )
+                plan.has_failed_copy |= is_kept
                 run.progress.has_unknown_history |= history.is_damaged
             elif plan.phase is Phase.DELETE and history.key in outcomes:
                 plan.deletions -= 1

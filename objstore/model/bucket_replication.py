@@ -21,6 +21,7 @@ from objstore.model.lifecycle import Filter, FilterForm
 from objstore.model.merge import NO_ORIGIN, SMALL_BYTES_MAX
 from objstore.model.names import CanonicalId, ObjectKey, VersionId
 from objstore.model.objects import ObjectVersion, PartsBody
+from objstore.model.warehouse import ICEBERG_CATALOG_KEY
 
 __all__ = [
     "CONSUMER_KIND",
@@ -68,6 +69,8 @@ class ReplicationRule(Struct, frozen=True, array_like=True):
 
     def matches(self, version: ObjectVersion) -> bool:
         wanted = self.filter
+        if version.key == ICEBERG_CATALOG_KEY:
+            return False  # It could arrive before the files that it points to.
         return version.key.startswith((wanted.prefix or "").encode()) and (
             not wanted.tags or all(tag in version.tags for tag in wanted.tags)
         )

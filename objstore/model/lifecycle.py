@@ -116,5 +116,11 @@ class Lifecycle(Struct, frozen=True, array_like=True, dict=True):
     """The length of a day. This field and the next come from test settings, and are stored so that all replicas agree on them."""
     transition_bytes_min: int = TRANSITION_BYTES_MIN
 
+    @property
+    def expires_objects(self) -> bool:
+        """Whether an enabled rule deletes current versions."""
+        actions = (rule.expiration for rule in self.rules if rule.is_enabled)
+        return any(one is not None and one.removes_lone_markers is None for one in actions)
+
 
 LIFECYCLE_CODEC: Final = RecordCodec(Lifecycle, version=1)

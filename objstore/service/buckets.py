@@ -24,6 +24,7 @@ from objstore.model.limits import BUCKET_TAGS_MAX, BUCKETS_PER_PAGE_MAX
 from objstore.model.names import is_bucket_name
 from objstore.model.object_lock import LockConfiguration
 from objstore.model.objects import BucketRecord, Tags, Versioning
+from objstore.model.warehouse import is_warehouse
 from objstore.s3.acl import WITH_LISTS, for_others
 from objstore.s3.configurations import LOGGED
 from objstore.s3.configurations.object_lock import OBJECT_LOCK, has_object_lock
@@ -197,6 +198,8 @@ class BucketService:
                     f"The bucket has changes that were not delivered to {consumer}. Try again later, "
                     "or remove its notification or replication configuration to discard them."
                 )
+            elif is_warehouse(call.bucket):
+                text += f". Run `objstore-node warehouse disable {call.bucket.name}` before you empty it."
             elif "retired_versions" in error.detail:
                 text += ". Turn off its restore window, and wait until its versions are deleted."
             elif await self._catalog.versioning(call.bucket) is not Versioning.UNSET:

@@ -296,6 +296,8 @@ class Call(msgspec.Struct, frozen=True):
     """Whether the server writes on its own authority. Such a call has no `permission`."""
     holds_quota: bool = False
     """Whether the write is already counted against the account's quota."""
+    may_write_reserved: bool = False
+    """Whether the call may change the catalog object of an Iceberg warehouse."""
 
     def actor(self) -> Actor | None:
         """Return the author of a command that is about to be submitted, or None if the bucket does not record it."""

@@ -75,6 +75,8 @@ def remove_bucket(client: OwnClient, name: str) -> None:
     # Changes that wait for a target would keep the bucket.
     client.ask(RawCall("PUT", f"/{name}", (("notification", ""),), body=_NO_RULES), refusals=_GONE)
     client.ask(RawCall("DELETE", f"/{name}", (("replication", ""),)), refusals=_GONE)
+    # A warehouse protects its catalog object.
+    client.ask(RawCall("DELETE", f"/_/api/v1/warehouses/{name}"), refusals=("", *_GONE))
     tried: set[tuple[str, str]] = set()
     while client.ask(remove, refusals=("BucketNotEmpty", *_GONE)).code == "BucketNotEmpty":
         for key, upload in _listed(client, name, "uploads", _UPLOAD):

@@ -6,6 +6,7 @@ The plugin is installed with objstore. As soon as such a test is collected, a se
     s3_bucket, objstore_bucket     a new bucket per test; also s3_module_bucket and s3_session_bucket
     s3_make_bucket                 a factory for any number of buckets
     s3_client                      a boto3 client for the server
+    iceberg_catalog                a PyIceberg catalog with a new, empty warehouse per test
     s3_environment                 environment variables through which code finds the server as it would find AWS
 
 The `s3_` fixtures use `s3_server`, so a suite can override that fixture with its own server.
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from objstore.testing.server import S3Server
 
 __all__ = [
+    "iceberg_catalog",
     "objstore_bucket",
     "objstore_server",
     "s3_bucket",
@@ -137,6 +139,15 @@ def s3_client(s3_server: S3Server) -> Iterator[Any]:
     client = s3_server.client()
     yield client
     client.close()
+
+
+@pytest.fixture
+def iceberg_catalog(s3_server: S3Server) -> Iterator[Any]:
+    """Provide a PyIceberg catalog for a new, empty warehouse that is deleted after the test. Requires the extra `iceberg`."""
+    from objstore.testing.warehouses import open_catalog  # noqa: PLC0415 - see above
+
+    with s3_server.bucket() as name, open_catalog(s3_server, name) as catalog:
+        yield catalog
 
 
 @pytest.fixture

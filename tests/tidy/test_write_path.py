@@ -43,8 +43,13 @@ SERVER_USES = {
     ("objstore/jobs/rebalance.py", "Command"),
     ("objstore/service/spread_deletion.py", "Command"),
 }
-SERVER_WRITERS = {"objstore/service/delivery.py", "objstore/service/pitr/writer.py"}
-"""Deliveries are authorized as a service principal. A restore aborts its own uploads after its requester has lost access."""
+SERVER_WRITERS = {
+    "objstore/service/delivery.py",
+    "objstore/service/pitr/writer.py",
+    "objstore/iceberg/files.py",
+}
+"""Deliveries are authorized as a service principal. A restore aborts its own uploads after its requester has lost access.
+The Iceberg catalog writes its shared object after authorizing the caller for one table or namespace."""
 
 
 def direct_writes(tree):

@@ -18,6 +18,7 @@ from objstore.s3.configurations.ownership import OWNERSHIP_CONTROLS
 from objstore.s3.configurations.public_access_block import PUBLIC_ACCESS_BLOCK
 from objstore.s3.configurations.restore_window import RESTORE_WINDOW
 from objstore.s3.configurations.transfer_settings import ACCELERATE, REQUEST_PAYMENT
+from objstore.s3.configurations.warehouse import WAREHOUSE
 from objstore.s3.configurations.website import WEBSITE
 
 __all__ = ["ADMIN_KINDS", "KINDS", "LOGGED"]
@@ -41,7 +42,7 @@ KINDS: Final[Mapping[str, ConfigurationKind[Any]]] = {
 }
 """By subresource."""
 
-ADMIN_KINDS: Final[tuple[ConfigurationKind[Any], ...]] = (CHANGE_FEED, RESTORE_WINDOW)
+ADMIN_KINDS: Final[tuple[ConfigurationKind[Any], ...]] = (CHANGE_FEED, RESTORE_WINDOW, WAREHOUSE)
 """Kinds that only the admin API reads and writes."""
 
 LOGGED: Final = frozenset(

@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from objstore.model.errors import BadRequestError, NoSuchLifecycleConfiguration
+from objstore.model.errors import BadRequestError, InvalidBucketState, NoSuchLifecycleConfiguration
 from objstore.model.instant import Instant
 from objstore.model.lifecycle import (
     LIFECYCLE_CODEC,
@@ -17,6 +17,8 @@ from objstore.model.lifecycle import (
     NoncurrentAction,
     Rule,
 )
+from objstore.model.objects import BucketRecord
+from objstore.model.warehouse import is_warehouse
 from objstore.s3.configurations.kind import Configuration, ConfigurationKind
 from objstore.s3.configurations.lifecycle_parser import parse_lifecycle
 from objstore.s3.dates import iso_date
@@ -51,6 +53,14 @@ class _LifecycleKind(ConfigurationKind[Lifecycle], frozen=True, kw_only=True):
         if value is not None:
             reply.headers.append((MINIMUM_SIZE_HEADER.encode(), value.minimum_size.value.encode()))
         return reply
+
+
+def _validate(lifecycle: Lifecycle, bucket: BucketRecord) -> None:
+    if lifecycle.expires_objects and is_warehouse(bucket):
+        raise InvalidBucketState(
+            "The bucket is an Iceberg warehouse, and expiring current objects would destroy its tables. "
+            "Expire table snapshots with an Iceberg client instead."
+        )
 
 
 def _render(lifecycle: Lifecycle) -> str:
@@ -119,6 +129,7 @@ LIFECYCLE: Final = _LifecycleKind(
     parse=parse_lifecycle,
     render=_render,
     missing=NoSuchLifecycleConfiguration,
+    validate=_validate,
     codec=LIFECYCLE_CODEC,
     setting="lifecycle",
 )

@@ -12,12 +12,12 @@ import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from objstore.api.app import Asgi, NodeApp
+from objstore.api.app import Asgi, LazyApp, NodeApp
 from objstore.api.edge import Edge
 from objstore.api.minio_router import MinioRouter
 from objstore.api.pipeline import Pipeline
@@ -58,6 +58,9 @@ from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
 from objstore.service.share_counters import ShareCounters
 from objstore.service.targets import TargetRegistry
+
+if TYPE_CHECKING:
+    from objstore.iceberg.files import ObjectServices
 
 __all__ = ["Gateway", "GatewayParts", "open_gateway"]
 
@@ -118,11 +121,39 @@ class Gateway(Struct, frozen=True):
             s3, self.registry, partial(self._minio_admin, pages, self.parts.clock.monotonic_s())
         )
         app = NodeApp(s3, pages, self.names, wrap(self.queries, "iam"), minio)
+        app.iceberg = LazyApp(self._iceberg)
         if domains := settings.listen.website_domains:
             read = partial(self.services.configurations.read, kind=WEBSITE)
             websites = Websites(self.pipeline, self.edge, read, domains)
             app.websites = websites.bucket_of, wrap(websites, "website")
         return app
+
+    def _iceberg(self) -> Asgi:
+        from objstore.iceberg.app import CatalogParts, IcebergApi  # noqa: PLC0415 - loaded on first use
+
+        parts = CatalogParts(
+            edge=self.edge,
+            pipeline=self.pipeline,
+            directory=self.directory,
+            sessions=Sessions(self.directory.sealer, self.directory, self.identities.caller_of),
+            configurations=self.services.configurations,
+            objects=self.object_services(),
+            public_url=self.parts.settings.listen.public_url,
+        )
+        return self.instruments.wrap(IcebergApi(parts), "iceberg")
+
+    def object_services(self) -> ObjectServices:
+        """Return the services through which the Iceberg catalog reads and writes objects."""
+        from objstore.iceberg.files import ObjectServices  # noqa: PLC0415 - loaded on first use
+
+        services = self.services
+        return ObjectServices(
+            services.handlers(),
+            services.lists.find_version,
+            services.applied_encryption.find,
+            services.hash_pool,
+            self.parts.clock,
+        )
 
     def _minio_admin(self, pages: Asgi, started_s: float) -> Asgi:
         from objstore.api.minio.app import MinioAdminApi  # noqa: PLC0415 - loaded on first use

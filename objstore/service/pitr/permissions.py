@@ -78,7 +78,11 @@ class RestorePermissions:
 
     def _call(self, context: AuthorizationContext) -> Call:
         return Call(
-            self.caller.identity, self._now, bucket=self._bucket, permission=self._require(context)
+            self.caller.identity,
+            self._now,
+            bucket=self._bucket,
+            permission=self._require(context),
+            may_write_reserved=True,  # A warehouse's catalog goes back together with its files.
         )
 
     def _require(self, context: AuthorizationContext) -> Permits:

@@ -36,9 +36,11 @@ from objstore.metadata.state_machine.commands import (
     SetTags,
     UpdateAttributes,
 )
+from objstore.model.errors import AccessDenied
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord
+from objstore.model.warehouse import is_reserved
 from objstore.s3.configurations.object_lock import has_object_lock
 from objstore.s3.configurations.restore_window import RESTORE_WINDOW
 from objstore.service.account_quota import AccountQuotas
@@ -83,6 +85,8 @@ CLIENT_COMMANDS: Final[dict[type[Command], _Kind]] = {
 }
 
 _GROWING: Final = (PutVersion, PutPart, CompleteUpload)
+_PROTECTING: Final = (AbortUpload, SetRetention, SetLegalHold, RewrapKey)
+"""The commands that clients may send for a reserved object."""
 _HISTORY: Final = (PutVersion, CompleteUpload, DeleteKey, DeleteVersion)
 
 
@@ -116,6 +120,8 @@ class WritePath:
             call.permission.to_commit(actions, command.bucket_id, key)
         if type(command) is RenameKey:
             (of_source or call.permission).to_commit(_DELETE, command.bucket_id, command.source)
+        if call.bucket.configurations and not call.may_write_reserved:
+            _require_unreserved(call.bucket, key, command)
         validate(command)
         if isinstance(command, MergeVersion):
             command = await self._merges.admit_version(call, command)
@@ -164,6 +170,15 @@ class WritePath:
         if has_object_lock(bucket):
             return self._locks.submit(self._catalog.submit, bucket, key, command)
         return self._catalog.submit(bucket, key, command)
+
+
+def _require_unreserved(bucket: BucketRecord, key: ObjectKey, command: Command) -> None:
+    keys = (key, command.source) if isinstance(command, RenameKey) else (key,)
+    if any(is_reserved(bucket, one) for one in keys) and not isinstance(command, _PROTECTING):
+        raise AccessDenied(
+            "This object is the catalog of an Iceberg warehouse. To change or delete it, first run "
+            f"`objstore-node warehouse disable {bucket.name}`."
+        )
 
 
 def _growth(command: PutVersion | PutPart | CompleteUpload) -> int | None:

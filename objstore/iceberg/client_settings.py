@@ -1,0 +1,41 @@
+"""The settings with which PyIceberg, DuckDB and Spark use a warehouse, as the command line and the console show them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+__all__ = ["client_settings"]
+
+SPARK_PACKAGES: Final = (
+    "org.apache.iceberg:iceberg-spark-runtime-4.1_2.13:1.11.0",
+    "org.apache.iceberg:iceberg-aws-bundle:1.11.0",
+)
+
+
+def client_settings(uri: str, bucket: str) -> dict[str, str]:
+    """Return a text for each client, with the placeholders ACCESS_KEY and SECRET_KEY."""
+    name = "".join(c if c.isalnum() else "_" for c in bucket)
+    name = name if name[0].isalpha() else f"w_{name}"
+    tokens = f"{uri}/v1/oauth/tokens"
+    properties = {
+        "type": "rest",
+        "uri": uri,
+        "warehouse": bucket,
+        "credential": "ACCESS_KEY:SECRET_KEY",
+        "oauth2-server-uri": tokens,
+    }
+    catalog = f"spark.sql.catalog.{name}"
+    spark = {
+        "spark.sql.extensions": "org.apache.iceberg.spark.extensions.IcebergSparkSessionExtensions",
+        catalog: "org.apache.iceberg.spark.SparkCatalog",
+        **{f"{catalog}.{key}": value for key, value in properties.items()},
+    }
+    return {
+        "pyiceberg": f"catalog:\n  {name}:\n"
+        + "\n".join(f'    {key}: "{value}"' for key, value in properties.items()),
+        "duckdb": f"CREATE SECRET \"{name}\" (TYPE iceberg, CLIENT_ID 'ACCESS_KEY', CLIENT_SECRET 'SECRET_KEY',\n"
+        f"    OAUTH2_SERVER_URI '{tokens}');\n"
+        f"ATTACH '{bucket}' AS \"{name}\" (TYPE iceberg, ENDPOINT '{uri}', SECRET '{name}');",
+        "spark": f"spark-sql --packages {','.join(SPARK_PACKAGES)}"
+        + "".join(f" \\\n    --conf {key}={value}" for key, value in spark.items()),
+    }

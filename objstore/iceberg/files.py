@@ -1,0 +1,198 @@
+"""The catalog's access to a bucket. It calls the handlers of S3 operations, so every rule of the bucket applies.
+
+Table files are read and written with the caller's permissions. The catalog object is shared by all tables, so the server accesses
+it on its own authority, after the caller has been authorized for the table or namespace.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, MutableMapping
+from concurrent.futures import Executor
+from contextlib import aclosing
+from dataclasses import dataclass
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from objstore.iceberg.errors import BadRequest, Forbidden
+from objstore.iceberg.names import uri_of
+from objstore.model.errors import AccessDenied, NoSuchKey
+from objstore.model.instant import Clock
+from objstore.model.names import ObjectKey
+from objstore.model.objects import BucketRecord, Conditions, Identity, ObjectVersion, SystemMetadata
+from objstore.model.warehouse import ICEBERG_CATALOG_KEY
+from objstore.observability import audit
+from objstore.policy.caller import Caller, account_caller
+from objstore.s3.auth_context import AuthorizationContext, FactAway, resource_of
+from objstore.s3.inputs import (
+    DeleteObjectInput,
+    GetObjectInput,
+    ListObjectsInput,
+    ListQuery,
+    NewObject,
+    PutObjectInput,
+    ReadConditions,
+)
+from objstore.s3.operations import OPERATIONS_BY_NAME
+from objstore.s3.request import Query, RawRequest, S3Request
+from objstore.s3.rules import judge
+from objstore.service.copying import StoredSource
+from objstore.service.objects import ObjectStream
+from objstore.service.permits import FindEncryption, FindVersion, Permits
+from objstore.service.ports import Call
+from objstore.service.reading import one_piece
+
+__all__ = ["BucketFiles", "ObjectServices"]
+
+_CONDITION_HEADERS: Final = frozenset({b"referer", b"user-agent", b"x-amz-request-payer"})
+"""The headers of a catalog request that authorization can depend on."""
+_JSON: Final = NewObject(system=SystemMetadata("application/json"))
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectServices:
+    """The parts of the service layer that the catalog uses."""
+
+    handlers: Mapping[str, Callable[[Call, Any], Awaitable[Any]]]
+    find_version: FindVersion
+    find_encryption: FindEncryption
+    hash_pool: Executor
+    clock: Clock
+
+
+@dataclass(frozen=True, slots=True)
+class BucketFiles:
+    """One request's view of a warehouse."""
+
+    services: ObjectServices
+    bucket: BucketRecord
+    caller: Caller
+    scope: MutableMapping[str, Any]
+    request_id: str = ""
+
+    async def require(self, operation: str, key: str) -> Permits:
+        """Authorize an S3 operation on a key, or a listing of a prefix. Raises `Forbidden`."""
+        context, services = self._context(operation, key), self.services
+        permits = Permits(context, services.find_version, services.find_encryption)
+        action, resource = context.operation.action, resource_of(context)
+        try:
+            await permits.granted_by(judge)
+        except (AccessDenied, FactAway, NoSuchKey) as error:
+            audit.note_access(action, resource, is_allowed=False)
+            raise Forbidden(
+                f"{self.caller.arn} needs the permission {action} for {self.uri(key)}."
+            ) from error
+        audit.note_access(action, resource, is_allowed=True)
+        return permits
+
+    def may_list(self, prefix: str) -> bool:
+        try:
+            judge(self._context("ListObjectsV2", prefix))
+        except (AccessDenied, FactAway):
+            return False
+        return True
+
+    def uri(self, key: str) -> str:
+        return uri_of(self.bucket.name, key)
+
+    async def read(self, key: str, bytes_max: int) -> bytes:
+        call = self._call(await self.require("GetObject", key))
+        request = GetObjectInput(self.bucket.name, ObjectKey(key.encode()))
+        return await self._content(
+            await self.services.handlers["get_object"](call, request), bytes_max
+        )
+
+    async def write(self, key: str, data: bytes) -> None:
+        """Create an object that does not exist yet."""
+        call = self._call(await self.require("PutObject", key))
+        await self._put(call, ObjectKey(key.encode()), data, Conditions(if_none_match=True))
+
+    async def delete(self, key: str) -> None:
+        call = self._call(await self.require("DeleteObject", key))
+        request = DeleteObjectInput(self.bucket.name, ObjectKey(key.encode()))
+        await self.services.handlers["delete_object"](call, request)
+
+    async def keys(self, prefix: str, after: str) -> list[str]:
+        """Return one page of the keys below a prefix."""
+        call = self._call(await self.require("ListObjectsV2", prefix))
+        query = ListQuery(prefix.encode())
+        request = ListObjectsInput(self.bucket.name, query, is_v2=True, after=after.encode())
+        page = await self.services.handlers["list_objects"](call, request)
+        return [row[0].decode() for row in page.rows]
+
+    async def read_catalog(
+        self, known_etag: str | None, bytes_max: int
+    ) -> tuple[ObjectVersion, bytes | None]:
+        """Return the catalog object, without its content if it still has a known ETag. Raises `NoSuchKey`."""
+        conditions = ReadConditions(if_none_match=known_etag and f'"{known_etag}"')
+        request = GetObjectInput(self.bucket.name, ICEBERG_CATALOG_KEY, conditions=conditions)
+        stream = await self.services.handlers["get_object"](self._own_call(), request)
+        content = None if stream.head.is_not_modified else await self._content(stream, bytes_max)
+        return stream.head.version, content
+
+    async def write_catalog(self, data: bytes, etag: str | None) -> str:
+        """Replace the catalog object if it has this ETag, or create it. Return the new ETag."""
+        conditions = Conditions(if_none_match=etag is None, if_match=etag)
+        return await self._put(self._own_call(), ICEBERG_CATALOG_KEY, data, conditions)
+
+    async def _put(self, call: Call, key: ObjectKey, data: bytes, conditions: Conditions) -> str:
+        body = StoredSource(one_piece(data), len(data), self.services.hash_pool)
+        # Object lock asks clients for a checksum. These bytes never crossed a network.
+        call = replace(call, body=body, has_content_md5=True)
+        request = PutObjectInput(self.bucket.name, key, _JSON, conditions)
+        etag: str = (await self.services.handlers["put_object"](call, request)).etag
+        return etag
+
+    async def _content(self, stream: ObjectStream, bytes_max: int) -> bytes:
+        if stream.head.length > bytes_max:
+            if stream.chunks is not None:
+                await stream.chunks.aclose()
+            uri = self.uri(stream.head.version.key.decode())
+            raise BadRequest(f"{uri} is larger than {bytes_max:,} bytes.")
+        if stream.chunks is None:
+            return bytes(stream.inline or b"")
+        async with aclosing(stream.chunks) as chunks:
+            return b"".join([bytes(chunk) async for chunk in chunks])
+
+    def _call(self, permits: Permits) -> Call:
+        return Call(
+            self.caller.identity,
+            self.services.clock.now(),
+            self.request_id,
+            self.bucket,
+            permission=permits,
+            source_ip=permits.context.peer,
+            clock=self.services.clock,
+        )
+
+    def _own_call(self) -> Call:
+        """The object belongs to the bucket's owner. Events name the caller's access key."""
+        bucket, caller = self.bucket, self.caller.identity
+        owner = Identity(caller.name, caller.access_key, bucket.owner, bucket.owner_account)
+        context = replace(self._context("GetObject", ""), caller=account_caller(owner))
+        call = self._call(Permits(context, self.services.find_version))
+        return replace(call, identity=owner, is_from_server=True, may_write_reserved=True)
+
+    def _context(self, operation: str, key: str) -> AuthorizationContext:
+        scope, is_listing = self.scope, operation == "ListObjectsV2"
+        headers = {
+            name.decode(): value.decode("latin-1")
+            for name, value in scope["headers"]
+            if name in _CONDITION_HEADERS
+        }
+        if operation == "PutObject":
+            headers["if-none-match"] = "*"
+        row, name = OPERATIONS_BY_NAME[operation], None if is_listing else ObjectKey(key.encode())
+        raw = RawRequest(row.method, b"/", b"", (), scope["scheme"], scope.get("tls_version", ""))
+        return AuthorizationContext(
+            self.caller,
+            row,
+            self.bucket,
+            name,
+            S3Request(raw, row.method, self.bucket.name, name, Query((), {}), headers),
+            self.services.clock.now(),
+            peer=(scope.get("client") or ("",))[0],
+            request_tags=(),
+            prefix=key if is_listing else None,
+            encryption=None if operation == "PutObject" else {},
+        )

@@ -1,0 +1,200 @@
+"""The content of the catalog object: the namespaces and table pointers of one warehouse (`docs/formats/iceberg.md`).
+
+A state is immutable, because requests share it through a cache. Each change returns a new one or raises the protocol's error.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from objstore.iceberg.errors import (
+    AlreadyExists,
+    BadRequest,
+    CatalogError,
+    NamespaceNotEmpty,
+    NoSuchNamespace,
+    NoSuchTable,
+)
+from objstore.iceberg.names import SEPARATOR, Namespace, TableName, is_within, location_of, uri_of
+from objstore.model.warehouse import ICEBERG_CATALOG_KEY
+
+__all__ = ["STATE_BYTES_MAX", "CatalogState", "Table", "decode_state", "encode_state"]
+
+FORMAT: Final = 1
+TABLES_MAX: Final = 10_000
+"""Every commit rewrites all pointers, at about 150 bytes each."""
+NAMESPACES_MAX: Final = 2_000
+PROPERTIES_BYTES_MAX: Final = 16 * 1024
+LOCATIONS_MAX: Final = 4
+"""They all have to fit into the session token of vended credentials."""
+STATE_BYTES_MAX: Final = 8 * 1024 * 1024
+
+
+class Table(Struct, frozen=True, array_like=True, gc=False):
+    """The pointer to a table."""
+
+    metadata: str
+    """The key of the current metadata file."""
+    locations: tuple[str, ...]
+    """The current location, then earlier ones, which can still hold files of the table."""
+
+
+class NamespaceEntry(Struct, frozen=True, omit_defaults=True):
+    """A namespace with its tables."""
+
+    properties: dict[str, str] = {}
+    tables: dict[str, Table] = {}
+
+
+class CatalogState(Struct, frozen=True):
+    """All namespaces and tables of a warehouse."""
+
+    format: int
+    bucket: str
+    change_id: str = ""
+    """Random, so that no two writes have the same ETag."""
+    namespaces: dict[str, NamespaceEntry] = {}
+    purging: dict[str, tuple[str, ...]] = {}
+    """The locations of dropped tables whose files are still being deleted, with the levels of each table's name."""
+
+    @classmethod
+    def empty(cls, bucket: str) -> CatalogState:
+        return cls(FORMAT, bucket)
+
+    def namespace(self, levels: Namespace) -> NamespaceEntry:
+        found = self.namespaces.get(SEPARATOR.join(levels))
+        if found is None:
+            raise NoSuchNamespace(f"Namespace does not exist: {'.'.join(levels)}")
+        return found
+
+    def all_namespaces(self) -> Iterator[Namespace]:
+        return (tuple(name.split(SEPARATOR)) for name in self.namespaces)
+
+    def children(self, parent: Namespace) -> list[Namespace]:
+        return sorted(levels for levels in self.all_namespaces() if levels[:-1] == parent)
+
+    def find(self, name: TableName) -> Table | None:
+        entry = self.namespaces.get(SEPARATOR.join(name.namespace))
+        return None if entry is None else entry.tables.get(name.name)
+
+    def table(self, name: TableName) -> Table:
+        if (found := self.find(name)) is None:
+            raise NoSuchTable(f"Table does not exist: {name}")
+        return found
+
+    @property
+    def tables_count(self) -> int:
+        return sum(len(entry.tables) for entry in self.namespaces.values())
+
+    def with_namespace(self, levels: Namespace, properties: Mapping[str, str]) -> CatalogState:
+        """Add a namespace and its missing ancestors."""
+        if SEPARATOR.join(levels) in self.namespaces:
+            raise AlreadyExists(f"Namespace already exists: {'.'.join(levels)}")
+        names = (SEPARATOR.join(levels[: depth + 1]) for depth in range(len(levels)))
+        namespaces = dict.fromkeys(names, NamespaceEntry()) | self.namespaces
+        if len(namespaces) > NAMESPACES_MAX:
+            raise BadRequest(f"A warehouse can have up to {NAMESPACES_MAX:,} namespaces.")
+        return replace(self, namespaces=namespaces).with_properties(levels, properties)
+
+    def with_properties(self, levels: Namespace, properties: Mapping[str, str]) -> CatalogState:
+        if len(msgspec.json.encode(properties)) > PROPERTIES_BYTES_MAX:
+            raise BadRequest(
+                f"The properties of a namespace can take up to {PROPERTIES_BYTES_MAX:,} bytes."
+            )
+        return self._with(levels, replace(self.namespace(levels), properties=dict(properties)))
+
+    def without_namespace(self, levels: Namespace) -> CatalogState:
+        if self.namespace(levels).tables or self.children(levels):
+            raise NamespaceNotEmpty(f"Namespace {'.'.join(levels)} is not empty.")
+        namespaces = dict(self.namespaces)
+        del namespaces[SEPARATOR.join(levels)]
+        return replace(self, namespaces=namespaces)
+
+    def require_unused(self, name: TableName) -> None:
+        if name.name in self.namespace(name.namespace).tables:
+            raise AlreadyExists(f"Table already exists: {name}")
+
+    def with_table(self, name: TableName, table: Table) -> CatalogState:
+        """Add a table or move its pointer."""
+        entry = self.namespace(name.namespace)
+        present = entry.tables.get(name.name)
+        if present is None and self.tables_count >= TABLES_MAX:
+            raise BadRequest(f"A warehouse can have up to {TABLES_MAX:,} tables.")
+        if len(table.locations) > LOCATIONS_MAX:
+            raise BadRequest(f"A table can have up to {LOCATIONS_MAX} locations in its lifetime.")
+        for location in table.locations:
+            if present is None or location not in present.locations:
+                self._require_free(location, present)
+        return self._with(name.namespace, replace(entry, tables=entry.tables | {name.name: table}))
+
+    def without_table(self, name: TableName) -> CatalogState:
+        self.table(name)
+        entry = self.namespace(name.namespace)
+        tables = dict(entry.tables)
+        del tables[name.name]
+        return self._with(name.namespace, replace(entry, tables=tables))
+
+    def purges_of(self, name: TableName) -> list[str]:
+        levels = (*name.namespace, name.name)
+        return [location for location, owner in self.purging.items() if owner == levels]
+
+    def with_purges(self, name: TableName, locations: tuple[str, ...]) -> CatalogState:
+        added = dict.fromkeys(locations, (*name.namespace, name.name))
+        return replace(self, purging=self.purging | added)
+
+    def without_purges(self, locations: list[str]) -> CatalogState:
+        return replace(self, purging={k: v for k, v in self.purging.items() if k not in locations})
+
+    def _with(self, levels: Namespace, entry: NamespaceEntry) -> CatalogState:
+        return replace(self, namespaces=self.namespaces | {SEPARATOR.join(levels): entry})
+
+    def _locations(self, other_than: Table | None = None) -> Iterator[str]:
+        yield from self.purging
+        for entry in self.namespaces.values():
+            for table in entry.tables.values():
+                if table is not other_than:
+                    yield from table.locations
+
+    def _require_free(self, location: str, owner: Table | None) -> None:
+        """Otherwise the credentials or the purge of one table would reach the files of another."""
+        for used in self._locations(owner):
+            if is_within(location, used) or is_within(used, location):
+                raise BadRequest(
+                    f"The location {uri_of(self.bucket, location)} overlaps that of another table, or of an unfinished purge."
+                )
+
+    def validate(self) -> None:
+        """Check a state that this catalog may not have written."""
+        for location in self._locations():
+            location_of(self.bucket, uri_of(self.bucket, location))
+
+
+_DECODER: Final = msgspec.json.Decoder(CatalogState)
+
+
+def encode_state(state: CatalogState, change_id: str) -> bytes:
+    data = msgspec.json.encode(replace(state, change_id=change_id))
+    if len(data) > STATE_BYTES_MAX:
+        raise BadRequest(
+            f"The catalog of a warehouse can take up to {STATE_BYTES_MAX:,} bytes. "
+            "Drop tables or namespace properties, or use another warehouse."
+        )
+    return data
+
+
+def decode_state(data: bytes, bucket: str) -> CatalogState:
+    where = uri_of(bucket, ICEBERG_CATALOG_KEY.decode())
+    try:
+        state = _DECODER.decode(data)
+    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+        raise CatalogError(f"{where} is not an Iceberg catalog of objstore.") from error
+    if state.format != FORMAT:
+        raise CatalogError(f"{where} has format {state.format}, which needs a newer release.")
+    if state.bucket != bucket:
+        raise CatalogError(f"{where} describes the tables of another bucket, {state.bucket}.")
+    return state

@@ -1,0 +1,301 @@
+"""Table operations. A table has the permissions of its files, whatever its name.
+
+A commit writes a metadata file under a unique name and then moves the table's pointer, provided that it has not moved meanwhile.
+If it has, the requirements are checked again against the new metadata.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import secrets
+import uuid
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+import msgspec
+
+from objstore.iceberg import metadata
+from objstore.iceberg.documents import CommitTable, CreateTable, RegisterTable
+from objstore.iceberg.errors import (
+    AlreadyExists,
+    BadRequest,
+    CatalogError,
+    CommitFailed,
+    CommitStateUnknown,
+    NoSuchTable,
+    NotFound,
+)
+from objstore.iceberg.files import BucketFiles
+from objstore.iceberg.names import TableName, folder_of, is_within, key_of, location_of
+from objstore.iceberg.state import CatalogState, Table
+from objstore.iceberg.store import CatalogStore, Contended
+from objstore.model.errors import NoSuchKey, ObjstoreError
+
+__all__ = ["LoadedTable", "Tables", "existing", "same_table"]
+
+COMMIT_ATTEMPTS_MAX: Final = 10
+_VERSION: Final = re.compile(r"/v?([0-9]{1,9})[-.][^/]*\Z")
+_PATH_PROPERTIES: Final = (
+    *("write.data.path", "write.metadata.path"),
+    *("write.object-storage.path", "write.folder-storage.path"),
+)
+
+
+class LoadedTable(NamedTuple):
+    """A pointer with the JSON of its metadata file."""
+
+    table: Table
+    document: bytes
+
+
+class _Change(NamedTuple):
+    """One table of a commit."""
+
+    name: TableName
+    before: Table | None
+    after: LoadedTable
+    obsolete: tuple[str, ...] = ()
+
+    @property
+    def is_empty(self) -> bool:
+        return self.before == self.after.table
+
+
+class _PointerMoved(Exception):
+    """Another commit changed a table after its requirements were checked."""
+
+
+class _Located(msgspec.Struct):
+    location: str
+
+
+class Tables:
+    """Creates, loads, commits to and renames tables."""
+
+    def __init__(self, store: CatalogStore) -> None:
+        self._store = store
+
+    async def find(self, files: BucketFiles, name: TableName) -> Table:
+        """Return the pointer of a table that the caller may read."""
+        table = await existing(files, await self._store.read(files), name)
+        await files.require("GetObject", table.metadata)
+        return table
+
+    async def load(self, files: BucketFiles, name: TableName) -> LoadedTable:
+        state = await self._store.read(files)
+        while True:
+            table = await existing(files, state, name)
+            try:
+                return LoadedTable(table, await _read_metadata(files, table.metadata))
+            except NotFound:
+                # A purge or a later commit may have deleted the file.
+                state = await self._store.read(files)
+                if state.find(name) == table:
+                    raise
+
+    async def create(
+        self, files: BucketFiles, name: TableName, request: CreateTable
+    ) -> LoadedTable:
+        """Create a table. A staged creation runs the same checks and writes nothing."""
+        await files.require("PutObject", name.folder)
+        state = await self._store.read(files)
+        state.require_unused(name)
+        location = (request.location or "").rstrip("/") or _new_location(files, name)
+        created = await asyncio.to_thread(metadata.new_table, request, location)
+        change = _Change(name, None, _next_version(files, None, created))
+        if request.stage_create:
+            await files.require("PutObject", change.after.table.metadata)
+            state.with_table(name, change.after.table)
+            return change.after
+        try:
+            await self._publish(files, state, [change])
+        except _PointerMoved:
+            raise AlreadyExists(f"Table already exists: {name}") from None
+        return change.after
+
+    async def register(
+        self, files: BucketFiles, name: TableName, request: RegisterTable
+    ) -> LoadedTable:
+        await files.require("PutObject", name.folder)
+        state = await self._store.read(files)
+        replaced = state.find(name) if request.overwrite else None
+        if replaced is None:
+            state.require_unused(name)
+        else:
+            await files.require("DeleteObject", replaced.metadata)
+        key = key_of(files.bucket.name, request.metadata_location)
+        document = await _read_metadata(files, key)
+        found = await asyncio.to_thread(metadata.parse_table, document)
+        table = Table(key, _locations(files, None, found))
+        if not is_within(key, table.locations[0]):
+            raise BadRequest(f"The metadata file must be in the table's location {found.location}.")
+        if replaced is not None and table.locations[0] in replaced.locations:
+            table = Table(key, _locations(files, replaced, found))
+        await files.require("PutObject", f"{table.locations[0]}/")
+
+        def change(state: CatalogState) -> CatalogState:
+            present = state.find(name)
+            if present is not None and (
+                replaced is None or present.locations != replaced.locations
+            ):
+                raise AlreadyExists(f"Table already exists: {name}")
+            return state.with_table(name, table)
+
+        await self._store.change(files, change)
+        return LoadedTable(table, document)
+
+    async def rename(self, files: BucketFiles, source: TableName, target: TableName) -> None:
+        """Change the name. The files stay where they are."""
+        seen = await existing(files, await self._store.read(files), source)
+        await files.require("DeleteObject", seen.metadata)
+        await files.require("PutObject", target.folder)
+
+        def change(state: CatalogState) -> CatalogState:
+            table = same_table(state, source, seen)
+            state.require_unused(target)
+            return state.without_table(source).with_table(target, table)
+
+        await self._store.change(files, change)
+
+    async def commit(
+        self, files: BucketFiles, requests: Mapping[TableName, CommitTable]
+    ) -> list[LoadedTable]:
+        """Apply the changes of one or more tables atomically."""
+        for _ in range(COMMIT_ATTEMPTS_MAX):
+            state = await self._store.read(files)
+            try:
+                changes = [await self._prepare(files, state, *one) for one in requests.items()]
+                await self._publish(files, state, changes)
+            except _PointerMoved:
+                continue
+            except Contended as error:
+                raise CommitFailed(error.message) from error
+            for change in changes:
+                await _discard(files, _obsolete_keys(files, change))
+            return [change.after for change in changes]
+        raise CommitFailed("Other writers keep changing the table. Try again.")
+
+    async def _prepare(
+        self, files: BucketFiles, state: CatalogState, name: TableName, request: CommitTable
+    ) -> _Change:
+        before, current, uri = state.find(name), None, None
+        if before is None and {"type": "assert-create"} in request.requirements:
+            await files.require("PutObject", name.folder)
+            state.namespace(name.namespace)
+        else:
+            before = await existing(files, state, name)
+            # Also for a commit that changes nothing, or that moves the table elsewhere.
+            await files.require("PutObject", before.metadata)
+            uri = files.uri(before.metadata)
+            try:
+                current = await _read_metadata(files, before.metadata)
+            except NotFound:
+                if (await self._store.read(files)).find(name) != before:
+                    raise _PointerMoved from None
+                raise
+        location = _new_location(files, name)
+        result = await asyncio.to_thread(metadata.apply_commit, request, current, uri, location)
+        if result is not None:
+            return _Change(name, before, _next_version(files, before, result), result.obsolete)
+        return _Change(name, before, LoadedTable(state.table(name), current or b""))
+
+    async def _publish(
+        self, files: BucketFiles, seen: CatalogState, changes: Sequence[_Change]
+    ) -> None:
+        """Write the metadata files and move the pointers. If that certainly fails, delete the files again."""
+
+        def change(state: CatalogState) -> CatalogState:
+            for one in changes:
+                if state.find(one.name) != one.before:
+                    raise _PointerMoved
+                state = state.with_table(one.name, one.after.table)
+            return state
+
+        change(seen)  # Reject an overlapping location before anything is written to it.
+        written: list[str] = []
+        try:
+            for table, document in (one.after for one in changes if not one.is_empty):
+                await files.write(table.metadata, document)
+                written.append(table.metadata)
+            if written:
+                await self._store.change(files, change)
+        except CommitStateUnknown:
+            raise
+        except (CatalogError, ObjstoreError, _PointerMoved):
+            await _discard(files, written)
+            raise
+
+
+async def existing(files: BucketFiles, state: CatalogState, name: TableName) -> Table:
+    """Return a table's pointer. As in S3, only a caller who may list a name learns that it is missing."""
+    if state.find(name) is None and not files.may_list(name.folder):
+        await files.require("ListObjectsV2", folder_of(name.namespace))
+    return state.table(name)
+
+
+def same_table(state: CatalogState, name: TableName, authorized: Table) -> Table:
+    """Return the current pointer, unless the name now belongs to another table than the one that was authorized."""
+    table = state.table(name)
+    if not set(authorized.locations) <= set(table.locations):
+        raise NoSuchTable(f"Table does not exist: {name} has just been replaced.")
+    return table
+
+
+async def _read_metadata(files: BucketFiles, key: str) -> bytes:
+    """Return a metadata file. A client can overwrite it, so it is checked before it becomes part of a response."""
+    try:
+        document = metadata.decompressed(await files.read(key, metadata.METADATA_BYTES_MAX))
+        msgspec.json.decode(document, type=_Located)
+    except NoSuchKey:
+        raise NotFound(f"Location does not exist: {files.uri(key)}") from None
+    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+        raise BadRequest(f"{files.uri(key)} is not Iceberg table metadata: {error}") from error
+    return document
+
+
+def _new_location(files: BucketFiles, name: TableName) -> str:
+    """The random part keeps a new table apart from a dropped or renamed one of the same name."""
+    return files.uri(name.folder + secrets.token_hex(6))
+
+
+def _locations(
+    files: BucketFiles, before: Table | None, found: metadata.Metadata
+) -> tuple[str, ...]:
+    bucket, earlier = files.bucket.name, () if before is None else before.locations
+    locations = tuple(dict.fromkeys((location_of(bucket, found.location), *earlier)))
+    for name in _PATH_PROPERTIES:
+        path = found.properties.get(name)
+        if path and not any(is_within(key_of(bucket, path), one) for one in locations):
+            raise BadRequest(f"The property {name} must be within the location {found.location}.")
+    return locations
+
+
+def _next_version(
+    files: BucketFiles, before: Table | None, found: metadata.Metadata
+) -> LoadedTable:
+    locations = _locations(files, before, found)
+    previous = None if before is None else _VERSION.search(before.metadata)
+    number = 0 if previous is None else int(previous[1]) + 1
+    path = found.properties.get("write.metadata.path")
+    folder = key_of(files.bucket.name, path) if path else f"{locations[0]}/metadata"
+    key = f"{folder}/{number:05d}-{uuid.uuid4()}.metadata.json"
+    return LoadedTable(Table(key, locations), found.document)
+
+
+def _obsolete_keys(files: BucketFiles, change: _Change) -> Iterable[str]:
+    """A registered table's log can name any file, so only the table's own metadata files are deleted."""
+    for uri in change.obsolete:
+        with suppress(BadRequest):
+            key = key_of(files.bucket.name, uri)
+            is_own = any(is_within(key, one) for one in change.after.table.locations)
+            if is_own and ".metadata.json" in key:
+                yield key
+
+
+async def _discard(files: BucketFiles, keys: Iterable[str]) -> None:
+    """Delete files that no table refers to. A failure only leaves them behind."""
+    with suppress(CatalogError, ObjstoreError):
+        for key in keys:
+            await files.delete(key)

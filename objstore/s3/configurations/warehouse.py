@@ -1,0 +1,20 @@
+"""The Iceberg warehouse setting of a bucket. It has no S3 operation: the admin API reads and writes it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from objstore.model.versioned import RecordCodec
+from objstore.model.warehouse import SUBRESOURCE, Warehouse
+from objstore.s3.configurations.kind import ConfigurationKind
+
+__all__ = ["WAREHOUSE"]
+
+WAREHOUSE: Final = ConfigurationKind[Warehouse](
+    subresource=SUBRESOURCE,
+    root="",
+    parse=lambda _: None,
+    render=lambda _: "",
+    missing="",
+    codec=RecordCodec(Warehouse, version=1),
+)
