@@ -50,7 +50,7 @@ def capacity_operation(
         return Capacity(
             size_bytes=sum_filesystems({one.slot: one.size_bytes for one in drives}, counts),
             free_bytes=sum_filesystems({one.slot: one.free_bytes for one in drives}, counts),
-            stored_bytes=sum(usage.size_bytes + usage.part_bytes for usage in usages),
+            stored_bytes=sum(usage.used_bytes for usage in usages),
             objects=sum(usage.objects for usage in usages),
             buckets=len(usages),
         )

@@ -13,7 +13,7 @@ from objstore.admin.principal import AdminPrincipal
 from objstore.integrity.scrub.service import Scrub
 from objstore.integrity.scrub.state import PassRecord, Result, ScrubState
 from objstore.model.instant import Instant
-from objstore.model.restore_window import RETIRED
+from objstore.model.restore_window import object_key_of
 from objstore.s3.dates import iso_date
 
 __all__ = ["ScrubView"]
@@ -191,7 +191,7 @@ class ScrubView:
         objects = [
             UnrecoverableObject(
                 bucket=finding.bucket,
-                key=finding.subject.key.removeprefix(RETIRED).decode(errors="backslashreplace"),
+                key=object_key_of(finding.subject.key).decode(errors="backslashreplace"),
                 version_id=finding.subject.version_id,
                 upload_id=finding.subject.upload_id,
                 cause=finding.cause,

@@ -1,23 +1,26 @@
-"""ListBuckets for a caller without `s3:ListAllMyBuckets` (the setting `list_accessible_buckets`)."""
+"""ListBuckets for a caller without `s3:ListAllMyBuckets` (the setting `list_accessible_buckets`), or with pinned keys."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from typing import Any
 
 from msgspec.structs import replace
 
 from objstore.model.errors import AccessDenied
 from objstore.model.limits import BUCKETS_PER_PAGE_MAX
 from objstore.model.objects import BucketRecord
+from objstore.policy.caller import Caller
 from objstore.s3.access import decision_on
 from objstore.s3.auth_context import AuthorizationContext, FactAway
 from objstore.s3.inputs import ListBucketsInput
+from objstore.s3.operation import Operation
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.outputs import ListBucketsOutput
 from objstore.service.ports import Call
 
-__all__ = ["is_filtered_listing", "list_accessible"]
+__all__ = ["is_filtered_listing", "list_accessible", "only_pinned"]
 
 
 def is_filtered_listing(context: AuthorizationContext) -> bool:
@@ -58,6 +61,23 @@ async def list_accessible(
     if not (shown or request.after or request.prefix or request.bucket_region):
         raise AccessDenied
     return replace(page, buckets=shown)
+
+
+def only_pinned(
+    handler: Callable[[Call, Any], Awaitable[Any]], operation: Operation, caller: Caller
+) -> Callable[[Call, Any], Awaitable[Any]]:
+    """Return a handler that lists only the bucket to which the caller is pinned, if that applies."""
+    pin = caller.pin
+    if pin is None or operation.name != "ListBuckets":
+        return handler
+
+    async def list_one(call: Call, request: ListBucketsInput) -> ListBucketsOutput:
+        page = await handler(call, replace(request, prefix=pin.bucket, max_buckets=1))
+        is_wanted = pin.bucket.startswith(request.prefix or "")
+        shown = [bucket for bucket in page.buckets if is_wanted and bucket.name == pin.bucket]
+        return ListBucketsOutput(shown, page.owner, request.prefix, None)
+
+    return list_one
 
 
 def _is_accessible(context: AuthorizationContext, bucket: BucketRecord) -> bool:

@@ -27,8 +27,9 @@ class Exchange:
     """One request and its response. An attribute is None until the step that sets it has run."""
 
     __slots__ = (
-        "audited", "body", "bytes_out", "context", "cors_headers", "error", "error_code", "may_be_logged", "operation",
-        "operation_name", "output", "receive", "record", "region", "request", "request_id", "scope", "send", "status",
+        "audited", "body", "bytes_out", "context", "cors_headers", "error", "error_code", "may_be_logged", "names_snapshot",
+        "operation", "operation_name", "output", "receive", "record", "region", "request", "request_id", "scope", "send",
+        "status",
     )  # fmt: skip
 
     def __init__(
@@ -46,6 +47,7 @@ class Exchange:
         self.audited: AuditedPermits | None = None
         self.may_be_logged = True
         """False once it is known that no bucket with an access log is involved."""
+        self.names_snapshot = False
         self.body: RequestBody | None = None
         self.output: Any = None
         self.error: ObjstoreError | None = None

@@ -20,7 +20,7 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from objstore.api.access_recorder import AccessRecorder, is_logged
-from objstore.api.accessible_buckets import is_filtered_listing, list_accessible
+from objstore.api.accessible_buckets import is_filtered_listing, list_accessible, only_pinned
 from objstore.api.audited_permits import AuditedPermits
 from objstore.api.body import Receive
 from objstore.api.edge import Edge
@@ -45,6 +45,7 @@ from objstore.observability import audit
 from objstore.policy.caller import Caller
 from objstore.s3.acl import without_canned_acl
 from objstore.s3.auth_context import AuthorizationContext, Signed
+from objstore.s3.copy_source import SNAPSHOT_VERSION
 from objstore.s3.misdirected import (
     buckets_in_doubt,
     in_doubt,
@@ -57,11 +58,17 @@ from objstore.s3.resolve import resolve
 from objstore.s3.signature import (
     Anonymous,
     Authenticated,
+    Mechanism,
     Payload,
     PayloadMode,
     SignedParts,
     hoisted_headers,
     is_presigned,
+)
+from objstore.s3.snapshots import (
+    SNAPSHOT_HEADERS,
+    snapshot_to_read,
+    with_snapshot_headers,
 )
 from objstore.s3.target import parse_target
 from objstore.service.identities import NOBODY
@@ -82,6 +89,7 @@ _NOT_SIGNED: Final = Signed()
 _PUBLIC: Final = Access.PUBLIC
 _SERVICE: Final = Scope.SERVICE
 _STREAM: Final = BodyKind.STREAM
+_VERSION_2: Final = (Mechanism.V2_HEADER, Mechanism.V2_PRESIGNED)
 
 CALLER: Final = "objstore.caller"
 """Scope key of a caller that another part of the server has authenticated. Clients cannot set it."""
@@ -221,17 +229,19 @@ class Pipeline:
         if self.is_draining:
             raise Draining
         bucket = await self._bucket(exchange, request, operation)
+        handler = self._handlers.get(operation.handler or "")
+        if exchange.names_snapshot or caller.pin is not None:
+            bucket = bucket and _as_seen(exchange, request, bucket, caller, proof)
+            handler = handler and only_pinned(handler, operation, caller)
         if self._ignores_canned_acls:
             exchange.request = request = without_canned_acl(request, operation.name, bucket)
         context = self._context(exchange, request, operation, caller, bucket, proof, now)
         permits = self._permits(exchange, context)
-        handler = self._handlers.get(operation.handler or "")
         if self._lists_accessible_buckets and handler is not None and is_filtered_listing(context):
             handler = partial(list_accessible, handler, context)  # authorizes each bucket
         else:
             await permits.to_begin()
-        if operation.names_region and bucket is not None:
-            exchange.region = bucket.region
+        exchange.region = bucket.region if operation.names_region and bucket else exchange.region
         if handler is None or operation.decode is None or operation.encode is None:
             raise _not_built(operation)
         typed = await self._input.read(exchange, request, operation, proof)
@@ -294,6 +304,14 @@ class Pipeline:
             # Before resolving: a presigned `x-amz-copy-source` makes a PUT a copy (s3 rule 2.3.8).
             exchange.request = request = _with_hoisted(request, raw.raw_query)
         exchange.operation = operation = resolve(request)
+        if (
+            not SNAPSHOT_HEADERS.isdisjoint(request.headers)
+            or SNAPSHOT_VERSION in request.query.first
+        ):
+            exchange.names_snapshot = True
+            exchange.request, exchange.operation = request, operation = with_snapshot_headers(
+                request, operation
+            )
         exchange.operation_name = operation.name
         if operation.names_region:
             # Also for a missing bucket, whose absence an unsigned request must not reveal.
@@ -379,6 +397,27 @@ class Pipeline:
 
 async def _no_headers(*_: object) -> HeaderPairs:
     return []
+
+
+def _as_seen(
+    exchange: Exchange,
+    request: S3Request,
+    bucket: BucketRecord,
+    caller: Caller,
+    proof: Authenticated | Anonymous,
+) -> BucketRecord:
+    """Return the record with which a request reads the snapshot that it names, or that its credentials are pinned to."""
+    if (
+        exchange.names_snapshot
+        and isinstance(proof, Authenticated)
+        and proof.mechanism in _VERSION_2
+    ):
+        raise BadRequestError(
+            "Signature Version 2 does not cover the snapshot of a request. Use Signature Version 4."
+        )
+    return msgspec.structs.replace(
+        bucket, snapshot=snapshot_to_read(request, bucket.name, caller.pin)
+    )
 
 
 def _deny_unless_listable(permits: Permits, missing: ObjstoreError) -> None:

@@ -29,7 +29,13 @@ from objstore.s3.signature import (
 __all__ = ["InputReader"]
 
 _TAKES_NO_DOCUMENT = frozenset(
-    {"CompleteMultipartUpload", "CreateBucket", "PutBucketAcl", "PutObjectAcl"}
+    {
+        "CompleteMultipartUpload",
+        "CreateBucket",
+        "CreateBucketSnapshot",
+        "PutBucketAcl",
+        "PutObjectAcl",
+    }
 )
 """Operations whose document is optional, or whose handler has another check to make first."""
 _DOCUMENT_ON_LOOP_BYTES_MAX = 64 * 1024

@@ -8,6 +8,7 @@ role has when the request arrives. A session ends when it expires or when one of
 from __future__ import annotations
 
 import base64
+import dataclasses
 import hmac
 import secrets
 from collections.abc import Callable
@@ -17,7 +18,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from objstore.iam.anchors import is_intact
+from objstore.iam.anchors import anchor, is_intact
 from objstore.iam.claims import Claims
 from objstore.iam.directory import Directory, compiled_policy
 from objstore.iam.errors import PackedPolicyTooLarge
@@ -26,6 +27,7 @@ from objstore.model.errors import CorruptRecord, ExpiredToken, InvalidAccessKeyI
 from objstore.model.instant import Instant
 from objstore.model.names import CanonicalId
 from objstore.model.objects import Tags
+from objstore.model.snapshots import Pin
 from objstore.policy.caller import Caller, Temporary, in_session, with_claims
 
 __all__ = ["Credentials", "Session", "Sessions", "limits_of", "with_limits"]
@@ -37,6 +39,12 @@ _TAG_LETTERS: Final = 6
 _TOKEN_CHARACTERS_MAX: Final = 6000
 """All headers of a request share 8 KiB. This leaves room for the signature and the other headers."""
 _CACHED_MAX: Final = 1024
+_ALLOW_ALL: Final = (
+    '{"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}}'
+)
+_ONLY_READS: Final = """{"Version": "2012-10-17", "Statement": {"Effect": "Deny", "Resource": "*", "NotAction": [
+    "s3:GetObject*", "s3:ListBucket", "s3:ListBucketVersions", "s3:ListAllMyBuckets",
+    "s3:GetBucketLocation", "s3:GetBucketVersioning"]}}"""
 
 
 class Session(msgspec.Struct, frozen=True, array_like=True):
@@ -65,6 +73,8 @@ class Session(msgspec.Struct, frozen=True, array_like=True):
     """ARN of the OIDC provider that `claims` are from."""
     claims: str = ""
     """`Claims.packed` of the OIDC token; chained sessions have none."""
+    pin: Pin | None = None
+    """If set, the session can only read this snapshot."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,6 +116,23 @@ class Sessions:
                 "Send fewer session tags, or name a managed policy in PolicyArns instead of an inline policy."
             )
         return Credentials(access_key, self._sealer.derive(access_key), token)
+
+    def issue_pinned(
+        self, caller: Caller, pin: Pin, now: Instant, expires: Instant
+    ) -> tuple[Credentials, Instant]:
+        """Return credentials that can read what the caller can read of one snapshot, and their expiry.
+
+        They end with the caller's own credentials. A caller that is itself pinned keeps its snapshot.
+        """
+        if isinstance(caller.temporary, _FromToken):
+            session = caller.temporary.session
+        else:
+            key = caller.identity.access_key
+            session = Session("", now, expires, key, anchors=(anchor(self._directory, "key", key),))
+        if caller.temporary is not None:
+            expires = min(expires, caller.temporary.expires)
+        pinned = msgspec.structs.replace(session, expires=expires, pin=session.pin or pin)
+        return self.issue(pinned), expires
 
     def secret_of(self, access_key: str) -> str | None:
         """Return the secret of a temporary key that this store issued, even an expired one; None for any other key."""
@@ -176,6 +203,13 @@ def _limited(directory: Directory, owner: Caller, session: Session, access_key: 
     if session.policies is not None:
         managed = filter(None, map(directory.policy_text, session.policy_arns))
         policies = tuple(map(compiled_policy, (*session.policies, *managed)))
+    if session.pin is not None:
+        limits = (
+            owner.session if policies is None else policies
+        )  # A service account has limits of its own.
+        allowed = (compiled_policy(_ALLOW_ALL),) if limits is None else limits
+        policies = (*allowed, compiled_policy(_ONLY_READS))
+        owner = dataclasses.replace(owner, pin=session.pin)
     temporary = _FromToken(
         session.issued, session.expires, session.anchors, session.transitive_tags, session=session
     )

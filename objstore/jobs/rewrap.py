@@ -33,7 +33,7 @@ from objstore.model.instant import Clock, Instant
 from objstore.model.key_ids import key_name
 from objstore.model.names import ObjectKey, UploadId, VersionId
 from objstore.model.objects import BucketRecord
-from objstore.model.restore_window import RETIRED
+from objstore.model.restore_window import KEPT, RETIRED
 from objstore.model.versioned import RecordCodec
 from objstore.observability.metrics import Gauge
 from objstore.service.pitr.window import has_window
@@ -175,13 +175,16 @@ class RewrapJob(Job):
                 return entries, replace(at, key=page.last_marker[0], marker=page.last_marker[1])
             return entries, replace(at, in_versions=True, key=b"", marker=None)
         version_id = None if at.marker is None else VersionId(at.marker)
-        prefix = RETIRED if at.key.startswith(RETIRED) else b""
+        prefix = next((space for space in (RETIRED, KEPT) if at.key.startswith(space)), b"")
         versions = await self._catalog.list_versions(
             bucket, prefix=prefix, delimiter=b"", after=(at.key, version_id), limit=PAGE_ITEMS
         )
         entries = [_Entry(ObjectKey(row[0]), VersionId(row[8])) for row in versions.rows]
         if versions.next_marker is None and not prefix and has_window(bucket):
             return entries, replace(at, key=RETIRED, marker=None)
+        if versions.next_marker is None and prefix != KEPT and bucket.has_snapshots:
+            # A window that was turned off may still be passing versions to the snapshots.
+            return entries, replace(at, key=KEPT if prefix else RETIRED, marker=None)
         if versions.next_marker is None:
             return entries, Position(at.bucket)
         return entries, replace(at, key=versions.next_marker[0], marker=versions.next_marker[1])

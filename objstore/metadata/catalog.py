@@ -6,6 +6,8 @@ Every implementation guarantees:
     * Reads are linearizable: they see every command acknowledged before they began.
     * A read of a bucket that is missing, closed or re-created raises `NoSuchBucket`.
     * LIST, GET and version listings read the same rows.
+    * With `BucketRecord.snapshot` set, `find` and the listings of objects and versions read that snapshot, or raise
+      `NoSuchSnapshot`. A snapshot has at most one version of a key.
     * A read of several partitions is linearizable for each of them, but it is not one snapshot of all.
     * No cursor outlives a call. A page visits rows in slices of at most `SLICE_ROWS_MAX`.
 """
@@ -32,6 +34,7 @@ from objstore.model.objects import (
     Usage,
     Versioning,
 )
+from objstore.model.snapshots import SnapshotRow
 
 __all__ = [
     "ANY_TIME_MS",
@@ -121,6 +124,19 @@ class Catalog(Protocol):
         self, bucket: BucketRecord, *, prefix: bytes, delimiter: bytes, after: bytes, limit: int
     ) -> ListPage:
         """Return current objects and common prefixes strictly after `after` (s3 rules 5.1, 5.2.1)."""
+        ...
+
+    async def list_changed(
+        self, bucket: BucketRecord, *, prefix: bytes, after: bytes, limit: int
+    ) -> ListPage:
+        """Return the keys that were written or deleted since `bucket.snapshot`. Only the key of a row is meaningful.
+
+        A key can be listed although it holds the same object again.
+        """
+        ...
+
+    async def snapshots(self, bucket: BucketRecord) -> Sequence[tuple[PartitionId, SnapshotRow]]:
+        """Return the rows that each partition has for the snapshots of a bucket."""
         ...
 
     async def list_versions(

@@ -38,6 +38,8 @@ KEY_END: Final = b"\xff"
 """Larger than every key: UTF-8 has no such byte."""
 STEP_FIRST: Final = 64
 STEP_MIN: Final = 4
+_REACH_MAX: Final = 8_000
+"""The most rows that one scan of a sparse cursor passes over."""
 
 Row: TypeAlias = tuple[Any, ...]
 """A database row in a bucket listing. Its first column is the object key."""
@@ -58,6 +60,13 @@ class Cursor(Protocol):
 
     def scan(self, start: Position, upper: bytes, limit: int) -> Sequence[Row]:
         """Return up to `limit` listing rows, beginning at `start`, whose object keys sort before `upper`."""
+        ...
+
+    def horizon(self, key: bytes, upper: bytes, rows: int) -> bytes:
+        """Return the bound, above `key` and at most `upper`, up to which a scan passes over about this many rows.
+
+        A cursor that returns every row that it reads returns `upper`.
+        """
         ...
 
 
@@ -102,7 +111,7 @@ def walk(cursor: Cursor, start: Position, *, prefix: bytes, delimiter: bytes, li
     if limit <= 0 or start.key >= upper:
         return page
     if not delimiter:
-        rows = list(cursor.scan(start, upper, limit + 1))
+        rows = yield from _fetch(cursor, start, upper, limit + 1)
         page.is_truncated = len(rows) > limit
         page.rows = rows[:limit]
         page.last = page.rows[-1] if page.rows else None
@@ -110,6 +119,21 @@ def walk(cursor: Cursor, start: Position, *, prefix: bytes, delimiter: bytes, li
     return (
         yield from _walk_grouped(cursor, start, upper, _Grouping(page, prefix, delimiter, limit))
     )
+
+
+def _fetch(
+    cursor: Cursor, start: Position, upper: bytes, limit: int
+) -> Generator[None, None, list[Row]]:
+    """Return `limit` rows, or all that remain. A snapshot hides any number of rows, so each scan has a horizon."""
+    rows: list[Row] = []
+    reach = 2 * limit
+    while True:
+        horizon = cursor.horizon(start.key, upper, reach)
+        rows += cursor.scan(start, horizon, limit - len(rows))
+        if len(rows) == limit or horizon == upper:
+            return rows
+        start, reach = Position(horizon), min(4 * reach, _REACH_MAX)
+        yield
 
 
 class _Grouping(Struct):
@@ -153,7 +177,7 @@ def _walk_grouped(cursor: Cursor, start: Position, upper: bytes, grouping: _Grou
     step = STEP_FIRST
     while True:
         step = min(step, grouping.limit - page.count() + 1, SLICE_ROWS_MAX)
-        rows = cursor.scan(start, upper, step)
+        rows = yield from _fetch(cursor, start, upper, step)
         resume_key = grouping.take(rows)
         if page.is_truncated or len(rows) < step:
             return page

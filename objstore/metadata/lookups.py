@@ -14,6 +14,7 @@ from types import MappingProxyType
 from typing import Any, Final, TypeVar
 
 import xxhash
+from msgspec.structs import astuple
 
 from objstore.metadata.catalog import (
     DueItem,
@@ -23,7 +24,7 @@ from objstore.metadata.catalog import (
     VersionsPage,
     VersionState,
 )
-from objstore.metadata.listing import KEY_END, Page, Position, Row, Steps, start_after, walk
+from objstore.metadata.listing import KEY_END, Cursor, Page, Position, Row, Steps, start_after, walk
 from objstore.metadata.pages import (
     CURRENT_PAGES,
     UPLOAD_PAGES,
@@ -36,6 +37,7 @@ from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.queues import Queue, oldest
 from objstore.metadata.sqlite.reader import BucketPartitionView, CatalogReader
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
+from objstore.metadata.sqlite.snapshot_reads import Selection, SnapshotCursor
 from objstore.metadata.sqlite.statements import MERGED_PARTITIONS_MAX
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import UPLOAD_CODEC, RepairItem, RepairPosition
@@ -60,6 +62,7 @@ from objstore.model.objects import (
     Usage,
     Versioning,
 )
+from objstore.model.snapshots import SnapshotRow
 
 __all__ = ["SqlCatalog", "submit_to_each", "sum_usages"]
 
@@ -78,6 +81,9 @@ class _PartitionsCursor:
 
     def __init__(self, scan: _Scan, reader: CatalogReader, numbers: Sequence[int]) -> None:
         self.scan = partial(scan, reader, numbers)
+
+    def horizon(self, key: bytes, upper: bytes, rows: int) -> bytes:  # noqa: ARG002 - the `Cursor` interface
+        return upper
 
 
 class SqlCatalog:
@@ -117,6 +123,12 @@ class SqlCatalog:
     ) -> VersionState:
         partition = partition_of(bucket.bucket_id, bucket.spread, key)
         reader = self._stores.at(partition).reader
+        if bucket.snapshot:
+            versioning, version = reader.find_in_snapshot(
+                bucket.bucket_id, partition, key, bucket.snapshot
+            )
+            is_other = version is not None and version_id not in {None, version.version_id}
+            return VersionState(versioning, None if is_other else version)
         try:
             found = reader.find(bucket.bucket_id, partition, key, version_id, with_data=with_data)
         except NoSuchBucket as error:
@@ -126,11 +138,28 @@ class SqlCatalog:
     async def list_current(
         self, bucket: BucketRecord, *, prefix: bytes, delimiter: bytes, after: bytes, limit: int
     ) -> ListPage:
+        return await self._list_keys(bucket, Selection.OBJECTS, prefix, delimiter, after, limit)
+
+    async def list_changed(
+        self, bucket: BucketRecord, *, prefix: bytes, after: bytes, limit: int
+    ) -> ListPage:
+        return await self._list_keys(bucket, Selection.CHANGES, prefix, b"", after, limit)
+
+    async def _list_keys(
+        self,
+        bucket: BucketRecord,
+        selection: Selection,
+        prefix: bytes,
+        delimiter: bytes,
+        after: bytes,
+        limit: int,
+    ) -> ListPage:
 
         async def read(partitions: Sequence[PartitionId], after: bytes, limit: int) -> ListPage:
-            cursor = self._cursor(bucket, partitions, CatalogReader.scan_current)
+            cursor = self._cursor(bucket, partitions, CatalogReader.scan_current, selection)
             start = start_after(after, prefix=prefix, delimiter=delimiter)
             page = await _page(walk(cursor, start, prefix=prefix, delimiter=delimiter, limit=limit))
+            self._check_cuts(bucket, partitions, cursor)
             next_after = None
             if page.is_truncated and page.last is not None:
                 next_after = page.last if isinstance(page.last, bytes) else page.last[0]
@@ -158,9 +187,10 @@ class SqlCatalog:
             partitions: Sequence[PartitionId], after: tuple[bytes, VersionId | None], limit: int
         ) -> VersionsPage:
             scan = CatalogReader.scan_arrivals if with_arrivals else CatalogReader.scan_versions
-            cursor = self._cursor(bucket, partitions, scan)
+            cursor = self._cursor(bucket, partitions, scan, Selection.VERSIONS)
             start = self._start_of_versions(bucket, partitions, prefix, delimiter, after)
             page = await _page(walk(cursor, start, prefix=prefix, delimiter=delimiter, limit=limit))
+            self._check_cuts(bucket, partitions, cursor)
             next_marker = None
             if page.is_truncated and page.last is not None:
                 last = page.last
@@ -180,7 +210,7 @@ class SqlCatalog:
         after: tuple[bytes, VersionId | None],
     ) -> Position:
         key, version_id = after
-        if version_id is None or not key:
+        if version_id is None or not key or bucket.snapshot:
             return start_after(key, prefix=prefix, delimiter=delimiter)
         partition = partition_of(bucket.bucket_id, bucket.spread, ObjectKey(key))
         sequence = None
@@ -281,6 +311,14 @@ class SqlCatalog:
                 for partition, view in zip(group, views, strict=True)
             ]
         return states
+
+    async def snapshots(self, bucket: BucketRecord) -> Sequence[tuple[PartitionId, SnapshotRow]]:
+        return [
+            (partition, row)
+            for partition in self._among or partitions_of(bucket.bucket_id, bucket.spread)
+            for number in [self._bucket_partition_number(bucket, partition)]
+            for row in self._stores.at(partition).reader.snapshots(number)
+        ]
 
     async def garbage(
         self, *, before_ms: int, limit: int, after: Mapping[PartitionId, int] = _START
@@ -417,15 +455,32 @@ class SqlCatalog:
         return reader, self._bucket_partition_number(bucket, partition)
 
     def _cursor(
-        self, bucket: BucketRecord, partitions: Sequence[PartitionId], scan: _Scan
-    ) -> _PartitionsCursor:
+        self,
+        bucket: BucketRecord,
+        partitions: Sequence[PartitionId],
+        scan: _Scan,
+        in_snapshot: Selection | None = None,
+    ) -> Cursor:
         reader = self._reader(partitions)
+        if bucket.snapshot and in_snapshot is not None:
+            return reader.snapshot_cursor(
+                bucket.bucket_id, partitions, bucket.snapshot, in_snapshot
+            )
         try:
             return _PartitionsCursor(
                 scan, reader, reader.bucket_numbers(bucket.bucket_id, partitions)
             )
         except NoSuchBucket as error:
             raise _no_bucket(bucket) from error
+
+    def _check_cuts(
+        self, bucket: BucketRecord, partitions: Sequence[PartitionId], cursor: Cursor
+    ) -> None:
+        """Reject a page of a snapshot that was deleted, or whose rows were replaced, between the page's scans."""
+        if isinstance(cursor, SnapshotCursor):
+            cuts = self._reader(partitions).cuts(bucket.bucket_id, partitions, bucket.snapshot)
+            if cuts != cursor.cuts:
+                raise DriveUnavailable("a replica was replaced during a listing")
 
     def _reader(self, group: Sequence[PartitionId]) -> CatalogReader:
         """Return the reader of the one catalog file that serves all these partitions.
@@ -503,20 +558,7 @@ def _version_rows(rows: Sequence[Row], inside: bytes | None) -> list[Any]:
 
 
 def sum_usages(usages: Iterable[Usage]) -> Usage:
-    totals = [0] * 6
-    for usage in usages:
-        for index, value in enumerate(
-            (
-                usage.objects,
-                usage.versions,
-                usage.delete_markers,
-                usage.size_bytes,
-                usage.uploads,
-                usage.part_bytes,
-            )
-        ):
-            totals[index] += value
-    return Usage(*totals)
+    return Usage(*map(sum, zip(*map(astuple, usages), strict=True)))
 
 
 def _no_bucket(bucket: BucketRecord) -> ObjstoreError:

@@ -14,7 +14,7 @@ import xxhash
 
 from objstore.model.errors import check
 from objstore.model.names import BucketId, ObjectKey, PartitionId
-from objstore.model.restore_window import RETIRED
+from objstore.model.restore_window import object_key_of
 
 __all__ = ["CLUSTER_SPREAD", "PARTITIONS_COUNT", "partition_of", "partitions_of"]
 
@@ -31,7 +31,7 @@ def partition_of(bucket_id: BucketId, spread: int, key: ObjectKey) -> PartitionI
     """Return the partition that holds a key of a bucket."""
     position = xxhash.xxh3_64_intdigest(bucket_id)
     if spread > 1:
-        slot = xxhash.xxh3_64_intdigest(key.removeprefix(RETIRED)) & (spread - 1)
+        slot = xxhash.xxh3_64_intdigest(object_key_of(key)) & (spread - 1)
         position += slot * (PARTITIONS_COUNT // spread)
     return PartitionId(position % PARTITIONS_COUNT)
 

@@ -98,6 +98,8 @@ class RoutedCatalog(ABC):
     find_parts = _routed(SqlCatalog.find_parts, Route.KEY, is_large=True)
     list_parts = _routed(SqlCatalog.list_parts, Route.KEY, is_large=True)
     list_current = _routed(SqlCatalog.list_current, Route.BUCKET, CURRENT_PAGES, is_large=True)
+    list_changed = _routed(SqlCatalog.list_changed, Route.BUCKET, CURRENT_PAGES, is_large=True)
+    snapshots = _routed(SqlCatalog.snapshots, Route.BUCKET, is_large=True)
     list_versions = _routed(SqlCatalog.list_versions, Route.BUCKET, VERSION_PAGES, is_large=True)
     list_uploads = _routed(SqlCatalog.list_uploads, Route.BUCKET, UPLOAD_PAGES, is_large=True)
     usage = _routed(SqlCatalog.usage, Route.BUCKET, sum_usages)

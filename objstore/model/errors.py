@@ -131,6 +131,10 @@ class BadRequestError(InvalidRequest):
     """S3's catch-all code `InvalidRequest`; always raised with a text."""
 
 
+class TooManySnapshots(InvalidRequest):
+    """The bucket has as many snapshots as it may have (`snapshots_max`)."""
+
+
 class TooManyTags(InvalidRequest):
     """S3's code `BadRequest`, used for the number of tags."""
 
@@ -385,6 +389,10 @@ class NoSuchVersion(NotFound):
     """No such version of the key (`key`, `version_id`)."""
 
 
+class NoSuchSnapshot(NotFound):
+    """The bucket has no such snapshot."""
+
+
 class NoSuchUpload(NotFound):
     """No such multipart upload (`upload_id`)."""
 
@@ -490,6 +498,10 @@ class InvalidBucketState(Conflict):
 
 class InvalidObjectState(Conflict):
     """The storage class of the object does not allow it (`storage_class`)."""
+
+
+class SnapshotAlreadyExists(Conflict):
+    """The bucket has a snapshot of that name (`snapshot_name`)."""
 
 
 class OperationAborted(Conflict):

@@ -29,6 +29,7 @@ __all__ = [
     "OUTBOUND_TARGETS",
     "POINT_IN_TIME_RESTORE",
     "REPLICATION_TRACKING",
+    "SNAPSHOTS",
     "SPREAD_BUCKETS",
     "SUPPORTED_LEVEL",
     "TARGET_GRANTS",
@@ -126,7 +127,17 @@ ETCD_ZONES: Final = Feature("etcd members by zone", 3, ())
 LINKED_DATA: Final = Feature("renames and linked copies", 3, ("CopyVersion", "RenameKey"))
 """Also data IDs with an origin, and the RPC `drive.link`."""
 
+SNAPSHOTS: Final = Feature(
+    "bucket snapshots",
+    3,
+    (
+        *("BeginSnapshot", "CommitSnapshot", "DropSnapshot"),
+        *("BucketRecord.has_snapshots", "BucketRecord.snapshot"),
+    ),
+)
+
 FEATURES: Final = (
+    SNAPSHOTS,
     LINKED_DATA,
     Feature("LDAP users", 3, ("LdapIdentity", "LdapMapping")),
     TWO_LOSSES,

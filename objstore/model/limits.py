@@ -42,6 +42,7 @@ __all__ = [
     "RETENTION_YEARS_MAX",
     "SINGLE_PUT_BYTES_MAX",
     "SLICE_ROWS_MAX",
+    "SNAPSHOTS_MAX",
     "TAG_KEY_UNITS_MAX",
     "TAG_VALUE_UNITS_MAX",
     "TRAILER_BYTES_MAX",
@@ -111,6 +112,8 @@ TAG_VALUE_UNITS_MAX: Final = 256
 """Maximum length of a tag value, in UTF-16 code units; S3 rule 4.8.1."""
 LIFECYCLE_RULES_MAX: Final = 1_000
 """Maximum number of rules in a lifecycle configuration; S3 rule 6.6.1."""
+SNAPSHOTS_MAX: Final = 1_000
+"""Maximum snapshots per bucket."""
 CORS_RULES_MAX: Final = 100
 """Maximum CORS rules per bucket; S3 rule 6.5.1."""
 

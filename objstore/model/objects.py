@@ -356,6 +356,13 @@ class Usage(msgspec.Struct, frozen=True, array_like=True):
     uploads: int = 0
     part_bytes: int = 0
     """Bytes of parts of open uploads."""
+    snapshot_bytes: int = 0
+    """Bytes of versions that have left the bucket, and that its snapshots keep."""
+
+    @property
+    def used_bytes(self) -> int:
+        """The bytes that count toward a quota."""
+        return self.size_bytes + self.part_bytes + self.snapshot_bytes
 
 
 class PublicAccessBlock(msgspec.Struct, frozen=True, array_like=True):
@@ -371,7 +378,7 @@ class Quota(msgspec.Struct, frozen=True, array_like=True):
     """How much a bucket may hold; None = as much as there is room for."""
 
     bytes_max: int | None = None
-    """Of all versions, and of the parts of open uploads."""
+    """Of all versions, the parts of open uploads, and the versions that only snapshots keep."""
     objects_max: int | None = None
     """Every version that is an object counts."""
 
@@ -407,6 +414,10 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True):
     """Counts the changes to the configurations that the catalog enforces (`objstore.model.bucket_settings`)."""
     settings_applied: int = 0
     """The latest revision that every partition is known to have."""
+    has_snapshots: bool = False
+    """Set before the bucket's first snapshot, and never cleared. Jobs skip the other buckets."""
+    snapshot: int = 0
+    """If set, catalog reads with this record see that snapshot instead of the live bucket. It is never stored."""
 
     def has_configuration(self, subresource: str) -> bool:
         """Return whether a separately stored configuration is set."""

@@ -3,6 +3,8 @@
 A *retired* version was overwritten or deleted while its bucket had a window. It stays in the table `versions`, under its key
 behind the prefix `RETIRED`. Object keys are UTF-8 and never contain the byte 0xFF, so no request can address such a row and no
 listing reaches it. Everything that maintains stored data treats it as an ordinary noncurrent version.
+
+A removed version that only a snapshot needs is stored in the same way behind the prefix `KEPT`.
 """
 
 from __future__ import annotations
@@ -15,12 +17,14 @@ from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import ObjectKey, VersionId
 
 __all__ = [
+    "KEPT",
     "NEVER",
     "RESERVED",
     "RETIRED",
     "TOTALS_KEY",
     "WINDOW_S_MAX",
     "RestoreWindow",
+    "object_key_of",
     "parse_retired_id",
     "parse_totals",
     "retired_id",
@@ -30,6 +34,7 @@ __all__ = [
 RESERVED: Final = b"\xff"
 """The first byte of every catalog key that is not an object key."""
 RETIRED: Final = RESERVED + b"\x01"
+KEPT: Final = RESERVED + b"\x02"
 TOTALS_KEY: Final = ObjectKey(RESERVED + b"\x00")
 """The key of the row that counts the retired versions of one bucket partition."""
 NEVER: Final = Instant(2**62)
@@ -49,6 +54,11 @@ class RestoreWindow(Struct, frozen=True, array_like=True):
     def earliest(self, now: Instant) -> Instant:
         """Return the earliest time to which the bucket can be restored."""
         return Instant(max(self.since, now - self.confirmed_s * MS_PER_SECOND))
+
+
+def object_key_of(key: bytes) -> ObjectKey:
+    """Return the key of a catalog row without the prefix `RETIRED` or `KEPT`."""
+    return ObjectKey(key[len(RETIRED) :] if key.startswith((RETIRED, KEPT)) else key)
 
 
 def retired_id(at: Instant, sequence: int, original: str) -> VersionId:

@@ -11,6 +11,7 @@ import msgspec
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity, Tags
+from objstore.model.snapshots import Pin
 from objstore.policy.decision import ApplicablePolicies
 from objstore.policy.statement import EVERYONE, Policy, Principal, Reach, UnknownClaim
 
@@ -53,6 +54,8 @@ class Caller:
     session: tuple[Policy, ...] | None = None
     temporary: Temporary | None = None
     """The properties of the caller's temporary credentials; None if it uses a long-term access key."""
+    pin: Pin | None = None
+    """The only bucket that the caller can access, and the snapshot in which it sees it."""
     has_limits: bool = field(init=False, repr=False, compare=False)
     """Whether an identity policy, a permissions boundary or a session policy applies to the caller."""
     _unconditional: dict[str, tuple[tuple[str, ...], frozenset[str]]] = field(

@@ -43,7 +43,7 @@ BUCKET_ACTIONS: Final = actions_named(
     PutEncryptionConfiguration PutIntelligentTieringConfiguration PutInventoryConfiguration PutLifecycleConfiguration
     PutMetricsConfiguration PutReplicationConfiguration TagResource UntagResource ListenBucketNotification
     UpdateBucketMetadataAnnotationTableConfiguration UpdateBucketMetadataInventoryTableConfiguration
-    UpdateBucketMetadataJournalTableConfiguration
+    UpdateBucketMetadataJournalTableConfiguration CreateBucketSnapshot DeleteBucketSnapshot ListBucketSnapshots
     """,
 )
 """S3 actions on an existing bucket, in lower case."""

@@ -18,7 +18,7 @@ from objstore.model.errors import AccessDenied, InvalidBucketOwnerAccountId
 from objstore.model.names import CanonicalId
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.policy.caller import Caller
-from objstore.policy.decision import ApplicablePolicies, Decision, decide
+from objstore.policy.decision import ApplicablePolicies, Decision, Source, decide
 from objstore.policy.document import compile_bucket_policy
 from objstore.policy.principals import bind_principals
 from objstore.policy.statement import AuthorizationRequest, Policy, Principal, Statement
@@ -46,6 +46,19 @@ _PUBLIC: Final = Access.PUBLIC
 _BATCHES: Final = ("DeleteObjects", "MergeVersions")
 _ACCOUNT_ID: Final = re.compile(r"[0-9]{12}", re.ASCII)
 _PAYER: Final = "x-amz-request-payer"
+_FOR_SNAPSHOTS: Final = {
+    "s3:listbucket": "s3:listbucketversions",
+    **{
+        f"s3:getobject{part}": f"s3:getobjectversion{part}"
+        for part in ("", "acl", "attributes", "tagging")
+    },
+    **{
+        f"s3:getobjectversion{part}": f"s3:getobject{part}"
+        for part in ("", "acl", "attributes", "tagging")
+    },
+    "s3:listbucketversions": "s3:listbucket",
+}
+"""A snapshot shows deleted and overwritten objects, so a read of it needs both the ordinary and the version permission."""
 
 
 class Refusal(Exception):
@@ -79,6 +92,8 @@ def _is_surely_allowed(asked: AuthorizationContext, action: str) -> bool:
     caller, bucket = asked.caller, asked.bucket
     if bucket is None or bucket.policy or bucket.owner != caller.principal.account:
         return False
+    if bucket.snapshot:
+        return False
     return bucket.ownership not in WITH_LISTS and caller.allows_unconditionally(
         action, resource_of(asked)
     )
@@ -109,7 +124,7 @@ def _require(asked: AuthorizationContext, action: str) -> None:
         return
     decision = decision_on(asked, action)
     if not decision.is_allowed:
-        raise AccessDenied from Refusal(asked, action, decision)
+        raise AccessDenied(_hint(asked, action)) from Refusal(asked, action, decision)
     if asked.bucket is not None and asked.bucket.configurations:
         require_payer(asked.bucket, asked.caller.principal, asked.request)
 
@@ -137,6 +152,27 @@ def may_read_tags(
 
 def decision_on(asked: AuthorizationContext, action: str) -> Decision:
     """Decide on one permission, given in lower case."""
+    bucket, pin = asked.bucket, asked.caller.pin
+    if bucket is None or not (pin or bucket.snapshot):
+        return _decision_on(asked, action)
+    if asked.caller.identity.is_anonymous or pin not in {None, (bucket.name, bucket.snapshot)}:
+        return Decision(is_allowed=False, source=Source.SESSION, statement=None)
+    decision = _decision_on(asked, action)
+    if decision.is_allowed and action in _FOR_SNAPSHOTS:
+        return _decision_on(asked, _FOR_SNAPSHOTS[action])
+    return decision
+
+
+def _hint(asked: AuthorizationContext, action: str) -> str:
+    """Return the message of a denial that involves a snapshot, or an empty string for S3's own message."""
+    if asked.bucket is not None and asked.bucket.snapshot and action in _FOR_SNAPSHOTS:
+        return "Access Denied. Reading a snapshot also needs s3:GetObjectVersion, and listing it s3:ListBucketVersions."
+    if asked.caller.pin is not None:
+        return f"Access Denied. These credentials can only read a snapshot of the bucket {asked.caller.pin.bucket}."
+    return ""
+
+
+def _decision_on(asked: AuthorizationContext, action: str) -> Decision:
     question = AuthorizationRequest(
         asked.caller.principal, action, resource_of(asked), asked.lookup
     )

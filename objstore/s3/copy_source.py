@@ -9,6 +9,7 @@ from urllib.parse import unquote_plus
 from objstore.model.errors import BadRequestError, InvalidArgument, KeyTooLong
 from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.names import BucketName, ObjectKey, VersionId, is_bucket_name
+from objstore.model.snapshots import parse_snapshot_id
 from objstore.s3.arguments import parse_version_id
 from objstore.s3.conditional import parse_etags
 from objstore.s3.dates import parse_http_date
@@ -17,6 +18,7 @@ from objstore.s3.inputs import CopySource, ReadConditions
 from objstore.s3.request import Headers
 
 __all__ = [
+    "SNAPSHOT_VERSION",
     "check_source_range",
     "copy_source",
     "parse_source",
@@ -24,6 +26,8 @@ __all__ = [
     "source_conditions",
 ]
 
+SNAPSHOT_VERSION: Final = "x-tigris-snapshot-version"
+"""Selects a bucket snapshot by ID. A read can have it as a query parameter instead."""
 _HEADER: Final = "x-amz-copy-source"
 _RANGE_HEADER: Final = "x-amz-copy-source-range"
 _VERSION_MARK: Final = "?versionId="
@@ -35,7 +39,10 @@ def copy_source(headers: Headers) -> CopySource:
     bucket, key, version_id = parse_source(headers.get(_HEADER, ""))
     conditions = source_conditions(headers, f"{_HEADER}-")
     owner = headers.get("x-amz-source-expected-bucket-owner")
-    return CopySource(bucket, key, version_id, conditions, owner, source_customer_key(headers))
+    # The pipeline has rejected a malformed ID (`objstore.s3.snapshots`).
+    snapshot = parse_snapshot_id(headers.get(SNAPSHOT_VERSION, "")) or 0
+    customer_key = source_customer_key(headers)
+    return CopySource(bucket, key, version_id, conditions, owner, customer_key, snapshot)
 
 
 def source_conditions(headers: Headers, prefix: str) -> ReadConditions:

@@ -319,6 +319,15 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     model.NoSuchKey: S3ErrorCode("NoSuchKey", 404, "The specified key does not exist."),
     model.NoSuchPath: S3ErrorCode("NoSuchPath", 404, "The specified path does not exist."),
     model.NoSuchTagSet: S3ErrorCode("NoSuchTagSet", 404, "The TagSet does not exist"),
+    model.NoSuchSnapshot: S3ErrorCode(
+        "NoSuchSnapshot", 404, "The snapshot does not exist. It may have been deleted."
+    ),
+    model.SnapshotAlreadyExists: S3ErrorCode(
+        "SnapshotAlreadyExists", 409, "The bucket already has a snapshot with this name."
+    ),
+    model.TooManySnapshots: S3ErrorCode(
+        "TooManySnapshots", 400, "The bucket has the maximum number of snapshots. Delete one first."
+    ),
     model.NoSuchUpload: S3ErrorCode(
         "NoSuchUpload",
         404,

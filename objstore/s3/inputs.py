@@ -257,6 +257,7 @@ class CopySource(msgspec.Struct, frozen=True, gc=False):
     conditions: ReadConditions
     expected_owner: str | None = None
     customer_key: CustomerKey | None = None
+    snapshot: int = 0
 
 
 class CopyDestination(msgspec.Struct, frozen=True, gc=False):

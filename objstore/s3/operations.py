@@ -26,6 +26,7 @@ from objstore.s3.operations_bucket import BUCKET_OPERATIONS
 from objstore.s3.operations_object import OBJECT_OPERATIONS, WITH_NEW_OBJECT
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
+from objstore.s3.snapshots import SNAPSHOT_OPERATIONS
 from objstore.s3.unset import DELETES_OF_NOTHING, UNSET_SETTINGS
 
 __all__ = [
@@ -102,6 +103,7 @@ OPERATIONS_BESIDE_THE_MODEL: Final[tuple[Operation, ...]] = (
     ),
     LISTEN,
     *MINIO_REPLICATION,
+    *SNAPSHOT_OPERATIONS,
     # For `/B/K` as well; whatever the query says belongs to the request that will follow.
     row(
         "PreflightRequest",

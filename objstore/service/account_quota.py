@@ -107,7 +107,7 @@ class AccountQuotas:
         here = await self._catalog.usage(bucket)
         taken = elsewhere[0] + begun[0], elsewhere[1] + begun[1]
         if size is not None:
-            size_then = taken[0] + here.size_bytes + here.part_bytes + size
+            size_then = taken[0] + here.used_bytes + size
             objects_then = taken[1] + here.versions + 1
             if _fits(size_then, quota.bytes_max) and _fits(objects_then, quota.objects_max):
                 return bucket
@@ -124,7 +124,7 @@ class AccountQuotas:
         for bucket in await self._registry.owned_by(owner):
             if bucket.bucket_id != but:
                 usage = await self._catalog.usage(bucket)
-                size += usage.size_bytes + usage.part_bytes
+                size += usage.used_bytes
                 objects += usage.versions
         return size, objects
 

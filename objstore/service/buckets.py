@@ -200,6 +200,8 @@ class BucketService:
                 )
             elif is_warehouse(call.bucket):
                 text += f". Run `objstore-node warehouse disable {call.bucket.name}` before you empty it."
+            elif "snapshots" in error.detail:
+                text = "The bucket has snapshots. Delete them first, and wait until their data is freed."
             elif "retired_versions" in error.detail:
                 text += ". Turn off its restore window, and wait until its versions are deleted."
             elif await self._catalog.versioning(call.bucket) is not Versioning.UNSET:

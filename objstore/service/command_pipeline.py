@@ -1,8 +1,11 @@
-"""The steps between a gateway's write and the catalog: bucket quota -> deletion fence -> feature gate -> commit.
+"""The steps between a gateway's write and the catalog: bucket quota -> fences and holds -> feature gate -> commit.
 
 The first two apply only to spread buckets, where one partition cannot enforce the rule alone. `GatedCatalog` has the last two.
 
 Deletion. A write that meets the fence of a DeleteBucket cancels that deletion and is proposed again.
+
+Snapshots. A write that a snapshot holds is proposed again until the hold ends. After `HOLD_S` it cancels the snapshot, whose
+creator may have crashed (`objstore.service.snapshots.registry`).
 
 Quota. The partition compares a command's quota with its own usage only. The command therefore carries the quota minus the usage
 of the other partitions, minus all earlier commits that are in flight on any node (`objstore.service.writes_in_flight`). Those may
@@ -13,7 +16,8 @@ all nodes respond. Otherwise it can be exceeded by the writes that unresponsive 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
 from time import monotonic
 from typing import Any, Final
 
@@ -27,26 +31,37 @@ from objstore.metadata.state_machine.commands import (
     Command,
     CommandResult,
     CompleteUpload,
+    DropSnapshot,
     PutPart,
     PutVersion,
 )
 from objstore.model.errors import OperationAborted, QuotaExceeded, SlowDown
-from objstore.model.names import CanonicalId, ObjectKey
+from objstore.model.instant import MS_PER_SECOND, Instant
+from objstore.model.names import CanonicalId, ObjectKey, PartitionId
 from objstore.model.objects import BucketRecord, Quota, Usage
+from objstore.model.snapshots import created_at
 from objstore.service.gated_catalog import GatedCatalog
 from objstore.service.ports import Ids
 from objstore.service.spread_deletion import SpreadDeletion, fence_holder
 from objstore.service.writes_in_flight import InFlight
 from objstore.tasks import shielded
 
-__all__ = ["CommandPipeline"]
+__all__ = ["CommandPipeline", "is_abandoned"]
 
 FENCES_MAX: Final = 8
 """The number of deletions that one write cancels before it gives up."""
+HOLD_S: Final = 3.0
+"""The longest wait for one snapshot. It outlasts the failover of a partition leader."""
+HOLD_POLL_S: Final = 0.05
 QUOTA_WAIT_S: Final = 10.0
 QUOTA_POLL_S: Final = 0.005
 
 _Growing = PutVersion | PutPart | CompleteUpload
+
+
+def is_abandoned(snapshot_id: int, now: Instant) -> bool:
+    """Return whether a snapshot that still holds writes is too old to wait for. A wrong clock can only cancel it early."""
+    return now - created_at(snapshot_id) > 4 * HOLD_S * MS_PER_SECOND
 
 
 class CommandPipeline(GatedCatalog):
@@ -69,21 +84,61 @@ class CommandPipeline(GatedCatalog):
             return self._within_quota(bucket, key, command, command.quota)
         return self._past_fences(bucket, key, command)
 
-    async def _past_fences(
-        self, bucket: BucketRecord, key: ObjectKey, command: Command
+    async def submit_unblocked(
+        self, bucket: BucketRecord, partition: PartitionId, command: Command
     ) -> CommandResult:
-        for _ in range(FENCES_MAX):
+        """Like `submit_to`, but get past fences and holds as a write does."""
+        return await self._unblocking(
+            bucket, partition, partial(self.submit_to, partition), command
+        )
+
+    def _past_fences(
+        self, bucket: BucketRecord, key: ObjectKey, command: Command
+    ) -> Coroutine[Any, Any, CommandResult]:
+        partition = partition_of(bucket.bucket_id, bucket.spread, key)
+        return self._unblocking(
+            bucket, partition, partial(self._gate_and_commit, bucket, key), command
+        )
+
+    async def _unblocking(
+        self,
+        bucket: BucketRecord,
+        partition: PartitionId,
+        submit: Callable[[Command], Awaitable[CommandResult]],
+        command: Command,
+    ) -> CommandResult:
+        fences, held_since_s = 0, None
+        while fences < FENCES_MAX:
             try:
-                return await self._gate_and_commit(bucket, key, command)
+                return await submit(command)
             except OperationAborted as error:
-                holder = fence_holder(error)
-                if holder is None:
+                holder, snapshot = fence_holder(error), error.detail.get("held_by_snapshot")
+                if holder is None and snapshot is None:
                     raise
-            deletion = SpreadDeletion(self, self._ids, bucket, command.at)
-            await deletion.cancel(holder, partition_of(bucket.bucket_id, bucket.spread, key))
+            if holder is not None:
+                fences += 1
+                await SpreadDeletion(self, self._ids, bucket, command.at).cancel(holder, partition)
+            elif isinstance(snapshot, int):
+                held_since_s = held_since_s or monotonic()
+                await self._await_hold(partition, command, snapshot, monotonic() - held_since_s)
             # The rejection is the stored result of the old operation ID.
             command = replace(command, op_id=self._ids.op())
         raise OperationAborted(bucket_name=bucket.name)
+
+    async def _await_hold(
+        self, partition: PartitionId, held: Command, snapshot: int, waited_s: float
+    ) -> None:
+        if waited_s < HOLD_S and not is_abandoned(snapshot, held.at):
+            await asyncio.sleep(min(HOLD_POLL_S, QUOTA_POLL_S + waited_s / 2))
+            return
+        header: dict[str, Any] = {
+            "op_id": self._ids.op(),
+            "at": held.at,
+            "bucket_id": held.bucket_id,
+        }
+        await self.submit_to(
+            partition, DropSnapshot(**header, snapshot=snapshot, only_if_holding=True)
+        )
 
     async def _within_quota(
         self, bucket: BucketRecord, key: ObjectKey, command: _Growing, quota: Quota
@@ -133,6 +188,6 @@ def _size_of(command: _Growing) -> int:
 
 
 def _left_of(quota: Quota, used: Usage, in_flight: tuple[int, int]) -> Quota:
-    taken = used.size_bytes + used.part_bytes + in_flight[0], used.versions + in_flight[1]
+    taken = used.used_bytes + in_flight[0], used.versions + in_flight[1]
     limits = zip((quota.bytes_max, quota.objects_max), taken, strict=True)
     return Quota(*(None if limit is None else max(0, limit - part) for limit, part in limits))

@@ -147,6 +147,7 @@ class CopySources:
         if bucket is None:
             raise NoSuchBucket(bucket_name=source.bucket)
         check_expected_owner(source.expected_owner, bucket)
+        bucket = replace(bucket, snapshot=source.snapshot)
         await call.permission.to_copy(bucket, source.key, source.version_id)
         state = await self._catalog.find(bucket, source.key, source.version_id)
         call.permission.to_use(state.version)
@@ -250,7 +251,7 @@ def _judge_source(
             f"source: {COPY_SOURCE_BYTES_MAX}"
         )
     is_self = (request.bucket, request.key) == (request.source.bucket, request.source.key)
-    if not is_self or request.source.version_id is not None:
+    if not is_self or request.source.version_id is not None or request.source.snapshot:
         return
     wanted = request.destination
     changes = (

@@ -29,6 +29,8 @@ class GatedCatalog:
         self.find_parts = catalog.find_parts
         self.list_parts = catalog.list_parts
         self.list_current = catalog.list_current
+        self.list_changed = catalog.list_changed
+        self.snapshots = catalog.snapshots
         self.list_versions = catalog.list_versions
         self.list_uploads = catalog.list_uploads
         self.usage = catalog.usage

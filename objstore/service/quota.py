@@ -30,8 +30,7 @@ class QuotaService:
 
     async def get_bucket_quota(self, call: Call, _: BucketInput) -> QuotaOutput:
         usage = await self._catalog.usage(call.bucket)
-        used_bytes = usage.size_bytes + usage.part_bytes
-        return QuotaOutput(call.bucket.quota or Quota(), used_bytes, usage.versions)
+        return QuotaOutput(call.bucket.quota or Quota(), usage.used_bytes, usage.versions)
 
     async def put_bucket_quota(self, call: Call, request: PutBucketQuotaInput) -> EmptyOutput:
         """Set the limits. A bucket that exceeds them keeps its objects. Raises `AccessDenied` unless the caller is root."""
@@ -79,7 +78,7 @@ async def _excess(catalog: Catalog, bucket: BucketRecord, size: int | None) -> i
     if limit is None or size is None:
         return 0
     usage = await catalog.usage(bucket)
-    return usage.size_bytes + usage.part_bytes + size - limit
+    return usage.used_bytes + size - limit
 
 
 def _judge(bucket: BucketRecord, excess: int) -> None:

@@ -12,6 +12,7 @@ from botocore.config import Config
 
 from objstore.s3.control import CONTROL_OPERATIONS
 from objstore.s3.operations import OPERATIONS
+from objstore.s3.snapshots import SNAPSHOT_OPERATIONS
 from objstore.testing.raw_client import RawCall
 
 TAGS = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
@@ -184,7 +185,11 @@ def test_no_operation_is_missing():
     linked.add("ListenBucketNotification")  # AWS SDKs lack it.
     without = {"get_unset_setting", "delete_unset_setting"}
     served = {row.name for row in OPERATIONS if row.handler and row.handler not in without}
-    not_of_s3 = {"GetBucketQuota", "PutBucketQuota", *(row.name for row in CONTROL_OPERATIONS)}
+    not_of_s3 = {
+        "GetBucketQuota",
+        "PutBucketQuota",
+        *(row.name for row in (*CONTROL_OPERATIONS, *SNAPSHOT_OPERATIONS)),
+    }
     not_of_s3.add("MergeVersions")
     linked |= {name for name in served if "Replication" in name}  # These need a target.
     # Signature Version 2 does not sign their parameter `id`.

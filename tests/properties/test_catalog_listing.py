@@ -28,6 +28,9 @@ class ListCursor:
         self.rows = sorted(rows)
         self.scans = 0
 
+    def horizon(self, key, upper, rows):
+        return upper
+
     def scan(self, start, upper, limit):
         self.scans += 1
         found = [row for row in self.rows if self.is_behind(row, start) and row[0] < upper]

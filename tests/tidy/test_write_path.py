@@ -23,6 +23,8 @@ SERVER_COMMANDS = {
     # Bucket records
     *("OpenShard", "CloseShard", "ReopenShard", "DropShard", "FenceShard", "UnfenceShard"),
     *("DropFencedShard", "SetVersioning", "AdvanceVersioning", "ApplySettings"),
+    # Snapshots, which change no current object
+    *("BeginSnapshot", "CommitSnapshot", "DropSnapshot"),
     # Lifecycle: these name a version, and the partition decides from its own rules and locks.
     *("ApplyLifecycle", "TransitionVersion", "WalkBucket", "PostponeDue", "AbortIdleUpload"),
     # Placement and bookkeeping, which change nothing that a client has stored

@@ -18,7 +18,7 @@ from objstore.metadata.sqlite.superseded import DISMISSED
 from objstore.model.errors import CorruptRecord, NotFound, ObjstoreError
 from objstore.model.names import ObjectKey, PartitionId, VersionId
 from objstore.model.objects import BucketRecord, Extent, ExtentBody
-from objstore.model.restore_window import RETIRED
+from objstore.model.restore_window import object_key_of
 
 __all__ = ["current_extent", "dismiss", "is_superseded", "prune"]
 
@@ -54,7 +54,7 @@ async def dismiss(parts: ScrubParts, nodes: Nodes, bucket: str, key: bytes, vers
     survey, count = await nodes.survey(), 0
     for name, finding in await Findings(parts.control).page():
         subject = finding.subject
-        if (finding.bucket, subject.key.removeprefix(RETIRED)) != (
+        if (finding.bucket, object_key_of(subject.key)) != (
             bucket,
             key,
         ) or version_id not in {"", subject.version_id}:

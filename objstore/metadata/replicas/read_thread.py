@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Generator
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 from time import monotonic
@@ -36,6 +36,8 @@ STALLED_S: Final = 1.0
 WATCH_EVERY_S: Final = 0.2
 BLOCK_S: Final = 0.002
 """The longest time for which the event loop blocks to wait for lookup results. Later results arrive asynchronously."""
+TURN_S: Final = 0.05
+"""After this long, a lookup that yields goes to the back of the queue. It has made progress, so it does not count as hung."""
 
 _FAULTS: Final = (Corrupt, apsw.Error)
 
@@ -180,6 +182,11 @@ class ReadThread(Generic[S]):
             state.file, state.item, state.since = None, item, started
             result = _run_lookup(state, item)
             state.since = None
+            if isinstance(result, _Unfinished):
+                self._wake_loop()
+                if not item[0].done():
+                    self._queue.put((item[0], result.resume))
+                continue
             if not self._results:
                 deliver_by = started + BLOCK_S
             self._results.append(result)
@@ -205,21 +212,33 @@ class ReadThread(Generic[S]):
 _thread_local = threading.local()
 
 
-def _run_lookup(state: _ThreadState[Any], item: _Item) -> _Result:
+class _Unfinished:
+    """A lookup whose turn is over."""
+
+    def __init__(self, steps: Generator[Any, None, Any], file: object) -> None:
+        self._steps = steps
+        self._file = file
+
+    def resume(self) -> _Unfinished:
+        _thread_local.state.file = self._file
+        return self
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        return self._steps
+
+
+def _run_lookup(state: _ThreadState[Any], item: _Item) -> _Result | _Unfinished:
+    """Run a coroutine without an event loop. The coroutine may use `sleep(0)`, but must not await a future."""
     future, call = item
     try:
-        return future, _drive(call()), None
+        steps = call().__await__()
+        while True:
+            next(steps)
+            if monotonic() - (state.since or 0.0) > TURN_S:
+                return _Unfinished(steps, state.file)
+    except StopIteration as done:
+        return future, done.value, None
     except _FAULTS as error:
         return future, None, error if state.file is None else FileFault(state.file, error)
     except BaseException as error:  # noqa: BLE001 - every error is passed to the caller
         return future, None, error
-
-
-def _drive(awaitable: Awaitable[Any]) -> Any:
-    """Run a coroutine to completion without an event loop. The coroutine may use `sleep(0)`, but must not await a future."""
-    steps = awaitable.__await__()
-    while True:
-        try:
-            next(steps)
-        except StopIteration as done:
-            return done.value

@@ -20,6 +20,7 @@ __all__ = [
     "FORMAT",
     "FORMAT_VERSION",
     "SETTINGS_FORMAT",
+    "SNAPSHOTS_FORMAT",
     "TOMBSTONES_FORMAT",
     "FileIdentity",
     "identity_of",
@@ -41,7 +42,9 @@ CHANGES_FORMAT: Final = 3
 """Format version that adds the change log and the restore window. A file is upgraded when either is first used."""
 TOMBSTONES_FORMAT: Final = 4
 """The format version that adds the tombstones of bucket replication. A file is upgraded when it stores the first one."""
-FORMAT_VERSION: Final = TOMBSTONES_FORMAT
+SNAPSHOTS_FORMAT: Final = 5
+"""The format version that adds bucket snapshots. A file is upgraded when it stores the first one."""
+FORMAT_VERSION: Final = SNAPSHOTS_FORMAT
 """The newest supported format version. A file with a higher one is rejected."""
 
 

@@ -16,12 +16,14 @@ import msgspec
 import xxhash
 
 from objstore.metadata.listing import Position, Row
+from objstore.metadata.sqlite import snapshot_rows
 from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.bucket_columns import versioning_in
 from objstore.metadata.sqlite.change_log import active_logs, read_page
 from objstore.metadata.sqlite.file import (
     CHANGES_FORMAT,
     SETTINGS_FORMAT,
+    SNAPSHOTS_FORMAT,
     TOMBSTONES_FORMAT,
     open_catalog_reader,
 )
@@ -32,6 +34,8 @@ from objstore.metadata.sqlite.reference_walk import (
     garbage_extent,
     read_references,
 )
+from objstore.metadata.sqlite.snapshot_reads import Selection, SnapshotCursor
+from objstore.metadata.sqlite.snapshot_rows import ENTRIES, SNAPSHOTS
 from objstore.metadata.state_machine.commands import Garbage
 from objstore.metadata.state_machine.records import (
     EMPTY_INLINE,
@@ -44,7 +48,7 @@ from objstore.metadata.state_machine.records import (
     RepairPosition,
 )
 from objstore.model.changes import LogPage
-from objstore.model.errors import CorruptRecord, NoSuchBucket
+from objstore.model.errors import CorruptRecord, NoSuchBucket, NoSuchSnapshot
 from objstore.model.instant import Instant
 from objstore.model.names import (
     BucketId,
@@ -65,7 +69,8 @@ from objstore.model.objects import (
     Usage,
     Versioning,
 )
-from objstore.model.restore_window import RETIRED
+from objstore.model.restore_window import KEPT, RESERVED, RETIRED
+from objstore.model.snapshots import SnapshotRow, SnapshotState
 from objstore.sqlite.format import format_of
 
 __all__ = ["BucketPartitionView", "CatalogReader"]
@@ -88,6 +93,7 @@ class CatalogReader:
     def __init__(self, path: Path) -> None:
         self._connection = open_catalog_reader(path)
         self._execute = self._connection.execute
+        self._has_snapshots = False
 
     def close(self) -> None:
         """Close the connection. If another thread is still using it, it closes when it is garbage-collected."""
@@ -108,9 +114,13 @@ class CatalogReader:
         found: dict[Any, Any] = {
             row[0]: row for row in self._execute(sql.READ_BUCKETS, (bucket_id,))
         }
+        rows = _each_of(found, partitions)
+        if self._supports_snapshots():
+            rows = [
+                (*row, self._execute(snapshot_rows.RETAINED_BYTES, row[1:2]).get) for row in rows
+            ]
         return [
-            BucketPartitionView(row[1], *versioning_in(row[2]), Usage(*row[3:]))
-            for row in _each_of(found, partitions)
+            BucketPartitionView(row[1], *versioning_in(row[2]), Usage(*row[3:])) for row in rows
         ]
 
     def bucket_numbers(self, bucket_id: BucketId, partitions: Sequence[PartitionId]) -> list[int]:
@@ -140,7 +150,7 @@ class CatalogReader:
         versioning = versioning_in(row[1])[0]
         if row[2] is not None and (version_id is None or row[3] == version_id):
             return versioning, _version(key, row)
-        if versioning is Versioning.UNSET and not (version_id and key.startswith(RETIRED)):
+        if versioning is Versioning.UNSET and not (version_id and key.startswith(RESERVED)):
             return versioning, None
         return self._find_in_both_tables(bucket_id, partition, key, version_id)
 
@@ -188,6 +198,75 @@ class CatalogReader:
             return versioning, _version(key, row)
         finally:
             self._execute("RELEASE look_up")
+
+    # --- bucket snapshots
+
+    def _supports_snapshots(self) -> bool:
+        self._has_snapshots = self._has_snapshots or format_of(self._connection) >= SNAPSHOTS_FORMAT
+        return self._has_snapshots
+
+    def snapshots(self, bucket: int) -> list[SnapshotRow]:
+        if not self._supports_snapshots():
+            return []
+        return SNAPSHOTS.select(self._connection, snapshot_rows.OF_BUCKET, bucket)
+
+    def cuts(
+        self, bucket_id: BucketId, partitions: Sequence[PartitionId], snapshot: int
+    ) -> list[tuple[int, int]]:
+        """Return the number of each bucket partition, and its cut for a snapshot. Raises `NoSuchSnapshot`."""
+        found = {}
+        if self._supports_snapshots():
+            query, terms = (
+                (sql.READ_CUT, partitions) if len(partitions) == 1 else (sql.READ_CUTS, ())
+            )
+            rows: list[Any] = self._execute(query, (bucket_id, snapshot, *terms)).fetchall()
+            for partition, number, record in rows:
+                row = SNAPSHOTS.codec.decode(record)
+                if row.state == SnapshotState.READY:
+                    found[partition] = number, row.cut
+        if not found.keys() >= set(partitions):
+            raise NoSuchSnapshot(snapshot=str(snapshot))
+        return [found[partition] for partition in partitions]
+
+    def snapshot_cursor(
+        self,
+        bucket_id: BucketId,
+        partitions: Sequence[PartitionId],
+        snapshot: int,
+        selection: Selection,
+    ) -> SnapshotCursor:
+        cuts = self.cuts(bucket_id, partitions, snapshot)
+        return SnapshotCursor(self._connection, snapshot, cuts, selection)
+
+    def find_in_snapshot(
+        self, bucket_id: BucketId, partition: PartitionId, key: ObjectKey, snapshot: int
+    ) -> tuple[Versioning, ObjectVersion | None]:
+        """Return the bucket's versioning state, and the object that a key held in a snapshot."""
+        self._execute("SAVEPOINT in_snapshot")
+        try:
+            ((number, cut),) = self.cuts(bucket_id, [partition], snapshot)
+            entries = ENTRIES.select(
+                self._connection, snapshot_rows.NEXT_ENTRY, number, key, snapshot
+            )
+            if not entries:
+                row = self._execute(sql.FIND_CURRENT, (key, bucket_id, partition)).get
+                is_shown = row[2] is not None and row[2] < cut
+                return versioning_in(row[1])[0], _version(key, row) if is_shown else None
+            (entry,) = entries
+            if entry.sequence >= cut:
+                return self.bucket(bucket_id, partition).versioning, None
+            version_id = VersionId(entry.retired_id or entry.version_id)
+            for space in (KEPT, RETIRED) if entry.retired_id else (b"",):
+                versioning, found = self.find(
+                    bucket_id, partition, ObjectKey(space + key), version_id
+                )
+                if found is not None:
+                    return versioning, msgspec.structs.replace(
+                        found, key=key, version_id=entry.version_id
+                    )
+            raise CorruptRecord("the version of a snapshot entry is missing")
+        finally:
+            self._execute("RELEASE in_snapshot")
 
     # --- ordered scans, for `listing.walk`
 

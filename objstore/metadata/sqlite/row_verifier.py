@@ -14,6 +14,7 @@ import apsw
 import msgspec
 import xxhash
 
+from objstore.metadata.sqlite.snapshot_rows import SNAPSHOT_TABLES
 from objstore.metadata.state_machine.records import (
     PART_CODEC,
     UPLOAD_CODEC,
@@ -26,7 +27,7 @@ from objstore.model.digests import digest_of
 from objstore.model.encryption import stored_size
 from objstore.model.errors import Corrupt, CorruptRecord
 from objstore.model.objects import InlineBody, ObjectVersion, Part, PartsBody
-from objstore.model.versioned import verified_payload
+from objstore.model.versioned import is_sealed, verified_payload
 
 __all__ = [
     "OBJECT_TABLES",
@@ -219,6 +220,10 @@ class RowVerifier:
             upload = UPLOAD_CODEC.decode(row["record"])
             _require_columns(row, {"key": upload.key, "upload_id": upload.upload_id})
             return Verified()
+        if scope.table.name in SNAPSHOT_TABLES and not is_sealed(row["record"]):
+            _require_columns(
+                row, SNAPSHOT_TABLES[scope.table.name].codec.decode(row["record"])._asdict()
+            )
         if "inline_id" not in row:
             verified_payload(row["record"])
             return Verified()

@@ -33,6 +33,7 @@ from objstore.metadata.sqlite.file import (
     CHANGES_FORMAT,
     FORMAT_VERSION,
     SETTINGS_FORMAT,
+    SNAPSHOTS_FORMAT,
     TOMBSTONES_FORMAT,
 )
 
@@ -274,6 +275,42 @@ TOMBSTONES: Final = _clustered(
     info={"format": TOMBSTONES_FORMAT},
 )
 Index("tombstones_by_time", TOMBSTONES.c.shard, TOMBSTONES.c.check_at)
+
+SNAPSHOTS: Final = _clustered(
+    "snapshots",
+    _integer("shard"),
+    _integer("id"),
+    _integer("cut"),
+    _integer("state"),
+    _text("name"),
+    _integer("objects"),
+    _integer("size_bytes", nullable=True),
+    _integer("retained_bytes"),
+    _blob("record"),
+    PrimaryKeyConstraint("shard", "id"),
+    info={"format": SNAPSHOTS_FORMAT},
+)
+
+SNAPSHOT_ENTRIES: Final = _clustered(
+    "snapshot_entries",
+    _integer("shard"),
+    _blob("key"),
+    _integer("snapshot"),
+    _integer("sequence"),
+    _text("version_id"),
+    _integer("last_modified"),
+    _integer("size"),
+    _text("etag"),
+    _text("storage_class"),
+    _text("checksum_algorithm", nullable=True),
+    _text("checksum_type", nullable=True),
+    _text("owner"),
+    _text("retired_id"),
+    _blob("record"),
+    PrimaryKeyConstraint("shard", "key", "snapshot"),
+    info={"format": SNAPSHOTS_FORMAT},
+)
+Index("entries_by_snapshot", SNAPSHOT_ENTRIES.c.shard, SNAPSHOT_ENTRIES.c.snapshot)
 
 
 REPLICAS: Final = _clustered(

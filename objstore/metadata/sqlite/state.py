@@ -12,11 +12,19 @@ from typing import Any, Final
 
 import apsw
 
+from objstore.metadata.sqlite import snapshot_rows
 from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.bucket_columns import deletion_in, state_columns, versioning_in
 from objstore.metadata.sqlite.change_log import load_log
-from objstore.metadata.sqlite.file import CHANGES_FORMAT, FORMAT, SETTINGS_FORMAT, TOMBSTONES_FORMAT
+from objstore.metadata.sqlite.file import (
+    CHANGES_FORMAT,
+    FORMAT,
+    SETTINGS_FORMAT,
+    SNAPSHOTS_FORMAT,
+    TOMBSTONES_FORMAT,
+)
 from objstore.metadata.sqlite.row_buffer import RowBuffer
+from objstore.metadata.sqlite.snapshot_rows import ENTRIES, SNAPSHOTS
 from objstore.metadata.state_machine.objects import has_lost_shards
 from objstore.metadata.state_machine.records import (
     COMPLETED_CODEC,
@@ -41,6 +49,7 @@ from objstore.model.instant import Instant
 from objstore.model.limits import KEY_BYTES_MAX, PARTS_MAX
 from objstore.model.names import BucketId, DataId, ObjectKey, PartitionId, UploadId, VersionId
 from objstore.model.objects import Extent, Upload
+from objstore.model.snapshots import SnapshotEntry, SnapshotRow
 from objstore.sqlite.format import extend, format_of
 
 __all__ = ["InlineIds", "SqlState"]
@@ -166,6 +175,11 @@ class SqlState:
                 load_log(self._connection, number),
                 self._is_replicated,
             )
+            if self._has_format(SNAPSHOTS_FORMAT):
+                bucket.snapshots = SNAPSHOTS.select(
+                    self._connection, snapshot_rows.OF_BUCKET, number
+                )
+                bucket.usage.snapshot_bytes = sum(one.retained_bytes for one in bucket.snapshots)
             self._buckets[bucket_id] = bucket
         return bucket
 
@@ -285,6 +299,43 @@ class SqlState:
         self.change_count += 1
         if self._has_format(TOMBSTONES_FORMAT):
             self._execute(sql.DROP_TOMBSTONES, (bucket.number,))
+
+    # --- bucket snapshots
+
+    def put_snapshot(self, bucket: BucketPartition, row: SnapshotRow) -> None:
+        self.change_count += 1
+        self._extend(SNAPSHOTS_FORMAT)
+        SNAPSHOTS.put(self._connection, bucket.number, row)
+
+    def remove_snapshot(self, bucket: BucketPartition, snapshot_id: int) -> None:
+        self.change_count += 1
+        SNAPSHOTS.remove(self._connection, bucket.number, snapshot_id)
+
+    def next_entry(
+        self, bucket: BucketPartition, key: bytes, snapshot_id: int
+    ) -> SnapshotEntry | None:
+        terms = (bucket.number, key, snapshot_id)
+        return next(iter(ENTRIES.select(self._connection, snapshot_rows.NEXT_ENTRY, *terms)), None)
+
+    def entries_of_version(
+        self, bucket: BucketPartition, key: bytes, version_id: str, retired_id: str
+    ) -> list[SnapshotEntry]:
+        terms = (bucket.number, key, version_id, retired_id)
+        return ENTRIES.select(self._connection, snapshot_rows.OF_VERSION, *terms)
+
+    def entries_of_snapshot(
+        self, bucket: BucketPartition, snapshot_id: int, limit: int
+    ) -> list[SnapshotEntry]:
+        terms = (bucket.number, snapshot_id, limit)
+        return ENTRIES.select(self._connection, snapshot_rows.OF_SNAPSHOT, *terms)
+
+    def put_entry(self, bucket: BucketPartition, entry: SnapshotEntry) -> None:
+        self.change_count += 1
+        ENTRIES.put(self._connection, bucket.number, entry)
+
+    def remove_entry(self, bucket: BucketPartition, entry: SnapshotEntry) -> None:
+        self.change_count += 1
+        ENTRIES.remove(self._connection, bucket.number, entry.key, entry.snapshot)
 
     # --- lifecycle due index
 

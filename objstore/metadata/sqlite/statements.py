@@ -257,6 +257,11 @@ READ_BUCKETS: Final = (
     f"SELECT partition, number, versioning, {_USAGE} FROM shards WHERE bucket_id=? AND is_open"
 )
 READ_BUCKET_NUMBERS: Final = "SELECT partition, number FROM shards WHERE bucket_id=? AND is_open"
+READ_CUTS: Final = (
+    "SELECT s.partition, s.number, n.record FROM shards s CROSS JOIN snapshots n ON n.shard=s.number AND n.id=?2 "
+    "WHERE s.bucket_id=?1"
+)
+READ_CUT: Final = f"{READ_CUTS} AND s.partition=?3"
 SEQUENCE_OF: Final = (
     "SELECT sequence FROM objects WHERE shard=?1 AND key=?2 AND version_id=?3 UNION ALL "
     "SELECT sequence FROM versions WHERE shard=?1 AND key=?2 AND version_id=?3"
@@ -285,10 +290,10 @@ READ_REPAIRS: Final = (
 # Every term is read in the order of its primary key, so SQLite merges the terms lazily and reads no more rows than it returns.
 
 MERGED_PARTITIONS_MAX: Final = 32
-_LIST: Final = (
+LIST_COLUMNS: Final = (
     "key, last_modified, etag, size, storage_class, checksum_algorithm, checksum_type, owner"
 )
-VERSION_COLUMNS: Final = f"{_LIST}, version_id, is_delete_marker, sequence"
+VERSION_COLUMNS: Final = f"{LIST_COLUMNS}, version_id, is_delete_marker, sequence"
 RECORD_COLUMNS: Final = VERSION_COLUMNS.replace("size", "record")
 
 
@@ -303,7 +308,7 @@ def _merged(count: int, columns: str, tables: str, where: str, order: str) -> st
 
 @cache
 def list_current(count: int) -> str:
-    return _merged(count, _LIST, "objects", "key>=?1 AND key<?3", "key")
+    return _merged(count, LIST_COLUMNS, "objects", "key>=?1 AND key<?3", "key")
 
 
 @cache

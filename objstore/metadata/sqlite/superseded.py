@@ -22,7 +22,7 @@ import apsw
 from objstore.metadata.sqlite.extent_owners import Owner
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.instant import Instant
-from objstore.model.restore_window import RETIRED, parse_retired_id
+from objstore.model.restore_window import object_key_of, parse_retired_id
 
 __all__ = ["DISMISSED", "DamageHistory", "former_name", "has_released_upload"]
 
@@ -75,10 +75,10 @@ class DamageHistory(NamedTuple):
 
 
 def former_name(key: bytes, version_id: str) -> tuple[bytes, str]:
-    """Return the original key and version ID of a version kept for point-in-time restore. Otherwise return the input."""
-    if key.startswith(RETIRED):
+    """Return the original key and version ID of a version kept for restore or by a snapshot. Otherwise return the input."""
+    if object_key_of(key) != key:
         with suppress(ValueError):
-            return key.removeprefix(RETIRED), parse_retired_id(version_id)[1]
+            return object_key_of(key), parse_retired_id(version_id)[1]
     return key, version_id
 
 

@@ -32,9 +32,11 @@ from objstore.metadata.state_machine.commands import (
     AdvanceVersioning,
     ApplyLifecycle,
     ApplySettings,
+    BeginSnapshot,
     CloseShard,
     Command,
     CommandResult,
+    CommitSnapshot,
     CompleteUpload,
     CopyVersion,
     CreateUpload,
@@ -42,6 +44,7 @@ from objstore.metadata.state_machine.commands import (
     DeleteVersion,
     DropFencedShard,
     DropShard,
+    DropSnapshot,
     FenceShard,
     ForgetGarbage,
     MarkDeletions,
@@ -93,6 +96,12 @@ from objstore.metadata.state_machine.objects import (
 from objstore.metadata.state_machine.replays import replayed_result
 from objstore.metadata.state_machine.rewrap import rewrap_key
 from objstore.metadata.state_machine.settings import apply_settings
+from objstore.metadata.state_machine.snapshots import (
+    begin_snapshot,
+    check_not_held,
+    commit_snapshot,
+    drop_snapshot,
+)
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.metadata.state_machine.uploads import (
     abort_upload,
@@ -148,7 +157,11 @@ _ON_BUCKET: Final[
     AbortIdleUpload: abort_idle_upload,
     MoveShards: move_shards,
     ReplaceExtent: replace_extent,
+    BeginSnapshot: begin_snapshot,
+    CommitSnapshot: commit_snapshot,
+    DropSnapshot: drop_snapshot,
 }
+_CHANGES_OBJECTS: Final = (PutVersion, CompleteUpload, DeleteKey, DeleteVersion)
 
 
 def apply(
@@ -166,6 +179,8 @@ def apply(
         return earlier
     if bucket.deletion and _adds_content(bucket, command):
         raise OperationAborted(deletion=bucket.deletion)
+    if bucket.snapshots and isinstance(command, _CHANGES_OBJECTS):
+        check_not_held(bucket)
     settings = bucket.settings
     result = on_bucket(state, bucket, command)
     if bucket.settings is not None:
@@ -176,4 +191,4 @@ def apply(
 def _adds_content(bucket: BucketPartition, command: Command) -> bool:
     if type(command) is DeleteKey:
         return bucket.versioning is not Versioning.UNSET
-    return isinstance(command, PutVersion | CreateUpload | CompleteUpload)
+    return isinstance(command, PutVersion | CreateUpload | CompleteUpload | BeginSnapshot)

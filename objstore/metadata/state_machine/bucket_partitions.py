@@ -60,9 +60,7 @@ def close_bucket(state: CatalogState, command: CloseShard) -> Done:
     if bucket is None:
         raise NoSuchBucket
     usage = bucket.usage
-    if usage.versions or usage.delete_markers or (usage.uploads and command.spares_uploads):
-        raise BucketNotEmpty
-    check_delivered(bucket)
+    _check_empty(bucket, spares_uploads=command.spares_uploads)
     release_all(state, bucket, command.at)
     if usage.uploads:
         state.remove_uploads(bucket, command.at)
@@ -71,6 +69,15 @@ def close_bucket(state: CatalogState, command: CloseShard) -> Done:
     bucket.is_open = False
     state.save_bucket(bucket)
     return DONE
+
+
+def _check_empty(bucket: BucketPartition, *, spares_uploads: bool) -> None:
+    usage = bucket.usage
+    if usage.versions or usage.delete_markers or (usage.uploads and spares_uploads):
+        raise BucketNotEmpty
+    if bucket.snapshots:
+        raise BucketNotEmpty(snapshots=len(bucket.snapshots))
+    check_delivered(bucket)
 
 
 def reopen_bucket(state: CatalogState, command: ReopenShard) -> Done:
@@ -104,10 +111,7 @@ def set_versioning(state: CatalogState, bucket: BucketPartition, command: SetVer
 
 
 def fence_bucket(state: CatalogState, bucket: BucketPartition, command: FenceShard) -> Done:
-    usage = bucket.usage
-    if usage.versions or usage.delete_markers or (usage.uploads and command.spares_uploads):
-        raise BucketNotEmpty
-    check_delivered(bucket)
+    _check_empty(bucket, spares_uploads=command.spares_uploads)
     if bucket.deletion not in {0, command.deletion}:
         raise OperationAborted(deletion=bucket.deletion)
     release_all(state, bucket, command.at)

@@ -48,9 +48,11 @@ __all__ = [
     "AnyCommand",
     "ApplyLifecycle",
     "ApplySettings",
+    "BeginSnapshot",
     "CloseShard",
     "Command",
     "CommandResult",
+    "CommitSnapshot",
     "CompletePart",
     "CompleteUpload",
     "CompletedUpload",
@@ -62,6 +64,7 @@ __all__ = [
     "Done",
     "DropFencedShard",
     "DropShard",
+    "DropSnapshot",
     "FenceShard",
     "ForgetGarbage",
     "Garbage",
@@ -82,6 +85,7 @@ __all__ = [
     "SetRetention",
     "SetTags",
     "SetVersioning",
+    "SnapshotDropped",
     "TransitionVersion",
     "UnfenceShard",
     "UpdateAttributes",
@@ -497,6 +501,28 @@ class MarkDeletions(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
     """Each with its tombstone's `origin.change`, so that a later deletion of the same version stays pending."""
 
 
+class BeginSnapshot(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Take the cut of a bucket snapshot. Can raise `SnapshotAlreadyExists`, `TooManySnapshots` or `OperationAborted`."""
+
+    snapshot: int
+    name: str
+    holds_writes: bool
+    """If True, changes of objects get `OperationAborted` with the detail `held_by_snapshot` until `CommitSnapshot`."""
+
+
+class CommitSnapshot(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Resume the writes that `BeginSnapshot` held. Raises `NoSuchSnapshot` if the snapshot was cancelled."""
+
+    snapshot: int
+
+
+class DropSnapshot(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Make a bucket snapshot unreadable, and free one batch of what it keeps. Returns `SnapshotDropped`."""
+
+    snapshot: int
+    only_if_holding: bool = False
+
+
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=True):
     """The result of a successful command that returns no data."""
 
@@ -539,7 +565,15 @@ class LifecycleApplied(msgspec.Struct, frozen=True, array_like=True, tag=True):
     extents: tuple[Extent, ...] = ()
 
 
-CommandResult: TypeAlias = Done | Written | Deleted | CompletedUpload | LifecycleApplied
+class SnapshotDropped(msgspec.Struct, frozen=True, array_like=True, tag=True):
+    """The result of `DropSnapshot`. The command must be repeated until the snapshot is gone."""
+
+    is_gone: bool
+
+
+CommandResult: TypeAlias = (
+    Done | Written | Deleted | CompletedUpload | LifecycleApplied | SnapshotDropped
+)
 
 
 class Garbage(msgspec.Struct, frozen=True, array_like=True):
@@ -566,6 +600,8 @@ FREEING: Final = (
     MarkDeletions,
     AdvanceLog,
     AbortIdleUpload,
+    CommitSnapshot,
+    DropSnapshot,
 )
 """Commands that free space, and must therefore be accepted on a full drive."""
 AnyCommand: TypeAlias = (
@@ -604,6 +640,9 @@ AnyCommand: TypeAlias = (
     | MergeVersion
     | MarkReplication
     | MarkDeletions
+    | BeginSnapshot
+    | CommitSnapshot
+    | DropSnapshot
     | CopyVersion
     | RenameKey
 )
@@ -619,8 +658,8 @@ COMMAND_BYTES: Final = 512
 def weight_of(command: Command) -> int:
     """Return the estimated size of a command in bytes, for queue limits."""
     if isinstance(command, CopyVersion) and command.parts:
-        body = command.parts[-1].body
-        return COMMAND_BYTES * len(command.parts) + len(getattr(body, "data", b""))
+        last = command.parts[-1].body
+        return COMMAND_BYTES * len(command.parts) + len(getattr(last, "data", b""))
     if isinstance(command, PutVersion):
         body = command.version.body
     elif type(command) is PutPart:

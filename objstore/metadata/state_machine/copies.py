@@ -25,6 +25,7 @@ from objstore.metadata.state_machine.objects import (
 )
 from objstore.metadata.state_machine.records import Finished, RepairItem, VersionRow, part_row
 from objstore.metadata.state_machine.removal import removable_version
+from objstore.metadata.state_machine.snapshot_entries import may_be_in_snapshot
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.changes import Cause
 from objstore.model.errors import IdempotencyParameterMismatch, PreconditionFailed
@@ -72,11 +73,14 @@ def rename_key(state: CatalogState, bucket: BucketPartition, command: RenameKey)
     if (finished := state.finished(bucket, command.token)) is not None:
         return _repeated(command, finished)
     row = _unchanged_source(state, bucket, command)
-    # A source that becomes noncurrent still counts as usage.
+    # A source that becomes noncurrent still counts as usage, and so do the bytes of one that a snapshot keeps.
     is_removed = row.version_id == NULL_VERSION and bucket.versioning is not Versioning.ENABLED
+    quota = command.quota
+    if is_removed and quota is not None:
+        quota = replace(quota, objects_max=None) if may_be_in_snapshot(bucket, row) else None
     put = replace(
         command,
-        quota=None if is_removed else command.quota,
+        quota=quota,
         actor=command.actor and replace(command.actor, cause=Cause.COPY),
     )
     written = copy_version(state, bucket, put)

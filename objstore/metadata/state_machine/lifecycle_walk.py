@@ -18,7 +18,7 @@ from objstore.metadata.state_machine.retired import schedule_retired
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
-from objstore.model.restore_window import RESERVED
+from objstore.model.restore_window import RESERVED, RETIRED
 
 __all__ = ["WALK_ROWS", "walk_bucket"]
 
@@ -70,9 +70,9 @@ def _noncurrent(
 ) -> _Position | None:
     rows = state.scan_noncurrent(bucket, (at.key, at.sequence) if at.key else None, WALK_ROWS)
     for row in rows:
-        if row.key.startswith(RESERVED):
+        if row.key.startswith(RETIRED):
             schedule_retired(state, bucket, row)
-        else:
+        elif not row.key.startswith(RESERVED):
             KeySchedule(state, bucket, ObjectKey(row.key), now).schedule_version(row)
     return _Position(at.table, rows[-1].key, rows[-1].sequence) if len(rows) == WALK_ROWS else None
 

@@ -27,6 +27,7 @@ from objstore.metadata.state_machine.objects import (
     has_lost_shards,
     is_same_write,
     key_text,
+    remove_current,
 )
 from objstore.metadata.state_machine.origin import with_destinations
 from objstore.metadata.state_machine.records import (
@@ -227,8 +228,7 @@ def _insert(
     # Writes begin here.
     current = state.current(bucket, key)
     if current is not None and newer is None:
-        state.remove_current(bucket, key)
-        bucket.usage.objects -= 1
+        remove_current(state, bucket, current)
         state.put_noncurrent(bucket, current)
     for before, after in moves:
         state.remove_noncurrent(bucket, before)

@@ -45,6 +45,11 @@ from objstore.metadata.state_machine.records import (
 )
 from objstore.metadata.state_machine.removal import release_data, removable_version
 from objstore.metadata.state_machine.retired import arrival_after, retire
+from objstore.metadata.state_machine.snapshot_entries import (
+    hide_promoted,
+    may_be_in_snapshot,
+    record_replaced,
+)
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.metadata.state_machine.tombstones import save_tombstone, tombstone_for
 from objstore.model.changes import Cause
@@ -81,6 +86,7 @@ __all__ = [
     "is_same_write",
     "key_text",
     "put_version",
+    "remove_current",
     "set_lock",
     "set_tags",
     "update_attributes",
@@ -137,9 +143,10 @@ def check_quota(
 ) -> None:
     """Reject a write that would exceed the bucket's quota. A write that does not increase usage is always allowed."""
     usage = bucket.usage
-    growth = added_bytes - (0 if replaced is None else replaced.size)
+    is_kept = replaced is None or may_be_in_snapshot(bucket, replaced)
+    growth = added_bytes - (0 if replaced is None or is_kept else replaced.size)
     limit = quota.bytes_max
-    if limit is not None and growth > 0 and usage.size_bytes + usage.part_bytes + growth > limit:
+    if limit is not None and growth > 0 and usage.freeze().used_bytes + growth > limit:
         raise QuotaExceeded(bytes_max=limit)
     is_new = replaced is None or bool(replaced.is_delete_marker)
     limit = quota.objects_max
@@ -190,6 +197,8 @@ def install(
         body=EMPTY_INLINE if inline else body,
         arrived=None if last_modified == at else arrival_after(latest, at),
     )
+    if bucket.snapshots and current is not None:
+        record_replaced(state, bucket, current)
     if current is not None and current is not replaced:
         state.put_noncurrent(bucket, current)
     if replaced is not None:
@@ -227,8 +236,7 @@ def delete_key(state: CatalogState, bucket: BucketPartition, command: DeleteKey)
     if current is None:
         return NOTHING_DELETED
     removed = removable_version(bucket, current)
-    state.remove_current(bucket, key)
-    bucket.usage.objects -= 1
+    remove_current(state, bucket, current)
     _release_version(state, bucket, current, removed, command.at)
     _finish(state, bucket, key)
     record_change(state, bucket, command, Cause.DELETE, current, is_current=True)
@@ -254,8 +262,7 @@ def _add_marker(
         arrived=arrival_after(latest, command.at),
     )
     if current is not None:
-        state.remove_current(bucket, key)
-        bucket.usage.objects -= 1
+        remove_current(state, bucket, current)
         if current is not replaced:
             state.put_noncurrent(bucket, current)
     if replaced is not None:
@@ -294,8 +301,7 @@ def delete_version(state: CatalogState, bucket: BucketPartition, command: Delete
         latest = current or _current_marker(state, bucket, key)
         record_change(state, bucket, command, Cause.DELETE, row, is_current=latest == row)
     if is_current:
-        state.remove_current(bucket, key)
-        bucket.usage.objects -= 1
+        remove_current(state, bucket, row)
     else:
         state.remove_noncurrent(bucket, row)
     _release_version(state, bucket, row, removed, command.at)
@@ -422,6 +428,14 @@ def _after(latest: VersionRow | None, at: Instant) -> Instant:
     return at if latest is None or latest.last_modified < at else Instant(latest.last_modified + 1)
 
 
+def remove_current(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:
+    """Take a key's current object out of the table `objects`."""
+    if bucket.snapshots:
+        record_replaced(state, bucket, row)
+    state.remove_current(bucket, ObjectKey(row.key))
+    bucket.usage.objects -= 1
+
+
 def _release_version(
     state: CatalogState,
     bucket: BucketPartition,
@@ -429,12 +443,14 @@ def _release_version(
     version: ObjectVersion | None,
     at: Instant,
 ) -> None:
-    """Subtract a removed version from the bucket's usage, and free its data unless it is kept for point-in-time restore.
+    """Subtract a removed version from the bucket's usage, and free its data unless a restore window or snapshot keeps it.
 
     `version` is the decoded record, or None if that is damaged. It is preferred to the columns of `row`, which have no checksum.
     """
     usage = bucket.usage
-    is_retired = bucket.settings is not None and retire(state, bucket, row, at)
+    is_retired = (bucket.settings is not None or bucket.snapshots) and retire(
+        state, bucket, row, at
+    )
     counted = row if version is None else version
     if counted.is_delete_marker:
         usage.delete_markers -= 1
@@ -451,6 +467,7 @@ def _promote(state: CatalogState, bucket: BucketPartition, key: ObjectKey) -> No
     newest = state.newest_noncurrent(bucket, key)
     if newest is not None and not newest.is_delete_marker:
         state.remove_noncurrent(bucket, newest)
+        hide_promoted(state, bucket, newest)
         state.put_current(bucket, newest)
         bucket.usage.objects += 1
 

@@ -55,7 +55,12 @@ def removable_version(
     except CorruptRecord:
         may_be_locked = has_object_lock(bucket) and not row.is_delete_marker
         has_window = bucket.settings is not None and bucket.settings.restore_window is not None
-        if may_be_locked or has_window or not (row.inline_id is not None or row.is_delete_marker):
+        may_be_retired = has_window or bool(bucket.snapshots)
+        if (
+            may_be_locked
+            or may_be_retired
+            or not (row.inline_id is not None or row.is_delete_marker)
+        ):
             version_unless_lost(bucket, row)
         if may_be_locked:
             raise ObjectLocked(_UNKNOWN_LOCK) from None

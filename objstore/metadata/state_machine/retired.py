@@ -1,12 +1,15 @@
 """Retired versions: deleted or overwritten versions that are retained for point-in-time restore
-(`objstore.model.restore_window`).
+(`objstore.model.restore_window`) or for a snapshot.
 
 A retired row keeps its inline bytes, its extent and its parts, and remains their only owner. It has an entry in the lifecycle
 schedule, so the lifecycle job frees it when the restore window has passed. That is measured with a clock that ignores jumps of
 the system clock (`objstore.model.trusted_time`). Retired rows do not count as usage.
 
 A totals row counts the retired versions, and holds the earliest time to which the partition can be restored. That time is always
-accurate, because the command that frees a version also advances it. Pure.
+accurate, because the command that frees a version also advances it.
+
+A version that a snapshot needs, and the window does not or no longer, moves behind the prefix `KEPT` under the same version ID.
+It is freed with the last snapshot entry that refers to it. Pure.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from msgspec.structs import replace
 
 from objstore.metadata.state_machine.records import DueEntry, VersionRow, version_of, version_row
 from objstore.metadata.state_machine.removal import release_data, version_unless_lost
+from objstore.metadata.state_machine.snapshot_entries import may_be_in_snapshot, redirect_entries
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.errors import BucketNotEmpty, CorruptRecord
@@ -25,14 +29,17 @@ from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import NULL_VERSION, CanonicalId, DataId, ObjectKey, VersionId
 from objstore.model.objects import ObjectVersion
 from objstore.model.restore_window import (
+    KEPT,
     NEVER,
     RETIRED,
     TOTALS_KEY,
+    object_key_of,
     parse_retired_id,
     parse_totals,
     retired_id,
     totals_text,
 )
+from objstore.model.snapshots import SnapshotEntry
 
 __all__ = [
     "arrival_after",
@@ -40,6 +47,7 @@ __all__ = [
     "expire_retired",
     "follow_window",
     "release_all",
+    "release_kept",
     "retire",
     "retired_owner",
     "schedule_retired",
@@ -96,33 +104,55 @@ def drop_totals(state: CatalogState, bucket: BucketPartition) -> None:
 
 
 def retire(state: CatalogState, bucket: BucketPartition, row: VersionRow, at: Instant) -> bool:
-    """Retain a removed version for point-in-time restore. Return False if the bucket has no restore window."""
-    if not window_ms(bucket.settings):
+    """Retain a removed version for point-in-time restore or for snapshots. Return False if neither needs it."""
+    has_window = bool(window_ms(bucket.settings))
+    entries = []
+    if may_be_in_snapshot(bucket, row):
+        entries = state.entries_of_version(bucket, row.key, row.version_id, "")
+    if not (has_window or entries):
         return False
     version = version_unless_lost(bucket, row)
     # A successor is at least 1 millisecond newer. An earlier time would leave a gap in which the key seems deleted.
     arrived = None if version is None else version.arrived
     retired_at = Instant(max(at, (arrived or row.last_modified) + 1))
     sequence = state.next_sequence()
-    key, version_id = ObjectKey(RETIRED + row.key), retired_id(retired_at, sequence, row.version_id)
-    # Retain the damaged row, so that a restore fails instead of treating the key as absent.
-    if version is None:
-        retired = row._replace(key=key, version_id=version_id, sequence=sequence)
-    else:
-        version = replace(version, key=key, version_id=version_id, sequence=sequence)
-        retired = version_row(version, row.inline_id)
+    version_id = retired_id(retired_at, sequence, row.version_id)
+    key = (RETIRED if has_window else KEPT) + row.key
+    retired = _moved(row._replace(key=key, version_id=version_id, sequence=sequence), version)
     state.put_noncurrent(bucket, retired)
-    schedule_retired(state, bucket, retired)
-    count, size, since = _totals(state, bucket)
-    _save_totals(state, bucket, _Totals(count + 1, size + retired.size, since))
+    redirect_entries(state, bucket, entries, version_id)
+    if has_window:
+        schedule_retired(state, bucket, retired)
+        count, size, since = _totals(state, bucket)
+        _save_totals(state, bucket, _Totals(count + 1, size + retired.size, since))
     return True
+
+
+def _moved(row: VersionRow, version: ObjectVersion | None) -> VersionRow:
+    """Return a row whose record agrees with its new name. A damaged record stays, so that reading it fails visibly."""
+    if version is None:
+        return row
+    moved = replace(version, key=row.key, version_id=row.version_id, sequence=row.sequence)
+    return version_row(moved, row.inline_id)
+
+
+def release_kept(
+    state: CatalogState, bucket: BucketPartition, entry: SnapshotEntry, at: Instant
+) -> None:
+    """After a snapshot entry was removed, free its version unless another entry or the restore window needs it."""
+    if state.entries_of_version(bucket, entry.key, entry.version_id, entry.retired_id):
+        return
+    row = state.noncurrent(bucket, ObjectKey(KEPT + entry.key), VersionId(entry.retired_id))
+    if row is not None:
+        version = version_unless_lost(bucket, row)
+        state.remove_noncurrent(bucket, row)
+        release_data(state, bucket, row, version, at)
 
 
 def schedule_retired(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:
     """Schedule the release of a version that is kept for point-in-time restore, for the end of the restore window."""
-    if row.key != TOTALS_KEY:
-        entry = DueEntry(ObjectKey(row.key), _KIND, row.version_id, _LANE, _end(bucket, row))
-        state.put_due(bucket, entry)
+    entry = DueEntry(ObjectKey(row.key), _KIND, row.version_id, _LANE, _end(bucket, row))
+    state.put_due(bucket, entry)
 
 
 def expire_retired(
@@ -162,7 +192,7 @@ def retired_owner(
     data_ids: Sequence[DataId],
     named: VersionRow | None,
 ) -> VersionRow | None:
-    """Return the version kept for point-in-time restore that owns one of `data_ids`, if any.
+    """Return the retired version that owns one of `data_ids`, if any.
 
     A repair or migration targets the version that it read, which may have been deleted or overwritten since. `named` is the live
     row that the command targets. If that row still owns the data, the result is None.
@@ -171,9 +201,13 @@ def retired_owner(
     def is_owner(row: VersionRow) -> bool:
         return any(bytes(data_id) in row.record for data_id in data_ids)
 
-    if bucket.settings is None or (named is not None and is_owner(named)):
+    if (bucket.settings is None and not bucket.snapshots) or (
+        named is not None and is_owner(named)
+    ):
         return None
-    return next(filter(is_owner, _retired_rows(state, bucket, RETIRED + key)), None)
+    keys = (space + object_key_of(key) for space in (RETIRED, KEPT))
+    rows = (row for each in keys for row in _retired_rows(state, bucket, each))
+    return next(filter(is_owner, rows), None)
 
 
 def _retired_rows(state: CatalogState, bucket: BucketPartition, key: bytes) -> Iterator[VersionRow]:
@@ -207,9 +241,13 @@ def _release(
 ) -> None:
     state.remove_noncurrent(bucket, row)
     state.remove_due(bucket, ObjectKey(row.key), _KIND, row.version_id)
-    release_data(state, bucket, row, version, at)
+    key, (retired_at, original) = object_key_of(row.key), parse_retired_id(row.version_id)
+    if bucket.snapshots and state.entries_of_version(bucket, key, original, row.version_id):
+        state.put_noncurrent(bucket, _moved(row._replace(key=KEPT + key), version))
+    else:
+        release_data(state, bucket, row, version, at)
     count, size, since = _totals(state, bucket)
-    since = max(since, parse_retired_id(row.version_id)[0])
+    since = max(since, retired_at)
     _save_totals(state, bucket, _Totals(count - 1, size - row.size, since))
 
 

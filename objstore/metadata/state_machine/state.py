@@ -33,6 +33,7 @@ from objstore.model.changes import LogState
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, DataId, ObjectKey, UploadId, VersionId
 from objstore.model.objects import Extent, Upload, Usage, Versioning
+from objstore.model.snapshots import SnapshotEntry, SnapshotRow
 
 __all__ = ["BucketPartition", "CatalogState", "ChangeLog", "UsageCounters"]
 
@@ -46,6 +47,7 @@ class UsageCounters(Struct):
     size_bytes: int = 0
     uploads: int = 0
     part_bytes: int = 0
+    snapshot_bytes: int = 0
 
     def freeze(self) -> Usage:
         return Usage(
@@ -55,6 +57,7 @@ class UsageCounters(Struct):
             size_bytes=self.size_bytes,
             uploads=self.uploads,
             part_bytes=self.part_bytes,
+            snapshot_bytes=self.snapshot_bytes,
         )
 
 
@@ -87,6 +90,8 @@ class BucketPartition(Struct):
     """The state of the bucket partition's change log; None if the log has never been enabled."""
     is_replicated: bool = False
     """Whether the partition has other replicas, from which a damaged record could be repaired. This field is not persisted."""
+    snapshots: list[SnapshotRow] = field(default_factory=list)
+    """Sorted by ID, which also sorts their cuts."""
 
 
 class CatalogState(Protocol):
@@ -171,6 +176,32 @@ class CatalogState(Protocol):
     ) -> None: ...
 
     def drop_tombstones(self, bucket: BucketPartition) -> None: ...
+
+    # --- bucket snapshots
+
+    def put_snapshot(self, bucket: BucketPartition, row: SnapshotRow) -> None: ...
+
+    def remove_snapshot(self, bucket: BucketPartition, snapshot_id: int) -> None: ...
+
+    def next_entry(
+        self, bucket: BucketPartition, key: bytes, snapshot_id: int
+    ) -> SnapshotEntry | None:
+        """Return a key's entry in this snapshot, or else in the oldest newer snapshot that has one."""
+        ...
+
+    def entries_of_version(
+        self, bucket: BucketPartition, key: bytes, version_id: str, retired_id: str
+    ) -> list[SnapshotEntry]: ...
+
+    def entries_of_snapshot(
+        self, bucket: BucketPartition, snapshot_id: int, limit: int
+    ) -> list[SnapshotEntry]:
+        """Return the first entries of a snapshot in key order."""
+        ...
+
+    def put_entry(self, bucket: BucketPartition, entry: SnapshotEntry) -> None: ...
+
+    def remove_entry(self, bucket: BucketPartition, entry: SnapshotEntry) -> None: ...
 
     # --- lifecycle due index
 

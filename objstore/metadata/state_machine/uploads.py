@@ -99,8 +99,7 @@ def put_part(state: CatalogState, bucket: BucketPartition, command: PutPart) -> 
 
 def _check_part_quota(command: PutPart, bucket: BucketPartition, growth: int) -> None:
     limit = None if command.quota is None else command.quota.bytes_max
-    usage = bucket.usage
-    if limit is not None and growth > 0 and usage.size_bytes + usage.part_bytes + growth > limit:
+    if limit is not None and growth > 0 and bucket.usage.freeze().used_bytes + growth > limit:
         raise QuotaExceeded(bytes_max=limit)
 
 

@@ -74,6 +74,7 @@ def head_bucket(output: HeadBucketOutput, _request: S3Request) -> Reply:
             (b"x-amz-access-point-alias", b"false"),
             (b"x-amz-bucket-arn", _arn(output.bucket).encode()),
             (b"Content-Type", b"application/xml"),
+            (b"x-tigris-enable-snapshot", b"true"),
         ],
     )
 

@@ -86,10 +86,10 @@ class Claim(msgspec.Struct, frozen=True, gc=False):
 
 
 def check_all_signed(headers: Iterable[bytes], signed: Container[bytes]) -> None:
-    """Raise `AccessDenied` for an unsigned `host` or `x-amz-*` header (2.2.6, 2.2.7, 2.3.7)."""
+    """Raise `AccessDenied` for an unsigned `host`, `x-amz-*` or `x-tigris-*` header (2.2.6, 2.2.7, 2.3.7)."""
     unsigned = [] if b"host" in signed else [b"host"]
     for name in headers:
-        if name not in signed and name[:6] == b"x-amz-":
+        if name not in signed and name.startswith((b"x-amz-", b"x-tigris-")):
             unsigned.append(name)  # noqa: PERF401 - a comprehension is a function call in Python 3.11
     if unsigned:
         raise AccessDenied(

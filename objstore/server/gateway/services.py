@@ -33,6 +33,7 @@ from objstore.service.bucket_access import BucketAccessService
 from objstore.service.bucket_replication import BucketReplicationService
 from objstore.service.buckets import BucketService
 from objstore.service.change_feed import ChangeFeed
+from objstore.service.command_pipeline import CommandPipeline
 from objstore.service.configurations import ConfigurationService
 from objstore.service.copying import CopyService, CopySources
 from objstore.service.cors import CorsService
@@ -59,6 +60,8 @@ from objstore.service.reading import ObjectReader
 from objstore.service.registry import BucketRegistry
 from objstore.service.renaming import RenameService
 from objstore.service.replication_rules import ReplicationRules
+from objstore.service.snapshots.operations import SnapshotService
+from objstore.service.snapshots.registry import SnapshotRegistry
 from objstore.service.tagging import TaggingService
 from objstore.service.targets import TargetRegistry
 from objstore.service.unset import UnsetService
@@ -79,7 +82,7 @@ class Services:
         settings: Settings,
         *,
         registry: BucketRegistry,
-        catalog: Catalog,
+        catalog: CommandPipeline,
         data: DataStore,
         ids: Ids,
         hash_pool: Executor,
@@ -120,6 +123,7 @@ class Services:
         self.access_logs = AccessLogTargets(registry, control, self.configurations, deliveries)
         self.inventories = InventoryService(registry, control, deliveries)
         self._linker = Linker(catalog, data, FeatureGate(control), ids)
+        self.snapshots = SnapshotRegistry(registry, catalog, ids, clock)
         self._all: tuple[object, ...] = (
             *self._data_services(settings, registry, catalog, writes, data, ids),
             self.inventories,
@@ -135,6 +139,7 @@ class Services:
             self.configurations,
             CorsService(registry, default_configuration(settings.s3.default_cors_origins)),
             QuotaService(registry, catalog),
+            SnapshotService(self.snapshots),
             UnsetService(catalog),
         )
 

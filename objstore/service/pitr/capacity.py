@@ -67,7 +67,7 @@ class RestoreCapacity:
         is_tight = False
         if bucket.quota is not None:
             usage = await self.catalog.usage(bucket)
-            used = usage.size_bytes + usage.part_bytes, usage.versions
+            used = usage.used_bytes, usage.versions
             is_tight = _require_within("bucket", bucket.quota, used, demand)
         if (quota := self.quota_of(bucket.owner)) is not None:
             used = await self.quotas.used(bucket.owner)

@@ -36,7 +36,7 @@ from objstore.metadata.state_machine.commands import (
     SetTags,
     UpdateAttributes,
 )
-from objstore.model.errors import AccessDenied
+from objstore.model.errors import AccessDenied, check
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord
@@ -116,6 +116,7 @@ class WritePath:
         """
         actions, key_of = CLIENT_COMMANDS[type(command)]
         key = key_of(command)
+        check(not call.bucket.snapshot, "a write is addressed to a snapshot")
         if not call.is_from_server:
             call.permission.to_commit(actions, command.bucket_id, key)
         if type(command) is RenameKey:

@@ -26,6 +26,7 @@ from objstore.model.errors import check
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, DataId, ObjectKey, UploadId, VersionId
 from objstore.model.objects import Extent, ExtentBody, Upload
+from objstore.model.snapshots import SnapshotEntry, SnapshotRow
 
 __all__ = ["MemoryState"]
 
@@ -50,6 +51,7 @@ class MemoryState:
         self.schedule: dict[tuple[int, bytes, int, str], DueEntry] = {}
         self.changes: dict[int, list[ChangeRow]] = {}
         self.tombstones: dict[int, dict[tuple[bytes, str], TombstoneRow]] = {}
+        self.entries: dict[tuple[int, bytes, int], SnapshotEntry] = {}
         self._inline_id = 0
         self._shard_number = 0
 
@@ -115,6 +117,41 @@ class MemoryState:
         rows = self.changes[shard.number]
         self.changes[shard.number] = [row for row in rows if row.number > through]
         return next(row for row in rows if row.number == through)
+
+    def put_snapshot(self, bucket: BucketPartition, row: SnapshotRow) -> None:
+        self.save_bucket(bucket)
+
+    def remove_snapshot(self, bucket: BucketPartition, snapshot_id: int) -> None:
+        self.save_bucket(bucket)
+
+    def _entries(self, bucket: BucketPartition) -> list[SnapshotEntry]:
+        return [entry for name, entry in sorted(self.entries.items()) if name[0] == bucket.number]
+
+    def next_entry(
+        self, bucket: BucketPartition, key: bytes, snapshot_id: int
+    ) -> SnapshotEntry | None:
+        return next(
+            (e for e in self._entries(bucket) if e.key == key and e.snapshot >= snapshot_id), None
+        )
+
+    def entries_of_version(
+        self, bucket: BucketPartition, key: bytes, version_id: str, retired_id: str
+    ) -> list[SnapshotEntry]:
+        wanted = key, version_id, retired_id
+        return [e for e in self._entries(bucket) if (e.key, e.version_id, e.retired_id) == wanted]
+
+    def entries_of_snapshot(
+        self, bucket: BucketPartition, snapshot_id: int, limit: int
+    ) -> list[SnapshotEntry]:
+        return [e for e in self._entries(bucket) if e.snapshot == snapshot_id][:limit]
+
+    def put_entry(self, bucket: BucketPartition, entry: SnapshotEntry) -> None:
+        self.change_count += 1
+        self.entries[bucket.number, entry.key, entry.snapshot] = entry
+
+    def remove_entry(self, bucket: BucketPartition, entry: SnapshotEntry) -> None:
+        self.change_count += 1
+        del self.entries[bucket.number, entry.key, entry.snapshot]
 
     def tombstone(
         self, bucket: BucketPartition, key: ObjectKey, version_id: VersionId

@@ -20,6 +20,7 @@ from objstore.s3.operations import (
     check_table,
     require_sound_table,
 )
+from objstore.s3.snapshots import SNAPSHOT_OPERATIONS
 
 UNSET = [
     "DeleteBucketAnalyticsConfiguration",
@@ -109,12 +110,12 @@ def test_the_table_is_sound() -> None:
     require_sound_table()
 
 
-def test_all_operations_of_the_model_and_twelve_more_have_a_row() -> None:
-    """116 in the model, plus browser upload and preflight (s3 rule 1.5), tags by ARN, quotas, merges and MinIO's extensions."""
+def test_all_operations_of_the_model_and_fifteen_more_have_a_row() -> None:
+    """116 in the model, plus browser upload and preflight (s3 rule 1.5), tags by ARN, quotas, merges and other stores' APIs."""
     scopes = [operation.scope for operation in OPERATIONS]
-    assert len(OPERATIONS) == len(OPERATIONS_BY_NAME) == 128
+    assert len(OPERATIONS) == len(OPERATIONS_BY_NAME) == 131
     assert scopes.count(Scope.SERVICE) == 3
-    assert scopes.count(Scope.BUCKET) == 83 + 12
+    assert scopes.count(Scope.BUCKET) == 83 + 15
     assert scopes.count(Scope.OBJECT) == 30
 
 
@@ -140,6 +141,7 @@ def test_what_is_built_has_handler_decoder_and_encoder() -> None:
     assert {row.name for row in OPERATIONS if row.handler is not None} == names | {
         *CONFIGURATIONS,
         "ListenBucketNotification",
+        *(row.name for row in SNAPSHOT_OPERATIONS),
         *(row.name for row in MINIO_REPLICATION),
         *INVENTORY,
     }

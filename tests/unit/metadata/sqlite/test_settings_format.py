@@ -24,8 +24,10 @@ from objstore.metadata.state_machine.apply import apply
 from objstore.metadata.state_machine.commands import (
     AdvanceLog,
     ApplySettings,
+    BeginSnapshot,
     CloseShard,
     DropShard,
+    DropSnapshot,
     OpenShard,
     SetVersioning,
 )
@@ -91,7 +93,8 @@ def fill(connection, kit):
         1, feed=FeedSettings(60), replication=replication, tracks_replication=True
     )
     deletion = kit.delete_version(b"logged", put.version.version_id)
-    submit(connection, kit.make(ApplySettings, settings=settings), put, deletion)
+    snapshot = kit.make(BeginSnapshot, snapshot=1, name="", holds_writes=False)
+    submit(connection, kit.make(ApplySettings, settings=settings), put, snapshot, deletion)
     schedule(connection, [entry(1)])
     assert filled_tables(connection) == TABLES.keys(), "add a row of the new table here"
 
@@ -148,7 +151,7 @@ def test_snapshot_copies_every_table_and_replaces_all_rows_of_the_target_partiti
 ):
     fill(connection, kit)
     copy_partition(connection, other)
-    assert (format_of(other), filled_tables(other)) == (4, TABLES.keys())
+    assert (format_of(other), filled_tables(other)) == (5, TABLES.keys())
     with closing(open_catalog_writer(tmp_path / "empty.sqlite")) as empty:
         submit(empty, kit.make(DropShard))
         copy_partition(empty, other)
@@ -170,6 +173,7 @@ def test_dropped_bucket_leaves_no_rows_that_a_new_bucket_with_the_same_row_numbe
     fill(connection, kit)
     versions = "SELECT key, version_id FROM objects UNION SELECT key, version_id FROM versions"
     deletes = [kit.delete_version(*row) for row in connection.execute(versions).fetchall()]
+    deletes.append(kit.make(DropSnapshot, snapshot=1))
     submit(connection, *deletes, kit.make(CloseShard), kit.make(DropShard))
     assert filled_tables(connection) == {"partitions", "results", "gc"}
 
@@ -202,8 +206,8 @@ def test_scrub_slices_end_where_those_of_a_release_without_tombstones_do(
     """The scrub compares the slices of replicas, also during a rolling upgrade."""
     submit(connection, *(CommandKit(bucket_record(n).bucket_id).make(OpenShard) for n in range(40)))
     request = scrub_rows.SliceRequest("drive", PARTITION, scrub_rows.RowPosition(b"", 0))
-    slices = []
-    for tables in (scrub_rows.TABLES, [t for t in scrub_rows.TABLES if t.name != "tombstones"]):
+    slices, later = [], {"tombstones", "snapshots", "snapshot_entries"}
+    for tables in (scrub_rows.TABLES, [t for t in scrub_rows.TABLES if t.name not in later]):
         monkeypatch.setattr(scrub_rows, "TABLES", tables)
         with closing(open_catalog_reader(path)) as reader:
             slices.append(scrub_rows.read_slice(reader, request))
@@ -225,6 +229,8 @@ def test_tables_that_the_orphan_sweep_does_not_scan_hold_no_extent_references():
         "change_logs",
         "changes",
         "tombstones",
+        "snapshots",
+        "snapshot_entries",
     }
     walked = {"objects", "versions", "parts", "gc"}
     # An extent in `repair` is always also in the row that owns it.

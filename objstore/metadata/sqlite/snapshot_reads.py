@@ -1,0 +1,85 @@
+"""Listings of a bucket snapshot, which merge the current objects with the snapshot's entries in one SQL statement.
+
+`objstore.metadata.state_machine.snapshot_entries` has the rule for what a snapshot shows.
+"""
+
+# ruff: noqa: S608 - text is put together from constants of this module only
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import Enum
+from functools import cache
+from itertools import chain
+from typing import Final
+
+import apsw
+
+from objstore.metadata.listing import Position, Row
+from objstore.metadata.sqlite.statements import LIST_COLUMNS
+
+__all__ = ["Selection", "SnapshotCursor"]
+
+_REACH_MIN: Final = 32
+# Parameters: ?1 first key, ?2 snapshot ID, ?3 upper bound, ?4 limit, then the number and the cut of each bucket partition.
+_NO_ENTRY: Final = "NOT EXISTS (SELECT 1 FROM snapshot_entries n WHERE n.shard=t.shard AND n.key=t.key AND n.snapshot>=?2{})"
+_UNCHANGED: Final = _NO_ENTRY.format("")
+_FIRST: Final = _NO_ENTRY.format(" AND n.snapshot<t.snapshot")
+_KEY_AHEAD: Final = "coalesce((SELECT key FROM {} WHERE shard=?1 AND key>?2 AND key<?3 ORDER BY key LIMIT 1 OFFSET ?4), ?3)"
+_HORIZON: Final = (
+    f"SELECT min({_KEY_AHEAD.format('objects')}, {_KEY_AHEAD.format('snapshot_entries')})"
+)
+
+
+class Selection(Enum):
+    """What a cursor lists: the columns, and the conditions on the current objects and on the entries."""
+
+    OBJECTS = (LIST_COLUMNS, "sequence<{cut}", "sequence<{cut}")
+    VERSIONS = (f"{LIST_COLUMNS}, version_id, 0, sequence", "sequence<{cut}", "sequence<{cut}")
+    CHANGES = (LIST_COLUMNS, "sequence>={cut}", "TRUE")
+    """The keys that were written or deleted since the snapshot."""
+
+
+class SnapshotCursor:
+    """A listing cursor (`objstore.metadata.listing`) over the partitions of a snapshot that are in one file."""
+
+    def __init__(
+        self,
+        connection: apsw.Connection,
+        snapshot: int,
+        cuts: Sequence[tuple[int, int]],
+        selection: Selection,
+    ) -> None:
+        """`cuts` has the number and the cut of each bucket partition."""
+        self.cuts = cuts
+        self._execute = connection.execute
+        self._snapshot = snapshot
+        self._statement = _listing(len(cuts), selection)
+
+    def scan(self, start: Position, upper: bytes, limit: int) -> Sequence[Row]:
+        # A snapshot has one version of a key, so continuing after a row means continuing after its key.
+        key = start.key if start.sub is None else start.key + b"\x00"
+        terms = (key, self._snapshot, upper, limit, *chain.from_iterable(self.cuts))
+        return self._execute(self._statement, terms).fetchall()
+
+    def horizon(self, key: bytes, upper: bytes, rows: int) -> bytes:
+        """Keys are hashed to partitions, so one partition stands for all."""
+        terms = (self.cuts[0][0], key, upper, _REACH_MIN + rows // len(self.cuts))
+        found: bytes = self._execute(_HORIZON, terms).get
+        return found
+
+
+@cache
+def _listing(count: int, selection: Selection) -> str:
+    columns, of_objects, of_entries = selection.value
+    tables = (
+        ("objects", f"{of_objects} AND {_UNCHANGED}"),
+        ("snapshot_entries", f"snapshot>=?2 AND {of_entries} AND {_FIRST}"),
+    )
+    terms = (
+        f"SELECT {columns} FROM {table} t WHERE shard=?{number} AND key>=?1 AND key<?3 "
+        f"AND {where.format(cut=f'?{number + 1}')}"
+        for number in range(5, 5 + 2 * count, 2)
+        for table, where in tables
+    )
+    return f"{' UNION ALL '.join(terms)} ORDER BY key LIMIT ?4"

@@ -1,0 +1,66 @@
+"""The tables of bucket snapshots: their statements, and the encoding of their rows.
+
+The column `record` repeats all other columns in a checksummed envelope. Only listings read the plain columns.
+"""
+
+# ruff: noqa: S608 - text is put together from constants of this module only
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, Generic, TypeVar
+
+import apsw
+
+from objstore.metadata.sqlite.final_damage import decode_unless_lost
+from objstore.model.snapshots import SnapshotEntry, SnapshotRow
+from objstore.model.versioned import RecordCodec
+
+__all__ = ["ENTRIES", "SNAPSHOTS", "SNAPSHOT_TABLES", "SnapshotTable"]
+
+R = TypeVar("R", SnapshotRow, SnapshotEntry)
+
+
+class SnapshotTable(Generic[R]):
+    """One of the two tables. Every method takes the number of a bucket partition."""
+
+    def __init__(self, name: str, kind: type[R], key: str) -> None:
+        self.name = name
+        self.codec: RecordCodec[R] = RecordCodec(kind, version=3)
+        self._kind: type[R] = kind
+        self._select = f"SELECT {', '.join(kind._fields)}, record FROM {name}"
+        self._put = (
+            f"INSERT OR REPLACE INTO {name} VALUES ({','.join('?' * (len(kind._fields) + 2))})"
+        )
+        self._remove = f"DELETE FROM {name} WHERE shard=? AND {key}"
+
+    def select(self, connection: apsw.Connection, clauses: str, *terms: Any) -> list[R]:
+        """Run a query. The columns stand in for a record of which no intact copy exists."""
+        rows: list[Any] = connection.execute(f"{self._select} {clauses}", terms).fetchall()
+        return [
+            decode_unless_lost(connection.execute, self.codec, row[-1])
+            or self._kind._make(row[:-1])
+            for row in rows
+        ]
+
+    def put(self, connection: apsw.Connection, bucket: int, row: R) -> None:
+        connection.execute(self._put, (bucket, *row, self.codec.encode(row)))
+
+    def remove(self, connection: apsw.Connection, bucket: int, *key: bytes | int) -> None:
+        connection.execute(self._remove, (bucket, *key))
+
+
+SNAPSHOTS: Final = SnapshotTable("snapshots", SnapshotRow, "id=?")
+ENTRIES: Final = SnapshotTable("snapshot_entries", SnapshotEntry, "key=? AND snapshot=?")
+SNAPSHOT_TABLES: Final[Mapping[str, SnapshotTable[Any]]] = {
+    SNAPSHOTS.name: SNAPSHOTS,
+    ENTRIES.name: ENTRIES,
+}
+
+OF_BUCKET: Final = "WHERE shard=? ORDER BY id"
+NEXT_ENTRY: Final = "WHERE shard=? AND key=? AND snapshot>=? ORDER BY snapshot LIMIT 1"
+OF_VERSION: Final = "WHERE shard=? AND key=? AND version_id=? AND retired_id=? ORDER BY snapshot"
+OF_SNAPSHOT: Final = (
+    "INDEXED BY entries_by_snapshot WHERE shard=? AND snapshot=? ORDER BY key LIMIT ?"
+)
+RETAINED_BYTES: Final = "SELECT coalesce(sum(retained_bytes), 0) FROM snapshots WHERE shard=?"

@@ -1,0 +1,93 @@
+"""The bookkeeping of bucket snapshots when a key changes. Pure.
+
+A snapshot stores only a *cut*: the partition's next sequence number at its creation. The first change of a key after the newest
+snapshot records the key's previous object in an *entry* of that snapshot. A snapshot then shows, for each key,
+
+* the entry of that snapshot, or else of the oldest newer snapshot that has one, or else the current object,
+* provided that its sequence number is below the snapshot's cut.
+
+A new key needs no entry, because its sequence number is above every cut. A noncurrent version that becomes current again keeps
+its old number, so an entry marked `ABSENT` hides it from the snapshots that lacked it.
+
+An entry only refers to a version. When the version leaves the bucket, a retired row takes over its data
+(`objstore.metadata.state_machine.retired`).
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from operator import attrgetter
+
+from objstore.metadata.state_machine.records import VersionRow
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.model.snapshots import ABSENT, SnapshotEntry, SnapshotRow, SnapshotState
+
+__all__ = [
+    "count_retained",
+    "hide_promoted",
+    "may_be_in_snapshot",
+    "newest_snapshot",
+    "record_replaced",
+    "redirect_entries",
+    "snapshot_index",
+]
+
+
+def snapshot_index(bucket: BucketPartition, snapshot_id: int) -> int | None:
+    index = bisect_left(bucket.snapshots, snapshot_id, key=attrgetter("id"))
+    is_found = index < len(bucket.snapshots) and bucket.snapshots[index].id == snapshot_id
+    return index if is_found else None
+
+
+def newest_snapshot(bucket: BucketPartition, before: int = 2**63) -> SnapshotRow | None:
+    """Return the newest snapshot with an ID below `before` that is not being deleted."""
+    rows = (row for row in reversed(bucket.snapshots) if row.id < before)
+    return next((row for row in rows if row.state != SnapshotState.DELETING), None)
+
+
+def may_be_in_snapshot(bucket: BucketPartition, row: VersionRow) -> bool:
+    """Return whether a version is older than a snapshot. This reads no rows."""
+    return bool(bucket.snapshots) and row.sequence < bucket.snapshots[-1].cut
+
+
+def record_replaced(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:
+    """Call this before the object in `row` stops being the current version of its key."""
+    if snapshot := _unrecorded(state, bucket, row):
+        entry = SnapshotEntry(row.key, snapshot.id, row.sequence, row.version_id, *row[4:11])
+        state.put_entry(bucket, entry)
+
+
+def hide_promoted(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:
+    """Call this when the noncurrent version in `row` becomes current."""
+    if snapshot := _unrecorded(state, bucket, row):
+        state.put_entry(bucket, SnapshotEntry(row.key, snapshot.id, ABSENT))
+
+
+def _unrecorded(
+    state: CatalogState, bucket: BucketPartition, row: VersionRow
+) -> SnapshotRow | None:
+    """Return the newest snapshot if it would show `row` as the current object of its key."""
+    snapshot = newest_snapshot(bucket)
+    if snapshot is None or row.sequence >= snapshot.cut:
+        return None
+    return snapshot if state.next_entry(bucket, row.key, snapshot.id) is None else None
+
+
+def redirect_entries(
+    state: CatalogState, bucket: BucketPartition, entries: list[SnapshotEntry], retired_id: str
+) -> None:
+    """Point the entries of a version that leaves the bucket to its retired row."""
+    for entry in entries:
+        state.put_entry(bucket, entry._replace(retired_id=retired_id))
+        count_retained(state, bucket, entry.snapshot, entry.size)
+
+
+def count_retained(
+    state: CatalogState, bucket: BucketPartition, snapshot_id: int, size_bytes: int
+) -> None:
+    index = snapshot_index(bucket, snapshot_id)
+    if index is not None and size_bytes:
+        row = bucket.snapshots[index]
+        row = bucket.snapshots[index] = row._replace(retained_bytes=row.retained_bytes + size_bytes)
+        bucket.usage.snapshot_bytes += size_bytes
+        state.put_snapshot(bucket, row)

@@ -1,0 +1,130 @@
+"""The commands that create and delete a bucket snapshot in one partition. Pure.
+
+Creation writes one row, whatever the number of objects (`objstore.metadata.state_machine.snapshot_entries`). Deletion visits only
+the entries of the deleted snapshot: each passes to the previous snapshot if that needs it, and is dropped otherwise.
+`objstore.service.snapshots` coordinates the partitions of a spread bucket.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from objstore.metadata.state_machine.commands import (
+    BeginSnapshot,
+    CommitSnapshot,
+    Done,
+    DropSnapshot,
+    SnapshotDropped,
+)
+from objstore.metadata.state_machine.retired import release_kept
+from objstore.metadata.state_machine.snapshot_entries import (
+    count_retained,
+    newest_snapshot,
+    snapshot_index,
+)
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.model.errors import (
+    NoSuchSnapshot,
+    OperationAborted,
+    SnapshotAlreadyExists,
+    TooManySnapshots,
+)
+from objstore.model.limits import SNAPSHOTS_MAX
+from objstore.model.names import ObjectKey
+from objstore.model.snapshots import ABSENT, SnapshotEntry, SnapshotRow, SnapshotState
+
+__all__ = ["begin_snapshot", "check_not_held", "commit_snapshot", "drop_snapshot"]
+
+DROPPED_ENTRIES_MAX: Final = 200
+"""For one command. All replicas must use the same value."""
+
+
+def check_not_held(bucket: BucketPartition) -> None:
+    """Reject a write while a snapshot waits for the cuts of other partitions."""
+    if bucket.snapshots and bucket.snapshots[-1].state == SnapshotState.HOLDING:
+        raise OperationAborted(held_by_snapshot=bucket.snapshots[-1].id)
+
+
+def begin_snapshot(state: CatalogState, bucket: BucketPartition, command: BeginSnapshot) -> Done:
+    if snapshot_index(bucket, command.snapshot) is not None:
+        return Done()
+    check_not_held(bucket)
+    existing = [row for row in bucket.snapshots if row.state != SnapshotState.DELETING]
+    if command.name and any(row.name == command.name for row in existing):
+        raise SnapshotAlreadyExists(snapshot_name=command.name)
+    if len(existing) >= SNAPSHOTS_MAX:
+        raise TooManySnapshots(snapshots_max=SNAPSHOTS_MAX)
+    if bucket.snapshots and bucket.snapshots[-1].id > command.snapshot:
+        raise OperationAborted(newer_snapshot=bucket.snapshots[-1].id)
+    usage = bucket.usage
+    row = SnapshotRow(
+        command.snapshot,
+        state.next_sequence(),
+        int(SnapshotState.HOLDING if command.holds_writes else SnapshotState.READY),
+        command.name,
+        usage.objects,
+        usage.size_bytes if usage.versions == usage.objects else None,
+    )
+    bucket.snapshots.append(row)
+    state.put_snapshot(bucket, row)
+    return Done()
+
+
+def commit_snapshot(state: CatalogState, bucket: BucketPartition, command: CommitSnapshot) -> Done:
+    index = snapshot_index(bucket, command.snapshot)
+    if index is None or bucket.snapshots[index].state == SnapshotState.DELETING:
+        raise NoSuchSnapshot
+    _set_state(state, bucket, index, SnapshotState.READY)
+    return Done()
+
+
+def drop_snapshot(
+    state: CatalogState, bucket: BucketPartition, command: DropSnapshot
+) -> SnapshotDropped:
+    index = snapshot_index(bucket, command.snapshot)
+    if index is None:
+        return SnapshotDropped(is_gone=True)
+    if command.only_if_holding and bucket.snapshots[index].state == SnapshotState.READY:
+        return SnapshotDropped(is_gone=False)
+    _set_state(state, bucket, index, SnapshotState.DELETING)
+    previous = newest_snapshot(bucket, command.snapshot)
+    entries = state.entries_of_snapshot(bucket, command.snapshot, DROPPED_ENTRIES_MAX)
+    for entry in entries:
+        heir = None if previous is None else _inherited(state, bucket, entry, previous)
+        state.remove_entry(bucket, entry)
+        if heir is not None:
+            state.put_entry(bucket, heir)
+        if entry.retired_id:
+            count_retained(state, bucket, entry.snapshot, -entry.size)
+            if heir is not None and heir.retired_id:
+                count_retained(state, bucket, heir.snapshot, entry.size)
+            else:
+                release_kept(state, bucket, entry, command.at)
+    if len(entries) == DROPPED_ENTRIES_MAX:
+        return SnapshotDropped(is_gone=False)
+    bucket.usage.snapshot_bytes -= bucket.snapshots.pop(index).retained_bytes
+    state.remove_snapshot(bucket, command.snapshot)
+    return SnapshotDropped(is_gone=True)
+
+
+def _inherited(
+    state: CatalogState, bucket: BucketPartition, entry: SnapshotEntry, previous: SnapshotRow
+) -> SnapshotEntry | None:
+    """Return the entry that the previous snapshot needs in order to show the same without `entry`."""
+    if state.next_entry(bucket, entry.key, previous.id) != entry:
+        return None
+    if entry.sequence < previous.cut:
+        return entry._replace(snapshot=previous.id)
+    later = state.next_entry(bucket, entry.key, entry.snapshot + 1) or state.current(
+        bucket, ObjectKey(entry.key)
+    )
+    would_appear = later is not None and later.sequence < previous.cut
+    return SnapshotEntry(entry.key, previous.id, ABSENT) if would_appear else None
+
+
+def _set_state(
+    state: CatalogState, bucket: BucketPartition, index: int, new: SnapshotState
+) -> None:
+    if bucket.snapshots[index].state != new:
+        bucket.snapshots[index] = bucket.snapshots[index]._replace(state=int(new))
+        state.put_snapshot(bucket, bucket.snapshots[index])

@@ -1,0 +1,147 @@
+"""Bucket snapshots in the S3 protocol, with the headers that Tigris defined for them.
+
+AWS's SDKs can add a header to a request more easily than a subresource. CreateBucket, ListBuckets and DeleteBucket with such a
+header are therefore separate operations, with their own permissions.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from objstore.model.errors import AccessDenied, InvalidArgument, NotImplementedByStore
+from objstore.model.snapshots import Pin, Snapshot, parse_snapshot_id
+from objstore.s3.copy_source import SNAPSHOT_VERSION
+from objstore.s3.dates import iso_date
+from objstore.s3.encode.documents import xml_reply
+from objstore.s3.operation import Access, BodyKind, Operation, Scope, row
+from objstore.s3.reply import Reply
+from objstore.s3.request import S3Request
+from objstore.s3.xml import tag
+
+__all__ = [
+    "SNAPSHOT_HEADERS",
+    "SNAPSHOT_OPERATIONS",
+    "snapshot_to_read",
+    "with_snapshot_headers",
+]
+
+_SNAPSHOT: Final = "x-tigris-snapshot"
+_UNSUPPORTED: Final = {
+    "x-tigris-fork-source-bucket": "Forks of buckets are not implemented. Copy the objects of a snapshot instead.",
+    "x-tigris-fork-source-bucket-snapshot": "Forks of buckets are not implemented.",
+    "x-tigris-fork": "Forks of buckets are not implemented.",
+    "x-tigris-rename": "Renaming by CopyObject is not implemented, and nothing was copied. Use RenameObject.",
+}
+SNAPSHOT_HEADERS: Final = frozenset({_SNAPSHOT, SNAPSHOT_VERSION, *_UNSUPPORTED})
+_CREATE: Final = re.compile(r"true(?:; *name=(.+))?", re.IGNORECASE)
+
+
+def _invalid(message: str, name: str, value: str) -> InvalidArgument:
+    return InvalidArgument(message, argument_name=name, argument_value=value[:200])
+
+
+def _decode_name(request: S3Request, _document: object) -> str:
+    value = request.headers[_SNAPSHOT]
+    if (found := _CREATE.fullmatch(value)) is None:
+        raise _invalid(f"{_SNAPSHOT} must be `true` or `true; name=NAME`.", _SNAPSHOT, value)
+    return found[1] or ""
+
+
+def _encode_list(snapshots: Sequence[Snapshot], _request: S3Request) -> Reply:
+    rows = "".join(
+        f"<Bucket>{tag('Name', f'{one.id}; name={one.name}' if one.name else str(one.id))}"
+        f"<CreationDate>{iso_date(one.created)}</CreationDate></Bucket>"
+        for one in snapshots
+    )
+    return xml_reply("ListAllMyBucketsResult", f"<Buckets>{rows}</Buckets>")
+
+
+def _requested(request: S3Request) -> int:
+    """Return the ID of the snapshot that a request names, or 0. Raises `InvalidArgument`."""
+    text = request.headers.get(SNAPSHOT_VERSION, request.query.get(SNAPSHOT_VERSION))
+    snapshot_id = 0 if text is None else parse_snapshot_id(text)
+    if snapshot_id is None:
+        message = (
+            f"{SNAPSHOT_VERSION} must be the ID of a snapshot, as its creation or listing gives it."
+        )
+        raise _invalid(message, SNAPSHOT_VERSION, text or "")
+    return snapshot_id
+
+
+_CREATE_SNAPSHOT: Final = replace(
+    row(
+        "CreateBucketSnapshot",
+        "PUT /B",
+        "s3:CreateBucketSnapshot",
+        Access.OWNER,
+        headers=(_SNAPSHOT,),
+        body=BodyKind.XML,
+        handler="create_bucket_snapshot",
+    ),
+    decode=_decode_name,
+    encode=lambda found, _: Reply(200, [(SNAPSHOT_VERSION.encode(), b"%d" % found)]),
+)
+_LIST_SNAPSHOTS: Final = replace(
+    row(
+        "ListBucketSnapshots",
+        "GET /B",
+        "s3:ListBucketSnapshots",
+        Access.OWNER,
+        headers=(_SNAPSHOT,),
+        handler="list_bucket_snapshots",
+    ),
+    decode=lambda *_: None,
+    encode=_encode_list,
+)
+_DELETE_SNAPSHOT: Final = replace(
+    row(
+        "DeleteBucketSnapshot",
+        "DELETE /B",
+        "s3:DeleteBucketSnapshot",
+        Access.OWNER,
+        headers=(SNAPSHOT_VERSION,),
+        success_status=204,
+        handler="delete_bucket_snapshot",
+    ),
+    decode=lambda request, _: _requested(request),
+    encode=lambda *_: Reply(204, []),
+)
+SNAPSHOT_OPERATIONS: Final = (_CREATE_SNAPSHOT, _LIST_SNAPSHOTS, _DELETE_SNAPSHOT)
+
+
+def with_snapshot_headers(request: S3Request, operation: Operation) -> tuple[S3Request, Operation]:
+    """Reject a snapshot header where it would be ignored, and turn ListBuckets into the listing of one bucket's snapshots."""
+    headers, name = request.headers, operation.name
+    if operation.access is Access.PUBLIC:
+        return request, operation
+    for header, message in _UNSUPPORTED.items():
+        if header in headers:
+            raise NotImplementedByStore(message, header=header)
+    if _SNAPSHOT in headers and name == "ListBuckets":
+        return replace(request, bucket=headers[_SNAPSHOT]), _LIST_SNAPSHOTS
+    if _SNAPSHOT in headers and name not in {_CREATE_SNAPSHOT.name, _LIST_SNAPSHOTS.name}:
+        message = f"{name} does not accept {_SNAPSHOT}. Select a snapshot with {SNAPSHOT_VERSION}."
+        raise _invalid(message, _SNAPSHOT, headers[_SNAPSHOT])
+    is_read = operation.method in {"GET", "HEAD"} and operation.scope is not Scope.SERVICE
+    is_copy = operation.of_source is not None and SNAPSHOT_VERSION in headers
+    is_accepted = is_read or is_copy or name == _DELETE_SNAPSHOT.name
+    if (snapshot_id := _requested(request)) and not is_accepted:
+        message = f"A snapshot cannot be changed, so {name} does not accept {SNAPSHOT_VERSION}."
+        raise _invalid(message, SNAPSHOT_VERSION, str(snapshot_id))
+    return request, operation
+
+
+def snapshot_to_read(request: S3Request, bucket: str, pin: Pin | None) -> int:
+    """Return the ID of the snapshot in which a request sees its own bucket, or 0 for the live bucket."""
+    if request.method not in {"GET", "HEAD"}:
+        return 0  # A copy applies the header to its source.
+    named = _requested(request)
+    if pin is None or pin.bucket != bucket:
+        return named
+    if named not in {0, pin.snapshot}:
+        raise AccessDenied("These credentials are pinned to another snapshot.")
+    return pin.snapshot

@@ -1,0 +1,1 @@
+"""Bucket snapshots: their creation and deletion in all partitions, and their S3 operations."""

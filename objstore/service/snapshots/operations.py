@@ -1,0 +1,28 @@
+"""The handlers of the S3 operations that create, list and delete snapshots (`objstore.s3.snapshots`)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from objstore.model.snapshots import Snapshot
+from objstore.service.ports import Call
+from objstore.service.snapshots.registry import SnapshotRegistry
+
+__all__ = ["SnapshotService"]
+
+
+class SnapshotService:
+    """CreateBucketSnapshot, ListBucketSnapshots and DeleteBucketSnapshot."""
+
+    def __init__(self, snapshots: SnapshotRegistry) -> None:
+        self._snapshots = snapshots
+
+    async def create_bucket_snapshot(self, call: Call, name: str) -> int:
+        return await self._snapshots.create(call.bucket, name)
+
+    async def list_bucket_snapshots(self, call: Call, _: None) -> Sequence[Snapshot]:
+        return await self._snapshots.list(call.bucket)
+
+    async def delete_bucket_snapshot(self, call: Call, snapshot_id: int) -> None:
+        snapshot = await self._snapshots.find(call.bucket, str(snapshot_id))
+        await self._snapshots.delete(call.bucket, snapshot.id)
