@@ -68,6 +68,8 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     bytes: int | None = None
     upload_bytes: int | None = None
     """Size of the parts of incomplete multipart uploads."""
+    snapshot_bytes: int | None = None
+    """Size of the overwritten and deleted objects that snapshots keep. It counts toward the quota."""
     quota_bytes: int | None
     quota_objects: int | None
     is_public: bool
@@ -178,6 +180,7 @@ class BucketViews:
             versions=usage.versions,
             bytes=usage.size_bytes,
             upload_bytes=usage.part_bytes,
+            snapshot_bytes=usage.snapshot_bytes,
             growth=list(_growth(samples, record.bucket_id, usage)),
         )
 

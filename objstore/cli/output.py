@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable
 
 import click
 
 from objstore.config.text import printable
 
-__all__ = ["echo", "echo_json", "format_size"]
+__all__ = ["echo", "echo_json", "echo_response", "format_size"]
 
 
 def echo(line: str, *, err: bool = False) -> None:
@@ -21,6 +22,15 @@ def echo_json(text: str) -> None:
     lines = text.replace("\r\n", "\n").replace("\r", "\n")
     safe = "".join(c if c.isprintable() or c in "\n\t" else json.dumps(c)[1:-1] for c in lines)
     click.echo(safe.encode())  # JSON is UTF-8 in every locale
+
+
+def echo_response(response: object, lines: Iterable[str], *, is_json: bool) -> None:
+    """Print a response of the admin API as JSON, or else the lines that describe it."""
+    if is_json:
+        echo_json(json.dumps(response, indent=2, ensure_ascii=False))
+        return
+    for line in lines:
+        echo(line)
 
 
 def format_size(size_bytes: float, *, is_decimal: bool = False) -> str:

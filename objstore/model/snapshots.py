@@ -17,11 +17,13 @@ from objstore.model.instant import Instant
 __all__ = [
     "ABSENT",
     "IDS_PER_MS",
+    "SCHEDULED_NAME",
     "Pin",
     "Snapshot",
     "SnapshotEntry",
     "SnapshotRow",
     "SnapshotState",
+    "check_schedule_name",
     "check_snapshot_name",
     "created_at",
     "parse_snapshot_id",
@@ -31,7 +33,10 @@ IDS_PER_MS: Final = 1_000_000
 """An ID is the creation time in nanoseconds. The digits below a millisecond are random, so that no ID is used twice."""
 ABSENT: Final = 2**62
 """The `SnapshotEntry.sequence` of a key that had no current object. It is above every cut."""
+SCHEDULED_NAME: Final = re.compile(r"(.+)@(\d{4}-\d\d-\d\dT\d\d:\d\dZ)", re.ASCII)
+"""The name of a schedule and the start of a period."""
 
+_SCHEDULE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}", re.ASCII)
 _ID: Final = re.compile(r"[1-9][0-9]{0,18}", re.ASCII)
 _NAME: Final = re.compile(r"(?![0-9]+\Z)[A-Za-z0-9][A-Za-z0-9._:+@= -]{0,127}(?<! )", re.ASCII)
 
@@ -118,4 +123,13 @@ def check_snapshot_name(name: str) -> None:
         raise InvalidArgument(
             "A snapshot name has 1 to 128 ASCII letters, digits, spaces or characters of ._:+@=- and begins with a letter "
             "or digit. It cannot consist of digits alone."
+        )
+    if SCHEDULED_NAME.fullmatch(name):
+        raise InvalidArgument("Names such as hourly@2030-01-31T09:00Z are reserved for schedules.")
+
+
+def check_schedule_name(name: str) -> None:
+    if not _SCHEDULE.fullmatch(name):
+        raise InvalidArgument(
+            "A schedule name has 1 to 64 ASCII letters, digits or characters of ._- and begins with a letter or digit."
         )

@@ -2,33 +2,48 @@
 
 from __future__ import annotations
 
-import json
-import re
 import sys
-from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import quote
 
 import click
 
 from objstore.cli.admin.commands import admin_command
+from objstore.cli.durations import format_duration, parse_duration
 from objstore.cli.options import json_option
-from objstore.cli.output import echo, echo_json, format_size
+from objstore.cli.output import echo_response, format_size
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
 
-__all__ = ["pitr"]
+__all__ = ["pitr", "restore_options", "run_restore"]
+
+F = TypeVar("F", bound=Callable[..., Any])
 
 _POLL_S: Final = 0.25
-_UNITS: Final = {"d": 86400, "h": 3600, "m": 60, "s": 1}
 _PHASES: Final = {"check": "Checking", "copy": "Copying", "delete": "Deleting"}
 _HINTS: Final = {
     "WouldDestroyData": "To keep what the restore replaces, run `objstore-node pitr window {bucket} 7d` and repeat it with "
     "--allow-incomplete. To destroy it, add --allow-data-loss.",
     "DeletionWithheld": "Resolve the other failures and repeat the restore, or add --delete-after-failures.",
 }
+
+
+def restore_options(function: F) -> F:
+    """Add the options that restores to a time and to a snapshot share."""
+    flags = {
+        "--dry-run": "Make every check and report the changes, without making them.",
+        "--allow-data-loss": "Also change keys where that destroys the only copy of some content.",
+        "--delete-after-failures": "Delete the keys that were created later even if other keys could not be restored.",
+        "--no-wait": "Return as soon as the restore has started.",
+    }
+    function = json_option(function)
+    for name, text in reversed(flags.items()):
+        function = click.option(name, is_flag=True, help=text)(function)
+    text = "Restore only keys with this prefix."
+    return click.option("--prefix", default="", metavar="PREFIX", help=text)(function)
 
 
 @click.group(short_help="Restore a bucket or prefix to a point in time.")
@@ -54,34 +69,26 @@ def pitr() -> None:
 )
 @click.argument("bucket")
 @click.option("--at", required=True, metavar="TIME", help="ISO 8601 time with a time zone.")
-@click.option("--prefix", default="", metavar="PREFIX", help="Restore only keys with this prefix.")
-@click.option(
-    "--dry-run", is_flag=True, help="Make every check and report the changes, without making them."
-)
 @click.option(
     "--allow-incomplete",
     is_flag=True,
     help="Use the remaining versions if the restore window does not cover the time.",
 )
-@click.option(
-    "--allow-data-loss",
-    is_flag=True,
-    help="Also change keys where that destroys the only copy of some content.",
-)
-@click.option(
-    "--delete-after-failures",
-    is_flag=True,
-    help="Delete the keys that were created later even if other keys could not be restored.",
-)
-@click.option("--no-wait", is_flag=True, help="Return as soon as the restore has started.")
-@json_option
-async def restore(client: AdminClient, /, *, no_wait: bool, is_json: bool, **request: Any) -> int:
+@restore_options
+async def restore(client: AdminClient, /, **options: Any) -> int:
+    return await run_restore(client, **options)
+
+
+async def run_restore(
+    client: AdminClient, /, *, no_wait: bool, is_json: bool, **request: Any
+) -> int:
+    """Start a restore, wait for it and report it. Return the exit code."""
     no_wait = no_wait and not client.has_store_open  # Only this process can run the restore.
     run = await client.api("POST", "restores", request)
     if not no_wait:
         click.echo(f"Started restore {run['id']}", err=True)
         run = await _wait(client, run)
-    _print(run, _report(run), is_json=is_json)
+    echo_response(run, _report(run), is_json=is_json)
     return int(not no_wait and (run["state"] != "done" or run["failed"] + run["skipped"] > 0))
 
 
@@ -97,11 +104,11 @@ async def restore(client: AdminClient, /, *, no_wait: bool, is_json: bool, **req
 async def status(client: AdminClient, bucket: str, name: str | None, *, is_json: bool) -> None:
     if name:
         run = await client.api("GET", _path(name), query={"bucket": bucket})
-        _print(run, _report(run), is_json=is_json)
+        echo_response(run, _report(run), is_json=is_json)
         return
     found = await client.api("GET", "restores", query={"bucket": bucket})
     lines = [f"{run['id']}  {_title(run)}: {_counts(run)}" for run in found["restores"]]
-    _print(found, iter(lines or ["The bucket has no restores."]), is_json=is_json)
+    echo_response(found, iter(lines or ["The bucket has no restores."]), is_json=is_json)
 
 
 @admin_command(
@@ -115,18 +122,15 @@ async def status(client: AdminClient, bucket: str, name: str | None, *, is_json:
 @json_option
 async def cancel(client: AdminClient, bucket: str, name: str, *, is_json: bool) -> None:
     run = await _wait(client, await client.api("DELETE", _path(name), query={"bucket": bucket}))
-    _print(run, _report(run), is_json=is_json)
+    echo_response(run, _report(run), is_json=is_json)
 
 
-def _seconds(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
+def _seconds(context: click.Context, parameter: click.Parameter, text: str | None) -> int | None:
     if text is None:
         return None
     if text == "off":
         return 0
-    match = re.fullmatch(r"([1-9][0-9]{0,8})([dhms])", text)
-    if match is None:
-        raise click.BadParameter("use a number with the unit d, h, m or s, such as 7d, or `off`")
-    return int(match[1]) * _UNITS[match[2]]
+    return parse_duration(context, parameter, text, otherwise=", or `off`")
 
 
 @admin_command(
@@ -144,19 +148,11 @@ async def window(client: AdminClient, bucket: str, seconds: int | None, *, is_js
         found = await client.api("GET", "restore-window", query={"bucket": bucket})
     else:
         found = await client.api("PUT", "restore-window", {"bucket": bucket, "seconds": seconds})
-    _print(found, _window_lines(found), is_json=is_json)
+    echo_response(found, _window_lines(found), is_json=is_json)
 
 
 def _path(name: str) -> str:
     return f"restores/{quote(name, safe='')}"
-
-
-def _print(response: Any, lines: Iterator[str], *, is_json: bool) -> None:
-    if is_json:
-        echo_json(json.dumps(response, indent=2, ensure_ascii=False))
-        return
-    for line in lines:
-        echo(line)
 
 
 async def _wait(client: AdminClient, run: Any) -> Any:
@@ -181,7 +177,8 @@ async def _wait(client: AdminClient, run: Any) -> Any:
 
 def _title(run: Mapping[str, Any]) -> str:
     kind = "Dry run" if run["dry_run"] else "Restore"
-    return f"{kind} of {run['bucket']}/{run['prefix']} to {run['at']} ({run['state']})"
+    target = f"snapshot {run['snapshot']}" if run.get("snapshot") else run["at"]
+    return f"{kind} of {run['bucket']}/{run['prefix']} to {target} ({run['state']})"
 
 
 def _counts(run: Mapping[str, Any]) -> str:
@@ -216,7 +213,10 @@ def _notes(run: Mapping[str, Any]) -> Iterator[str]:
         yield "The result is not exact: versions that are permanently deleted or damaged were not considered."
     if run["dry_run"]:
         yield "This dry run changed nothing."
-    elif run["restored"] or run["deleted"]:
+    elif undo := run.get("undo_snapshot"):
+        scope = " with the same prefix" if run["prefix"] else ""
+        yield f"Snapshot {undo} keeps what was replaced. Restore it{scope} to undo this, or delete it to free its space."
+    elif (run["restored"] or run["deleted"]) and not run.get("snapshot"):
         scope = " the same prefix" if run["prefix"] else ""
         option = "" if run["exact"] else " with --allow-incomplete"
         yield f"To undo it, restore{scope} to {run['started']}{option}"
@@ -229,8 +229,7 @@ def _window_lines(found: Mapping[str, Any]) -> Iterator[str]:
     if not seconds:
         yield "The restore window is off."
     else:
-        unit = next(unit for unit, length in _UNITS.items() if seconds % length == 0)
-        yield f"Restore window: {seconds // _UNITS[unit]}{unit}"
+        yield f"Restore window: {format_duration(seconds)}"
         yield f"Earliest restorable time: {found['earliest']}"
     verb = "Holds" if seconds else "Deleting"
     if seconds or found["versions"]:

@@ -123,7 +123,7 @@ class Services:
         self.access_logs = AccessLogTargets(registry, control, self.configurations, deliveries)
         self.inventories = InventoryService(registry, control, deliveries)
         self._linker = Linker(catalog, data, FeatureGate(control), ids)
-        self.snapshots = SnapshotRegistry(registry, catalog, ids, clock)
+        self.snapshots = SnapshotRegistry(registry, control, catalog, ids, clock)
         self._all: tuple[object, ...] = (
             *self._data_services(settings, registry, catalog, writes, data, ids),
             self.inventories,

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from objstore.cluster.control.store import ControlStore
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.state_machine.commands import (
     BeginSnapshot,
@@ -47,9 +48,9 @@ from objstore.model.snapshots import (
 )
 from objstore.service.command_pipeline import CommandPipeline, is_abandoned
 from objstore.service.ports import Ids
-from objstore.service.registry import BucketRegistry
+from objstore.service.registry import BucketRegistry, configuration_prefix
 
-__all__ = ["SnapshotRegistry", "view_of"]
+__all__ = ["SnapshotRegistry", "items_prefix", "view_of"]
 
 RELEASE_S: Final = 2.0
 """How long a request frees the data of a deleted snapshot. The snapshot job frees the rest."""
@@ -64,20 +65,33 @@ def view_of(bucket: BucketRecord, snapshot_id: int) -> BucketRecord:
     return replace(bucket, snapshot=snapshot_id)
 
 
+def items_prefix(bucket: BucketRecord) -> str:
+    """Return the prefix of the control-store items whose change sends the snapshot job to a bucket."""
+    return f"{configuration_prefix(bucket)}snapshots/"
+
+
 class SnapshotRegistry:
     """The snapshots of all buckets. Its callers authorize the request."""
 
     def __init__(
-        self, buckets: BucketRegistry, catalog: CommandPipeline, ids: Ids, clock: Clock
+        self,
+        buckets: BucketRegistry,
+        control: ControlStore,
+        catalog: CommandPipeline,
+        ids: Ids,
+        clock: Clock,
     ) -> None:
         self._buckets = buckets
+        self._control = control
         self._catalog = catalog
         self._ids = ids
         self._clock = clock
 
-    async def create(self, bucket: BucketRecord, name: str = "") -> int:
+    async def create(
+        self, bucket: BucketRecord, name: str = "", *, is_scheduled: bool = False
+    ) -> int:
         """Take a snapshot and return its ID. Raises `SnapshotAlreadyExists`, `TooManySnapshots` or `UpgradeIncomplete`."""
-        if name:
+        if name and not is_scheduled:
             check_snapshot_name(name)
         if not bucket.has_snapshots:
             bucket = await self._buckets.change(bucket, lambda b: replace(b, has_snapshots=True))
@@ -120,7 +134,8 @@ class SnapshotRegistry:
         """Make a snapshot unreadable, and begin to free its data. An unknown ID is ignored."""
         await self._submit_each(bucket, _partitions(bucket), DropSnapshot, snapshot=snapshot_id)
         with suppress(Unavailable):
-            await self.release(bucket, RELEASE_S)
+            if await self.release(bucket, RELEASE_S):
+                await self._control.put(f"{items_prefix(bucket)}deleted", b"")
 
     async def release(self, bucket: BucketRecord, seconds: float) -> bool:
         """Free the data of deleted snapshots for about this long. Return whether some is left."""

@@ -20,7 +20,9 @@ from tests.unit.service.test_spread_buckets import KEYS, SPREAD, Crash, Process,
 
 def snapshots_of(world, draw=None, *, commands=None):
     process = Process(world, draw, commands=commands)
-    return SnapshotRegistry(process.registry, process.catalog, world.ids, world.clock)
+    return SnapshotRegistry(
+        process.registry, world.control, process.catalog, world.ids, world.clock
+    )
 
 
 async def snapshot_bucket(world, number=1):
