@@ -75,6 +75,8 @@ class Session(msgspec.Struct, frozen=True, array_like=True):
     """`Claims.packed` of the OIDC token; chained sessions have none."""
     pin: Pin | None = None
     """If set, the session can only read this snapshot."""
+    denials: tuple[str, ...] = ()
+    """Policies with only Deny statements, which apply on top of all other permissions."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -124,15 +126,25 @@ class Sessions:
 
         They end with the caller's own credentials. A caller that is itself pinned keeps its snapshot.
         """
-        if isinstance(caller.temporary, _FromToken):
-            session = caller.temporary.session
-        else:
-            key = caller.identity.access_key
-            session = Session("", now, expires, key, anchors=(anchor(self._directory, "key", key),))
-        if caller.temporary is not None:
-            expires = min(expires, caller.temporary.expires)
-        pinned = msgspec.structs.replace(session, expires=expires, pin=session.pin or pin)
-        return self.issue(pinned), expires
+        session = self._derived(caller, now, expires)
+        return self.issue(msgspec.structs.replace(session, pin=session.pin or pin)), session.expires
+
+    def narrow(
+        self, caller: Caller, denials: str, now: Instant, expires: Instant
+    ) -> tuple[Credentials, Instant]:
+        """Return credentials with the caller's permissions minus a policy's Deny statements, and their expiry."""
+        session = self._derived(caller, now, expires)
+        combined = tuple(dict.fromkeys((*session.denials, denials)))
+        return self.issue(msgspec.structs.replace(session, denials=combined)), session.expires
+
+    def _derived(self, caller: Caller, now: Instant, expires: Instant) -> Session:
+        """Return a session that keeps every limit of the caller's credentials, and cannot outlast them."""
+        temporary, key = caller.temporary, caller.identity.access_key
+        if temporary is not None:
+            now, expires = temporary.issued, min(expires, temporary.expires)
+        if isinstance(temporary, _FromToken):
+            return msgspec.structs.replace(temporary.session, expires=expires)
+        return Session("", now, expires, key, anchors=(anchor(self._directory, "key", key),))
 
     def secret_of(self, access_key: str) -> str | None:
         """Return the secret of a temporary key that this store issued, even an expired one; None for any other key."""
@@ -203,13 +215,14 @@ def _limited(directory: Directory, owner: Caller, session: Session, access_key: 
     if session.policies is not None:
         managed = filter(None, map(directory.policy_text, session.policy_arns))
         policies = tuple(map(compiled_policy, (*session.policies, *managed)))
+    denials = session.denials
     if session.pin is not None:
-        limits = (
-            owner.session if policies is None else policies
-        )  # A service account has limits of its own.
+        owner, denials = dataclasses.replace(owner, pin=session.pin), (*denials, _ONLY_READS)
+    if denials:
+        # A service account has limits of its own.
+        limits = owner.session if policies is None else policies
         allowed = (compiled_policy(_ALLOW_ALL),) if limits is None else limits
-        policies = (*allowed, compiled_policy(_ONLY_READS))
-        owner = dataclasses.replace(owner, pin=session.pin)
+        policies = (*allowed, *map(compiled_policy, denials))
     temporary = _FromToken(
         session.issued, session.expires, session.anchors, session.transitive_tags, session=session
     )

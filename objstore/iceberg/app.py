@@ -33,6 +33,7 @@ from objstore.observability import audit
 from objstore.policy.caller import Caller
 from objstore.s3.configurations.warehouse import WAREHOUSE
 from objstore.s3.reply import Reply
+from objstore.s3.snapshots import VERSION_HEADER
 from objstore.service.configurations import ConfigurationService
 
 __all__ = ["CatalogParts", "IcebergApi"]
@@ -130,6 +131,10 @@ class IcebergApi:
         name = target.bucket or query.get("warehouse", "").removeprefix("s3://").rstrip("/")
         if not name:
             raise BadRequest("Set the client's property `warehouse` to the name of a bucket.")
+        if exchange.header(VERSION_HEADER.encode()):
+            raise BadRequest(
+                "To read a snapshot of a warehouse, use credentials that are pinned to it."
+            )
         bucket = await parts.edge.registry.find(name)
         warehouse = None if bucket is None else await parts.configurations.read(bucket, WAREHOUSE)
         if bucket is None or warehouse is None:

@@ -4,14 +4,8 @@ from __future__ import annotations
 
 from typing import ClassVar, Final
 
-from objstore.model.errors import (
-    Conflict,
-    Denied,
-    InvalidRequest,
-    NoSuchBucket,
-    ObjstoreError,
-    Unavailable,
-)
+from objstore.model import errors as store
+from objstore.model.errors import ObjstoreError
 from objstore.s3.errors import error_code
 
 __all__ = [
@@ -147,12 +141,14 @@ class ServiceUnavailable(CatalogError):
 
 
 _KINDS: Final[tuple[tuple[type[ObjstoreError], type[CatalogError]], ...]] = (
-    (NoSuchBucket, NoSuchWarehouse),
-    (Denied, Forbidden),
-    (InvalidRequest, BadRequest),
-    (Unavailable, ServiceUnavailable),
+    (store.NoSuchBucket, NoSuchWarehouse),
+    (store.Denied, Forbidden),
+    # A snapshot or a master key. With 404, clients would take the table for dropped.
+    (store.NotFound, Forbidden),
+    (store.InvalidRequest, BadRequest),
+    (store.Unavailable, ServiceUnavailable),
     # Never 409, which clients read as "the table exists" or "another writer was first".
-    (Conflict, ServiceUnavailable),
+    (store.Conflict, ServiceUnavailable),
 )
 
 

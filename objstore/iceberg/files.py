@@ -60,15 +60,20 @@ class ObjectServices:
     clock: Clock
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class BucketFiles:
-    """One request's view of a warehouse."""
+    """One request's view of a warehouse. With pinned credentials, all reads see the snapshot."""
 
     services: ObjectServices
     bucket: BucketRecord
     caller: Caller
     scope: MutableMapping[str, Any]
     request_id: str = ""
+
+    def __post_init__(self) -> None:
+        pin = self.caller.pin
+        if pin is not None and pin.bucket == self.bucket.name:
+            self.bucket = replace(self.bucket, snapshot=pin.snapshot)
 
     async def require(self, operation: str, key: str) -> Permits:
         """Authorize an S3 operation on a key, or a listing of a prefix. Raises `Forbidden`."""
@@ -79,8 +84,9 @@ class BucketFiles:
             await permits.granted_by(judge)
         except (AccessDenied, FactAway, NoSuchKey) as error:
             audit.note_access(action, resource, is_allowed=False)
+            hint = error.message if isinstance(error, AccessDenied) else ""
             raise Forbidden(
-                f"{self.caller.arn} needs the permission {action} for {self.uri(key)}."
+                f"{self.caller.arn} needs the permission {action} for {self.uri(key)}. {hint}".rstrip()
             ) from error
         audit.note_access(action, resource, is_allowed=True)
         return permits
