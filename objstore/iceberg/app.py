@@ -32,8 +32,8 @@ from objstore.model.errors import Draining, MaxMessageLengthExceeded, ObjstoreEr
 from objstore.observability import audit
 from objstore.policy.caller import Caller
 from objstore.s3.configurations.warehouse import WAREHOUSE
+from objstore.s3.copy_source import SNAPSHOT_VERSION
 from objstore.s3.reply import Reply
-from objstore.s3.snapshots import VERSION_HEADER
 from objstore.service.configurations import ConfigurationService
 
 __all__ = ["CatalogParts", "IcebergApi"]
@@ -131,7 +131,7 @@ class IcebergApi:
         name = target.bucket or query.get("warehouse", "").removeprefix("s3://").rstrip("/")
         if not name:
             raise BadRequest("Set the client's property `warehouse` to the name of a bucket.")
-        if exchange.header(VERSION_HEADER.encode()):
+        if exchange.header(SNAPSHOT_VERSION.encode()):
             raise BadRequest(
                 "To read a snapshot of a warehouse, use credentials that are pinned to it."
             )
