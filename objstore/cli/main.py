@@ -122,6 +122,7 @@ _LAZY_COMMANDS = {
     "clock": "objstore.cli.clock",
     "cluster": "objstore.cli.cluster.commands",
     "import": "objstore.cli.importing",
+    "ldap": "objstore.cli.admin.ldap",
     "lifecycle": "objstore.cli.admin.lifecycle",
     "master-keys": "objstore.cli.master_keys",
     "pitr": "objstore.cli.admin.pitr",

@@ -24,12 +24,15 @@ from objstore.console.cookies import Cookies, Session
 from objstore.console.openid import OpenId
 from objstore.console.origin_checks import require_own_origin, require_page
 from objstore.console.revoked_sessions import RevokedSessions
+from objstore.iam.call import Handler, IamCall, Origin
+from objstore.iam.errors import InvalidLdapCredentials, MissingParameter, ValidationError
+from objstore.iam.parameters import Parameters
 from objstore.model.errors import ExpiredToken, InvalidAccessKeyId, InvalidToken
-from objstore.model.instant import Clock, Instant
+from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.observability import audit
 from objstore.policy.caller import Caller
 from objstore.s3.dates import iso_date
-from objstore.service.identities import Identities
+from objstore.service.identities import NOBODY, Identities
 
 __all__ = ["LASTS_MS", "LoginThrottle", "Sessions", "SignedIn"]
 
@@ -95,8 +98,12 @@ class Sessions:
         server: Callable[[Scope], Mapping[str, Any]],
         sleep: Callable[[float], Awaitable[None]],
         openid: OpenId,
+        ldap: Handler | None = None,
     ) -> None:
-        """`server` returns the server description for the page. `sleep` delays the response to a failed login."""
+        """`server` returns the server description for the page. `sleep` delays the response to a failed login.
+
+        `ldap` is the action `AssumeRoleWithLDAPIdentity`, if LDAP is configured.
+        """
         self._cookies = cookies
         self._revoked = revoked
         self._identities = identities
@@ -104,6 +111,7 @@ class Sessions:
         self._server = server
         self._sleep = sleep
         self._openid = openid
+        self._ldap = ldap
         self._throttle = LoginThrottle()
 
     async def find(self, request: Request) -> SignedIn | None:
@@ -174,8 +182,13 @@ class Sessions:
         access_key, secret_key = document.get("access_key"), document.get("secret_key")
         if not isinstance(access_key, str) or not isinstance(secret_key, str):
             raise ConsoleError(400, "MissingKeys", "access_key and secret_key are required.")
-        caller = self._caller(access_key, secret_key)
+        # With LDAP the page sends the field as typed, because a password can end in a space.
+        caller = self._caller(access_key, secret_key.strip() if self._ldap else secret_key)
         now = self._clock.now()
+        if caller is None and (
+            session := await self._ldap_session(request, access_key, secret_key)
+        ):
+            return self._begin(request, session, self._holder(session, now))
         if caller is None:
             # The access key is not logged: the user may have typed the secret into its field.
             audit.note_access_key(access_key)
@@ -186,6 +199,20 @@ class Sessions:
         self._throttle.succeeded(access_key, peer_address(request))
         session = Session(secrets.token_urlsafe(16), access_key, now, now)
         return self._begin(request, session, caller)
+
+    async def _ldap_session(self, request: Request, name: str, password: str) -> Session | None:
+        """Return a session for an LDAP user, or None if the name or the password is wrong."""
+        if self._ldap is None or self._identities.fixed_secret(name) is not None:
+            return None
+        now, seconds = self._clock.now(), str(LASTS_MS // MS_PER_SECOND)
+        form = {"LDAPUsername": name, "LDAPPassword": password, "DurationSeconds": seconds}
+        try:
+            call = IamCall(NOBODY, Parameters(form), now, Origin(peer_address(request)))
+            credentials = (await self._ldap(call))["Credentials"]
+        except (InvalidLdapCredentials, MissingParameter, ValidationError):
+            return None
+        access_key, token = credentials["AccessKeyId"], credentials["SessionToken"]
+        return Session(secrets.token_urlsafe(16), access_key, now, now, token)
 
     def _begin(self, request: Request, session: Session, caller: Caller) -> SignedIn:
         self._cookies.set(request, session)
@@ -226,10 +253,14 @@ class Sessions:
             _log.info("signed_out", session=session.session_id, peer=peer_address(request))
         self._cookies.delete(request)
 
+    def _methods(self) -> dict[str, Any]:
+        """Describe the ways to sign in besides access keys."""
+        return {"issuers": self._openid.offered(), **({"has_ldap": True} if self._ldap else {})}
+
     def _describe_anonymous(self, request: Request) -> dict[str, Any]:
         server = self._server(request.scope)
         shown = {name: server[name] for name in ("version", "is_tls", "is_dev")}
-        return {"signed_in": False, "server": shown, "issuers": self._openid.offered()}
+        return {"signed_in": False, "server": shown, **self._methods()}
 
     def _describe(self, signed_in: SignedIn) -> dict[str, Any]:
         session, caller = signed_in.session, signed_in.caller
@@ -251,5 +282,5 @@ class Sessions:
             "token": self._cookies.token(session),
             "may": menu_of(signed_in.principal),
             "server": server,
-            "issuers": self._openid.offered(),
+            **self._methods(),
         }

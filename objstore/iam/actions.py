@@ -11,6 +11,7 @@ from objstore.iam.call import Answer, Handler, IamCall
 from objstore.iam.directory import Directory
 from objstore.iam.errors import NoSuchEntity, QueryRefusal
 from objstore.iam.issuer_keys import IssuerKeys
+from objstore.iam.ldap_access import LdapAccess
 from objstore.iam.lookup import find_policy, find_role, find_user
 from objstore.iam.managed import CHARACTERS_MAX, VERSIONS_MAX, PolicyActions
 from objstore.iam.providers import ProviderActions
@@ -40,8 +41,8 @@ class UnknownAction(QueryRefusal):
     code = "InvalidAction"
 
 
-UNSIGNED: Final = frozenset({"AssumeRoleWithWebIdentity"})
-"""Actions that carry a token instead of a signature."""
+UNSIGNED: Final = frozenset({"AssumeRoleWithLDAPIdentity", "AssumeRoleWithWebIdentity"})
+"""Actions that carry a token or a password instead of a signature."""
 _COUNTED: Final = {"Users": Kind.USER, "Groups": Kind.GROUP, "Roles": Kind.ROLE}
 _LIMITS: Final = {
     "AccessKeysPerUserQuota": KEYS_MAX,
@@ -107,6 +108,7 @@ def actions_of_sts(
     directory: Directory,
     sessions: Sessions,
     keys: IssuerKeys,
+    ldap: LdapAccess,
     *,
     ignores_unknown_roles: bool = False,
 ) -> Mapping[str, Handler]:
@@ -114,13 +116,17 @@ def actions_of_sts(
         directory,
         sessions,
         WebIdentities(directory, keys),
+        ldap,
         ignores_unknown_roles=ignores_unknown_roles,
     )
     named: list[Handler] = [
         *(tokens.get_caller_identity, tokens.get_session_token),
         *(tokens.assume_role, tokens.assume_role_with_web_identity),
     ]
-    return {_name_of(handler): handler for handler in named}
+    return {
+        **{_name_of(handler): handler for handler in named},
+        "AssumeRoleWithLDAPIdentity": tokens.assume_role_with_ldap_identity,
+    }
 
 
 def account_summary(directory: Directory) -> Handler:

@@ -13,7 +13,14 @@ from objstore.iam.builtin_policies import READY_MADE
 from objstore.iam.call import Answer, IamCall, attachable
 from objstore.iam.directory import Directory, Role
 from objstore.iam.documents import identity_policy_text
-from objstore.iam.errors import Denied, PackedPolicyTooLarge, ValidationError
+from objstore.iam.errors import (
+    ConcurrentModification,
+    Denied,
+    MissingParameter,
+    PackedPolicyTooLarge,
+    ValidationError,
+)
+from objstore.iam.ldap_access import LdapAccess
 from objstore.iam.permission import question_of
 from objstore.iam.records import Kind, account_id_of
 from objstore.iam.resources import Resource
@@ -22,6 +29,7 @@ from objstore.iam.sessions import Session, Sessions
 from objstore.iam.web_identity import WebIdentities
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.objects import Tags
+from objstore.observability import audit
 from objstore.policy.decision import ApplicablePolicies, decide
 from objstore.policy.document import compile_trust_policy
 from objstore.policy.principals import bind_principals
@@ -32,6 +40,7 @@ __all__ = ["TokenActions"]
 
 _POLICY_CHARACTERS_MAX: Final = 2048
 _POLICIES_MAX: Final = 10
+_LDAP_SESSION_S_MAX: Final = 365 * 24 * HOUR_S
 _SESSION_NAME: Final = re.compile(r"[\w+=,.@-]{2,64}", re.ASCII)
 _ROLE: Final = re.compile(r"arn:aws:iam::([0-9]{12}):role/(?:[!-~]+/)?([\w+=,.@-]+)", re.ASCII)
 _PLACEHOLDER: Final = re.compile(r"arn(?::x+)+|arn:x:ignored:by:minio:", re.IGNORECASE)
@@ -42,19 +51,21 @@ _LIMITS: Final = frozenset({"Policy", "RoleArn", "RoleSessionName"})
 
 
 class TokenActions:
-    """The STS actions. All but AssumeRoleWithWebIdentity need a signature."""
+    """The STS actions. Those that take an OIDC token or an LDAP password need no signature."""
 
     def __init__(
         self,
         directory: Directory,
         sessions: Sessions,
         web_identities: WebIdentities,
+        ldap: LdapAccess,
         *,
         ignores_unknown_roles: bool = False,
     ) -> None:
         self._directory = directory
         self._sessions = sessions
         self._web_identities = web_identities
+        self._ldap = ldap
         self._ignores_unknown_roles = ignores_unknown_roles
 
     async def get_caller_identity(self, call: IamCall) -> Answer:
@@ -111,6 +122,24 @@ class TokenActions:
             "Audience": identity.client_id,
             "Provider": identity.provider,
         }
+
+    async def assume_role_with_ldap_identity(self, call: IamCall) -> Answer:
+        """Issue credentials of an LDAP user for its password, as MinIO does. The request is not signed."""
+        login, password = call.parameters.get("LDAPUsername"), call.parameters.get("LDAPPassword")
+        if not login or not password:
+            raise MissingParameter("LDAPUsername and LDAPPassword must not be empty.")
+        if call.parameters.get("RoleArn"):
+            raise ValidationError("An LDAP user has its own policies. Omit RoleArn.")
+        length_s = duration_s(call, "DurationSeconds", HOUR_S, _LDAP_SESSION_S_MAX)
+        user = await self._ldap.users.sign_in(login, password, call.origin.peer)
+        caller = self._directory.ldap.caller(user.identity_id)
+        if caller is None:
+            raise ConcurrentModification("The LDAP user changed during the sign-in. Try again.")
+        audit.note_signed_in(caller)
+        call = replace(call, caller=caller)
+        session = self._limited(call, self._new(call, length_s))
+        session = self._anchored(session, "ldap", user.identity_id)
+        return self._credentials(replace(session, role_id=user.identity_id))
 
     def _assume_own_permissions(self, call: IamCall, name: str) -> Answer:
         """Serve AssumeRole without a role, as MinIO does (s3 rule 7.2.1)."""

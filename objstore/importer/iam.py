@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Collection, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -21,6 +22,7 @@ from objstore.importer.iam_policies import converted, grants, is_built_in, is_st
 from objstore.importer.options import Location
 from objstore.importer.records import ItemError
 from objstore.importer.retry import is_outage
+from objstore.model.distinguished_names import dn_key, is_dn
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client
 from objstore.s3.configurations.lifecycle_parser import parse_time
@@ -32,6 +34,12 @@ _EXISTS: Final = (
 )
 _CLAIMED: Final = "claimed"
 """The note of an entity that belongs to this import, but is not known to match the export."""
+_BLOCKED: Final = "import-blocked"
+"""The policy of an LDAP user or group whose own cannot be imported. A group's members are unknown, so none can be disabled."""
+_DENY_ALL: Final = {
+    "Version": "2012-10-17",
+    "Statement": [{"Effect": "Deny", "Action": "*", "Resource": "*"}],
+}
 
 
 class IamImport:
@@ -48,8 +56,15 @@ class IamImport:
             "policy": export.policies,
             "group": export.groups,
             "user": export.users,
+            "LDAP group": (),
+            "LDAP user": (),
             "service account": export.svcaccts,
         }
+        self._external: dict[Kind, dict[str, list[str]]] = {
+            "LDAP group": export.external_groups(),
+            "LDAP user": export.external_users(),
+        }
+        self._has_ldap = False
         self._failed: set[tuple[Kind, str]] = set()
         self._was_imported_elsewhere = False
         """Whether the destination has exported keys that this journal does not know."""
@@ -61,8 +76,11 @@ class IamImport:
     async def run(self) -> bool:
         """Return whether nothing failed."""
         self._failed.clear()
+        await self._choose_ldap_entities()
         await self._remove_missing("service account", "user")
-        writers = self._policy, self._group, self._user, self._service_account
+        mappings = (partial(self._ldap_mapping, kind) for kind in self._external)
+        writers: list[Callable[[str], Awaitable[None]]] = [self._policy, self._group, self._user]
+        writers += [*mappings, self._service_account]
         for (kind, names), write in zip(self._names.items(), writers, strict=True):
             for name in names:
                 with self._reporting(kind, name):
@@ -70,13 +88,49 @@ class IamImport:
                 if (kind, name) in self._failed and self._note(kind, name):
                     with self._reporting(kind, name):
                         await self._revoke(kind, name)
-        await self._remove_missing("group", "policy")
+        await self._remove_missing(*self._external, "group", "policy")
         await self._list_unknown()
-        for name in self._export.external_identities():
-            self._report.warn(
-                "", b"", f"the policies of the LDAP or OIDC identity {name} are not imported"
-            )
         return not self._failed
+
+    async def _choose_ldap_entities(self) -> None:
+        """Import the policies of DNs if the destination has LDAP, and report all other external identities."""
+        owners = [one.parent for one in self._export.svcaccts.values()]
+        names = [*owners, *(name for found in self._external.values() for name in found)]
+        self._has_ldap = any(map(is_dn, names)) and await self._admin.has_ldap()
+        for kind, found in self._external.items():
+            self._names[kind] = set(filter(is_dn, found)) if self._has_ldap else set()
+            for name in sorted(found.keys() - self._names[kind]):
+                cause = ": configure LDAP at the destination" if is_dn(name) else ""
+                warning = (
+                    f"the policies of the LDAP or OIDC identity {name} are not imported{cause}"
+                )
+                self._report.warn("", b"", warning)
+
+    async def _ldap_mapping(self, kind: Kind, dn: str) -> None:
+        policies = self._external[kind][dn]
+        missing = [name for name in policies if ("policy", name) in self._failed]
+        if not missing and self._is_current(kind, dn, policies):
+            return
+        present = await self._admin.find(kind, dn)
+        if present is not None and not self._may_replace(kind, dn):
+            self._keep(kind, dn, {"policies": present["policies"] == policies})
+            return
+        self._record(kind, dn, _CLAIMED)
+        if missing:
+            await self._admin.put("add-canned-policy", _DENY_ALL, name=_BLOCKED)
+        try:
+            await self._admin.attach(kind, dn, [_BLOCKED] if missing else policies)
+        except OutboundError as error:
+            if error.code != "XMinioAdminNoSuchUser":
+                raise
+            await self._admin.delete(kind, dn)
+            self._warn(kind, dn, "it is skipped because the directory no longer has it")
+            return
+        if missing:
+            raise ItemError(
+                f"it is denied everything because the policy {missing[0]} was not imported"
+            )
+        self._record(kind, dn, _digest(policies))
 
     async def _policy(self, name: str) -> None:
         exported = self._export.policies[name]
@@ -171,7 +225,10 @@ class IamImport:
         kind: Kind = "service account"
         account, source = self._export.svcaccts[name], self._options.source
         is_root = isinstance(source, Location) and account.parent == source.endpoint.access_key
-        user = account.parent if account.parent in self._export.users else None
+        is_known = account.parent in self._export.users or (
+            self._has_ldap and is_dn(account.parent)
+        )
+        user = account.parent if is_known else None
         if user is None and not is_root:
             raise ItemError(
                 f"its owner {account.parent} is neither an exported user nor SOURCE_ACCESS_KEY"
@@ -208,7 +265,7 @@ class IamImport:
             for one in (present.get("expiration"), account.expiration)
         }
         return {
-            "owner": present.get("parentUser") == (user or self._admin.root),
+            "owner": _is_same_name(present.get("parentUser", ""), user or self._admin.root),
             "policy": grants(limit) == grants(policy),
             "expiration": len(expirations) == 1,
             "status": is_on == (account.status in ("", "on", "enabled")),
@@ -304,6 +361,10 @@ class IamImport:
 
 def _digest(state: object) -> str:
     return hashlib.sha256(msgspec.json.encode(state)).hexdigest()
+
+
+def _is_same_name(one: str, other: str) -> bool:
+    return dn_key(one) == dn_key(other) if is_dn(one) and is_dn(other) else one == other
 
 
 def _split(names: str | None) -> list[str]:

@@ -17,7 +17,7 @@ from objstore.outbound.s3 import S3Client
 
 __all__ = ["AdminClient", "Kind"]
 
-Kind: TypeAlias = Literal["policy", "group", "user", "service account"]
+Kind: TypeAlias = Literal["policy", "group", "user", "service account", "LDAP group", "LDAP user"]
 _T = TypeVar("_T")
 
 _ROUTES: Final = {
@@ -30,6 +30,8 @@ _ROUTES: Final = {
 _ENCRYPTED: Final = (
     "add-user",
     "add-service-account",
+    "idp-config/ldap",
+    "idp/ldap/policy-entities",
     "info-service-account",
     "list-access-keys-bulk",
 )
@@ -52,6 +54,8 @@ class AdminClient:
         self.root = client.endpoint.access_key
 
     async def find(self, kind: Kind, name: str) -> dict[str, Any] | None:
+        if kind.startswith("LDAP "):
+            return await self._find_dn(kind.removeprefix("LDAP "), name)
         parameter, route, _ = _ROUTES[kind]
         try:
             return await self._get(route, dict[str, Any], {parameter: name})
@@ -59,6 +63,20 @@ class AdminClient:
             if error.status == 404:
                 return None
             raise
+
+    async def _find_dn(self, kind: str, dn: str) -> dict[str, Any] | None:
+        """Return the attachment of an LDAP user or group, if it has policies."""
+        found = await self._get("idp/ldap/policy-entities", dict[str, Any], {kind: dn})
+        return next((one for one in found[f"{kind}Mappings"] if one["policies"]), None)
+
+    async def has_ldap(self) -> bool:
+        try:
+            providers = await self._get("idp-config/ldap", list[dict[str, Any]], {})
+        except OutboundError as error:
+            if error.status == 501:  # an older release
+                return False
+            raise
+        return any(one.get("enabled") for one in providers)
 
     async def key_holders(self) -> list[tuple[Kind, str]]:
         """Return all users and service accounts."""
@@ -91,7 +109,7 @@ class AdminClient:
 
     async def attach(self, kind: Kind, name: str, policies: list[str]) -> None:
         """Replace the policies of a user or group."""
-        target = {"userOrGroup": name, "isGroup": str(kind == "group").lower()}
+        target = {"userOrGroup": name, "isGroup": str(kind.endswith("group")).lower()}
         await self.put("set-user-or-group-policy", policyName=",".join(policies), **target)
 
     async def set_members(self, group: str, users: list[str], *, are_members: bool) -> None:
@@ -102,6 +120,9 @@ class AdminClient:
 
     async def delete(self, kind: Kind, name: str) -> None:
         """Delete an entity if it exists."""
+        if kind.startswith("LDAP "):
+            await self.attach(kind, name, [])
+            return
         parameter, _, route = _ROUTES[kind]
         try:
             if kind == "group":

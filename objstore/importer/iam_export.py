@@ -76,10 +76,15 @@ class IamExport(msgspec.Struct):
         is_blocked = any(self.groups[name].status == "disabled" for name in self.groups_of(user))
         return "disabled" if is_blocked else self.users[user].status
 
-    def external_identities(self) -> list[str]:
-        """Return the LDAP and OIDC users and groups that have policies."""
-        users = (self.user_mappings.keys() - self.users.keys()) | self.stsuser_mappings.keys()
-        return sorted(users | (self.group_mappings.keys() - self.groups.keys()))
+    def external_users(self) -> dict[str, list[str]]:
+        """Return the policies of LDAP and OIDC users."""
+        others = {name: one for name, one in self.user_mappings.items() if name not in self.users}
+        return {name: self._existing(one) for name, one in (others | self.stsuser_mappings).items()}
+
+    def external_groups(self) -> dict[str, list[str]]:
+        """Return the policies of LDAP and OIDC groups."""
+        others = sorted(self.group_mappings.keys() - self.groups.keys())
+        return {name: self.group_policies(name) for name in others}
 
     def _existing(self, mapping: _Mapping | None) -> list[str]:
         """MinIO keeps mappings to deleted policies, which have no effect."""

@@ -203,7 +203,7 @@ def ldap_caller(
     groups: tuple[str, ...],
     policies: tuple[Policy, ...],
 ) -> Caller:
-    """Return the caller for an LDAP user. As on MinIO, its principal type is `AssumedRole`, and `aws:username` is its DN."""
+    """Return the caller for an LDAP user. As on MinIO, its principal type is `AssumedRole`."""
     account = identity.account_id
     arn = f"arn:aws:iam::{account}:ldap-user/{username}"
     principal = Principal(
@@ -215,7 +215,7 @@ def ldap_caller(
             arn: Reach.PARENT,
         },
     )
-    names = {"aws:username": dn, "ldap:user": dn, "ldap:username": username}
+    names = {"aws:username": username, "ldap:user": dn, "ldap:username": username}
     facts = _facts("AssumedRole", arn, account, user_id, names)
     if groups:
         facts["ldap:groups"] = groups

@@ -10,6 +10,7 @@ from objstore.admin.clock import clock_operations
 from objstore.admin.explain import ExplainAsked, Explainer, Explanation
 from objstore.admin.history import history_operation
 from objstore.admin.imports import import_operations
+from objstore.admin.ldap import LdapApi
 from objstore.admin.master_keys import MasterKeysApi
 from objstore.admin.operation import Operation
 from objstore.admin.restores import RestoreViews
@@ -80,4 +81,5 @@ def store_operations(
     ).operations()
     yield history_operation(history, "" if backend.peers is None else backend.peers.address)
     yield from MasterKeysApi(path.gateway.keys, backend.control).operations()
+    yield from LdapApi(path.gateway.ldap, path.gateway.directory.ldap).operations()
     yield from backend.admin_operations()

@@ -18,6 +18,7 @@ from objstore.jobs.gc import GarbageCollector, TrashPurger
 from objstore.jobs.idle_uploads import IdleUploadJob
 from objstore.jobs.inventory import InventoryJob, InventorySources
 from objstore.jobs.job import Job
+from objstore.jobs.ldap_refresh import LdapRefreshJob
 from objstore.jobs.lifecycle import LifecycleContext, LifecycleJob, lifecycle_gauges
 from objstore.jobs.notifications import NotificationConsumer
 from objstore.jobs.pauses import Pauses
@@ -106,8 +107,15 @@ def node_jobs(
         ImportGauges(ImportReports(control), clock),
         CapacityJob(control, local),
         DataRingJob(control),
+        *_ldap_jobs(path),
         *backend.jobs,
     ]
+
+
+def _ldap_jobs(path: RequestPath) -> Iterator[Job]:
+    if path.gateway.ldap.is_enabled:
+        users = path.gateway.ldap.users
+        yield LdapRefreshJob(users.refresh, users.settings.ldap_refresh_s, path.parts.clock)
 
 
 def _inventory_job(path: RequestPath) -> Job:

@@ -38,6 +38,7 @@ from objstore.importer.iam_export import read_export
 from objstore.importer.listing import parse_page
 from objstore.importer.records import ItemError
 from objstore.model.checksum import ChecksumAlgorithm
+from objstore.model.distinguished_names import dn_key, normalized_dn
 from objstore.model.encryption import (
     CHUNK_BYTES,
     TAG_BYTES,
@@ -642,6 +643,18 @@ def fuzz_minio_policy(data: bytes) -> None:
     """Conversion of MinIO's policy dialect: it never fails, and a converted policy needs no further conversion."""
     converted = minio.from_minio(_text(data))
     assert minio.from_minio(converted) == minio.with_admin_resources(converted) == converted
+
+
+def fuzz_distinguished_name(data: bytes) -> None:
+    """LDAP DNs: the normal form is printable ASCII, is its own normal form, and names the same entry."""
+    try:
+        key, normal = dn_key(_text(data)), normalized_dn(_text(data))
+    except ValueError:
+        return
+    assert normal.isascii()
+    assert normal.isprintable()
+    assert normalized_dn(normal) == normal
+    assert dn_key(normal) == key == key.lower()
 
 
 PARSERS: Final[dict[str, Callable[[bytes], None]]] = {

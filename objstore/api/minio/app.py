@@ -12,7 +12,16 @@ import msgspec
 
 from objstore.api.body import Receive
 from objstore.api.edge import Edge
-from objstore.api.minio import groups, kms, policies, remote_targets, service_accounts, store, users
+from objstore.api.minio import (
+    groups,
+    kms,
+    ldap,
+    policies,
+    remote_targets,
+    service_accounts,
+    store,
+    users,
+)
 from objstore.api.minio.encryption import BodyKey, decrypt, derive_key, encrypt, salt_of
 from objstore.api.minio.request import AdminError, AdminRequest, Backend, Route
 from objstore.api.pipeline import Pipeline
@@ -23,7 +32,10 @@ from objstore.iam.errors import (
     ConcurrentModification,
     Denied,
     InvalidSecretKey,
+    LdapNotConfigured,
     MalformedPolicyDocument,
+    NoLdapPolicy,
+    NoSuchLdapEntry,
     QueryRefusal,
     ValidationError,
 )
@@ -42,13 +54,16 @@ __all__ = ["ROUTES", "MinioAdminApi"]
 _PREFIX: Final = "/minio/admin/v3/"
 ROUTES: Final = {
     (route.method, urljoin(_PREFIX, route.path)): route
-    for module in (users, groups, policies, service_accounts, store, kms, remote_targets)
+    for module in (users, groups, policies, service_accounts, ldap, store, kms, remote_targets)
     for route in module.ROUTES
 }
 _ATTEMPTS: Final = 8
 _RETRY_S: Final = 0.05
 _CODES: Final[dict[type[ObjstoreError], str]] = {
     InvalidSecretKey: "XMinioAdminInvalidSecretKey",
+    LdapNotConfigured: "XMinioLDAPNotEnabled",
+    NoLdapPolicy: "XMinioAdminNoSuchUser",
+    NoSuchLdapEntry: "XMinioAdminNoSuchUser",
     MalformedPolicyDocument: "XMinioMalformedIAMPolicy",
     ValidationError: "XMinioAdminInvalidArgument",
 }

@@ -25,7 +25,7 @@ from objstore.iam.records import Entity, Kind, ManagedPolicy
 from objstore.policy.minio import buckets_without_allow, from_minio, lost_permissions
 from objstore.s3.dates import iso_date
 
-__all__ = ["ROUTES", "policy_names"]
+__all__ = ["ROUTES", "attachment", "changed", "policy_names"]
 
 _log = structlog.get_logger("objstore.iam")
 
@@ -69,7 +69,7 @@ async def _is_in_use(request: AdminRequest, arn: str) -> bool:
     for kind in (Kind.USER, Kind.GROUP, Kind.ROLE):
         if any(arn in (*one.attached, one.boundary) for one in await request.entities(kind)):
             return True
-    return False
+    return arn in request.directory.ldap.attached(request.call.account)
 
 
 async def _put(request: AdminRequest) -> None:
@@ -207,7 +207,7 @@ async def _save(
     await request.save(kind, held, attached=tuple(arns))
 
 
-def _attachment(request: AdminRequest) -> tuple[Kind, str, list[str]]:
+def attachment(request: AdminRequest) -> tuple[Kind, str, list[str]]:
     change = request.document(_Attachment)
     if not change.policies or bool(change.user) == bool(change.group):
         raise ValidationError(
@@ -216,7 +216,7 @@ def _attachment(request: AdminRequest) -> tuple[Kind, str, list[str]]:
     return Kind.USER if change.user else Kind.GROUP, change.user or change.group, change.policies
 
 
-def _changed(request: AdminRequest, member: str, arns: Sequence[str]) -> dict[str, Any]:
+def changed(request: AdminRequest, member: str, arns: Sequence[str]) -> dict[str, Any]:
     if not arns:
         message = "The specified policy change is already in effect."
         raise AdminError(400, "XMinioAdminPolicyChangeAlreadyApplied", message)
@@ -224,16 +224,16 @@ def _changed(request: AdminRequest, member: str, arns: Sequence[str]) -> dict[st
 
 
 async def _attach(request: AdminRequest) -> dict[str, Any]:
-    kind, name, names = _attachment(request)
+    kind, name, names = attachment(request)
     arns = await _attachable(request, kind, name, names)
     held = await request.load(kind, name)
     added = [arn for arn in arns if arn not in held.record.attached]
     await _save(request, kind, held, [*held.record.attached, *added])
-    return _changed(request, "policiesAttached", added)
+    return changed(request, "policiesAttached", added)
 
 
 async def _detach(request: AdminRequest) -> dict[str, Any]:
-    kind, name, names = _attachment(request)
+    kind, name, names = attachment(request)
     for policy_name in names:
         await _require(request, "Detach", kind, name, (await _find(request, policy_name)).arn)
     held = await request.load(kind, name)
@@ -241,7 +241,7 @@ async def _detach(request: AdminRequest) -> dict[str, Any]:
     for arn in removed:  # can be a built-in policy that the account's own hides
         await _require(request, "Detach", kind, name, arn)
     await _save(request, kind, held, [arn for arn in held.record.attached if arn not in removed])
-    return _changed(request, "policiesDetached", removed)
+    return changed(request, "policiesDetached", removed)
 
 
 async def _set(request: AdminRequest) -> None:
@@ -249,6 +249,11 @@ async def _set(request: AdminRequest) -> None:
     kind = Kind.GROUP if request.optional("isGroup") == "true" else Kind.USER
     name = request.required("userOrGroup")
     names = [one.strip() for one in request.optional("policyName").split(",") if one.strip()]
+    if await request.is_ldap_dn(kind, name):
+        await request.backend.ldap.change(
+            request.call, name, is_group=kind is Kind.GROUP, attach=names, detach=None
+        )
+        return
     arns = await _attachable(request, kind, name, names)
     if not arns:
         word = kind.value.capitalize()

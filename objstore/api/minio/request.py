@@ -12,11 +12,13 @@ from objstore.encryption.key_service import KeyService
 from objstore.iam.call import Answer, Handler, IamCall
 from objstore.iam.directory import Directory, LoadedEntity
 from objstore.iam.errors import Denied, ValidationError
+from objstore.iam.ldap_access import LdapAccess
 from objstore.iam.lookup import own_user_name, resolve_entity
 from objstore.iam.parameters import Parameters
 from objstore.iam.permission import require
 from objstore.iam.records import Entity, Kind
 from objstore.metadata.catalog import Catalog
+from objstore.model.distinguished_names import is_dn
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
 from objstore.service.registry import BucketRegistry
@@ -61,6 +63,7 @@ class Backend(NamedTuple):
     replication: ReplicationRules
     clock: Clock
     host_id: bytes
+    ldap: LdapAccess
 
 
 @dataclass(frozen=True)
@@ -147,6 +150,12 @@ class AdminRequest:
                 f"The {kind.value} {held.record.name} exists, and names must differ in more than case."
             )
         return held
+
+    async def is_ldap_dn(self, kind: Kind, name: str) -> bool:
+        """Tell whether a route for local users and groups was given a DN. Local names can also have `=` and `,`."""
+        if not (self.backend.ldap.is_enabled and is_dn(name)):
+            return False
+        return await resolve_entity(self.directory, self.call, kind, name) is None
 
     async def load(self, kind: Kind, name: str) -> LoadedEntity[Entity]:
         """Return a user or group that must exist."""

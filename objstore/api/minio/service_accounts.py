@@ -3,24 +3,28 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Awaitable, Callable, Iterable
 from datetime import UTC, datetime
-from typing import Any, Final, NamedTuple
+from functools import partial
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
 
-from objstore.api.minio.request import AdminError, AdminRequest, Route, is_enabled
+from objstore.api.minio.request import AdminError, AdminRequest, Route, is_enabled, not_found
 from objstore.iam.directory import LoadedEntity
 from objstore.iam.errors import Denied, EntityAlreadyExists, LimitExceeded, ValidationError
+from objstore.iam.ldap_view import LDAP_ID_PREFIX
 from objstore.iam.lookup import own_user_name
 from objstore.iam.managed import managed_policy_text
 from objstore.iam.owner_guard import protect_owner
 from objstore.iam.permission import require_on
-from objstore.iam.records import Kind, ServiceAccount
+from objstore.iam.records import Kind, LdapIdentity, ServiceAccount
 from objstore.iam.resources import Resource
 from objstore.iam.users import chosen_key, new_id, new_secret, with_secret, with_status
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.observability import audit
+from objstore.policy.enforceability import listed
 from objstore.policy.minio import from_minio
 from objstore.s3.dates import iso_date
 
@@ -59,6 +63,13 @@ class _Owner(NamedTuple):
     name: str
     user_id: str
 
+    @property
+    def is_local_user(self) -> bool:
+        return bool(self.user_id) and not self.user_id.startswith(LDAP_ID_PREFIX)
+
+
+_FindOwner: TypeAlias = Callable[[AdminRequest, str | None, str], Awaitable[_Owner]]
+
 
 def _account_name(request: AdminRequest) -> str:
     """Return the name under which a calling account knows itself: its access key in the settings, or else its name."""
@@ -82,6 +93,11 @@ async def _require(request: AdminRequest, action: str, user: str | None) -> None
 async def _owner(request: AdminRequest, name: str | None, action: str) -> _Owner:
     """Authorize an action on the service accounts of the named owner, by default the caller."""
     caller = request.call.caller
+    is_own = not name or name == caller.identity.access_key
+    if (is_own and request.directory.ldap.of_caller(caller)) or await request.is_ldap_dn(
+        Kind.USER, name or ""
+    ):
+        return await _ldap_owner(request, name, action)
     own_names = {_account_name(request), caller.identity.access_key}
     is_own_account = caller.principal.is_account and name in own_names
     user = None if is_own_account else name or own_user_name(request.call)
@@ -89,6 +105,36 @@ async def _owner(request: AdminRequest, name: str | None, action: str) -> _Owner
     if user is None:
         return _Owner(caller.identity.name, "")
     return _Owner(user, (await request.load(Kind.USER, user)).record.entity_id)
+
+
+async def _ldap_owner(request: AdminRequest, name: str | None, action: str) -> _Owner:
+    """Do the same for an LDAP user, by name or DN. Before another user gets a key, it is looked up again."""
+    view, ldap, caller = request.directory.ldap, request.backend.ldap, request.call.caller
+    own = view.of_caller(caller)
+    user = view.named(name) if name and name != caller.identity.access_key else own
+    is_own = own is not None and user == own
+    ldap.require_on_keys(request.call, action, is_own=is_own)
+    if not name and own is None:
+        raise ValidationError("Name the LDAP user: the caller is not one.")
+    if name and not is_own and (user is None or action == "CreateAccessKey"):
+        found = await ldap.users.find(name)
+        if found is not None and action != "CreateAccessKey":
+            return _Owner(found.dn, LDAP_ID_PREFIX)  # It has no record, and so no keys.
+        user = None if found is None else await ldap.users.admit(found)
+    if user is None:
+        raise not_found(Kind.USER, name or "")
+    return _Owner(user.dn, user.identity_id)
+
+
+async def _require_on_key(request: AdminRequest, action: str, record: ServiceAccount) -> None:
+    """Authorize an action on an existing service account."""
+    if record.owner_id.startswith(LDAP_ID_PREFIX):
+        is_own = record.owner_id == request.call.caller.facts["aws:userid"][0]
+        request.backend.ldap.require_on_keys(request.call, action, is_own=is_own)
+        return
+    user = _user_of(request, record)
+    needs_allow = action in {"CreateAccessKey", "UpdateAccessKey"}
+    await _require(request if needs_allow else request.as_self_service(user or ""), action, user)
 
 
 def _user_of(request: AdminRequest, record: ServiceAccount) -> str | None:
@@ -109,12 +155,15 @@ async def _load(request: AdminRequest) -> LoadedEntity[ServiceAccount]:
     return held
 
 
-async def _add(request: AdminRequest) -> dict[str, Any]:
+async def _add(request: AdminRequest, find_owner: _FindOwner = _owner) -> dict[str, Any]:
     wanted, directory, call = request.document(_Creation), request.directory, request.call
     name, secret = wanted.access_key or new_id("AKIA", 16), wanted.secret_key or new_secret()
     audit.note_parameters({"AccessKeyId": name, "Status": wanted.status}.get)
-    owner = await _owner(request, wanted.target_user, "CreateAccessKey")
-    if owner.user_id and not (await request.load(Kind.USER, owner.name)).record.has_active_key:
+    owner = await find_owner(request, wanted.target_user, "CreateAccessKey")
+    if (
+        owner.is_local_user
+        and not (await request.load(Kind.USER, owner.name)).record.has_active_key
+    ):
         raise _not_allowed(f"The user {owner.name} is disabled: it has no active access key.")
     present = [one.record for one in await directory.list_service_accounts(call.account)]
     if sum(one.owner_id == owner.user_id for one in present) >= _PER_OWNER_MAX:
@@ -148,10 +197,9 @@ def _not_allowed(message: str) -> AdminError:
 async def _update(request: AdminRequest) -> None:
     change, (record, revision) = request.document(_Update), await _load(request)
     audit.note_parameters({"Status": change.new_status}.get)
-    user = _user_of(request, record)
-    await _require(request, "UpdateAccessKey", user)
+    await _require_on_key(request, "UpdateAccessKey", record)
     if change.new_secret_key or change.new_policy or change.new_expiration:
-        await _require(request, "CreateAccessKey", user)  # the result amounts to a new key
+        await _require_on_key(request, "CreateAccessKey", record)  # the result amounts to a new key
     changed = _updated(request, record, change)
     await request.directory.save(request.call.account, Kind.SERVICE_ACCOUNT, changed, revision)
 
@@ -213,8 +261,7 @@ def _expiration(record: ServiceAccount) -> str:
 
 async def _delete(request: AdminRequest) -> None:
     record, revision = await _load(request)
-    user = _user_of(request, record)
-    await _require(request.as_self_service(user or ""), "DeleteAccessKey", user)
+    await _require_on_key(request, "DeleteAccessKey", record)
     await request.directory.remove(
         request.call.account, Kind.SERVICE_ACCOUNT, record.name, revision
     )
@@ -234,23 +281,41 @@ def _described(request: AdminRequest, record: ServiceAccount) -> dict[str, Any]:
 
 async def _info(request: AdminRequest) -> dict[str, Any]:
     record = (await _load(request)).record
-    user = _user_of(request, record)
-    await _require(request.as_self_service(user or ""), "ListAccessKeys", user)
-    policy = record.policy or await _implied_policy(request, user)
-    provider = {"userType": "Service Account", "userProvider": "builtin"}
+    await _require_on_key(request, "ListAccessKeys", record)
+    provider: dict[str, Any] = {"userType": "Service Account", "userProvider": "builtin"}
+    if record.owner_id.startswith(LDAP_ID_PREFIX):
+        user = request.directory.ldap.identities.get(record.owner_id)
+        provider |= {
+            "userProvider": "ldap",
+            "ldapSpecificInfo": {"username": user and user.username},
+        }
+        policy = record.policy or _ldap_policy(request, user)
+    else:
+        policy = record.policy or await _implied_policy(request, _user_of(request, record))
     return {**_described(request, record), "policy": policy, **provider}
 
 
 async def _implied_policy(request: AdminRequest, user: str | None) -> str:
     """Return the owner's policies as one document, or nothing if the caller may not read them."""
-    statements: list[Any] = [_EVERYTHING]
-    if user is not None:
-        if not await request.as_self_service(user).may("GetUserPolicy", UserName=user):
-            return ""
-        statements = []
-        for _, text in request.directory.policies_of(request.call.account, user):
-            found = json.loads(text)["Statement"]
-            statements += found if isinstance(found, list) else [found]
+    if user is None:
+        return _merged([("", json.dumps({"Statement": _EVERYTHING}))])
+    if not await request.as_self_service(user).may("GetUserPolicy", UserName=user):
+        return ""
+    return _merged(request.directory.policies_of(request.call.account, user))
+
+
+def _ldap_policy(request: AdminRequest, user: LdapIdentity | None) -> str:
+    view = request.directory.ldap
+    call = replace(request.call, is_self_service=user == view.of_caller(request.call.caller))
+    try:
+        request.backend.ldap.require(call, "GetUserPolicy")
+    except Denied:
+        return ""
+    return _merged(() if user is None else view.policies(user))
+
+
+def _merged(policies: Iterable[tuple[str, str]]) -> str:
+    statements = [one for _, text in policies for one in listed(json.loads(text)["Statement"])]
     return json.dumps({"Version": "2012-10-17", "Statement": statements}, indent=1)
 
 
@@ -286,7 +351,48 @@ async def _list_by_user(request: AdminRequest) -> dict[str, Any]:
     }
 
 
+async def _list_ldap(request: AdminRequest) -> dict[str, Any]:
+    owner = await _ldap_owner(request, request.optional("userDN"), "ListAccessKeys")
+    found = {} if request.optional("listType") == "sts-only" else await _by_owner(request)
+    return {"serviceAccounts": found.get(owner.user_id), "stsKeys": None}
+
+
+async def _list_ldap_by_user(request: AdminRequest) -> dict[str, Any]:
+    """List the service accounts of several LDAP users; with `all`, of those who have signed in or own keys."""
+    wanted = request.optional("listType")
+    if wanted == "sts-only":
+        raise AdminError(501, "NotImplemented", "Listing temporary credentials is not implemented.")
+    if request.optional("all") == "true":
+        request.backend.ldap.require(request.named("ListUsers").call, "ListUsers")
+        request.backend.ldap.require(request.call, "ListAccessKeys")
+        users = request.directory.ldap.identities.values()
+        owners = [_Owner(user.dn, user.identity_id) for user in users]
+    else:
+        names = request.query.get("userDNs", [""])
+        owners = [await _ldap_owner(request, name, "ListAccessKeys") for name in names]
+    found = {} if wanted == "users-only" else await _by_owner(request)
+    return {
+        one.name: {"serviceAccounts": found.get(one.user_id), "stsKeys": None} for one in owners
+    }
+
+
 ROUTES: Final = (
+    Route(
+        "PUT",
+        "idp/ldap/add-service-account",
+        "CreateServiceAccount",
+        partial(_add, find_owner=_ldap_owner),
+        decrypts=True,
+        encrypts=True,
+    ),
+    Route("GET", "idp/ldap/list-access-keys", "ListServiceAccounts", _list_ldap, encrypts=True),
+    Route(
+        "GET",
+        "idp/ldap/list-access-keys-bulk",
+        "ListServiceAccounts",
+        _list_ldap_by_user,
+        encrypts=True,
+    ),
     Route("PUT", "add-service-account", "CreateServiceAccount", _add, decrypts=True, encrypts=True),
     Route(
         "POST", "update-service-account", "UpdateServiceAccount", _update, decrypts=True, status=204

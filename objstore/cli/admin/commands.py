@@ -32,7 +32,7 @@ _READING: Final = frozenset(
         *("access denied", "access explain", "account list", "bucket list", "key list"),
         *("lifecycle preview", "locate", "master-keys list", "master-keys status", "pitr status"),
         *("policy list", "reports status", "scrub list", "scrub status", "search", "share list"),
-        *("replication status", "replication verify"),
+        *("ldap list", "ldap test", "replication status", "replication verify"),
         *("status", "target list", "target test", "user list", "watch"),
     }
 )
@@ -413,7 +413,11 @@ async def bucket_quota(
     "  objstore-node access explain --user backup --action s3:GetObject photos/2027/a.jpg",
 )
 @click.option(
-    "--user", "user_name", required=True, metavar="NAME", help="User whose permissions to evaluate."
+    "--user",
+    "user_name",
+    required=True,
+    metavar="NAME",
+    help="User to evaluate; `ldap:NAME` for an LDAP user.",
 )
 @click.option("--action", required=True, metavar="ACTION", help="IAM action, such as s3:GetObject.")
 @click.argument("resource", metavar="BUCKET[/KEY]")

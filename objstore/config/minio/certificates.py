@@ -7,24 +7,29 @@ from pathlib import Path
 
 from objstore.model.startup import StartupError
 
-__all__ = ["tls_settings"]
+__all__ = ["certificate_directory", "tls_settings"]
 
 _FILES = {"tls_cert": "public.crt", "tls_key": "private.key"}
 
 
+def certificate_directory(certs_dir: Path | None, config_dir: Path | None) -> Path:
+    """Return `--certs-dir`, else `certs` in `--config-dir`, else `~/.minio/certs`."""
+    default = Path(os.path.expanduser("~/.minio/certs"))  # noqa: PTH111 - a user may have no home
+    return certs_dir or (config_dir / "certs" if config_dir else default)
+
+
 def tls_settings(certs_dir: Path | None, config_dir: Path | None) -> dict[str, Path]:
-    """Return the TLS settings for `--certs-dir`, else `certs` in `--config-dir`, else `~/.minio/certs`.
+    """Return the TLS settings for the certificate directory.
 
     Raises `StartupError` where the operator seems to want TLS and the server would fall back to plain HTTP.
     """
-    directory = certs_dir or (config_dir and config_dir / "certs")
-    folder = directory or Path(os.path.expanduser("~/.minio/certs"))  # noqa: PTH111 - a user may have no home
+    folder = certificate_directory(certs_dir, config_dir)
     try:
         names = {path.name for path in folder.iterdir()}
     except FileNotFoundError:
         return {}
     except OSError as error:
-        if directory is None and not os.access(folder, os.F_OK):
+        if not (certs_dir or config_dir) and not os.access(folder, os.F_OK):
             return {}
         raise StartupError(
             f"cannot read the certificate directory {folder}: {error.strerror}"

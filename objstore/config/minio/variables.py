@@ -42,7 +42,8 @@ _PROTECTIONS: Final = {
     ),
     "MINIO_IDENTITY_OPENID_": "register the OIDC provider through the IAM API instead",
     "MINIO_IAM_JWKS_": "register the OIDC provider through the IAM API instead",
-    "MINIO_IDENTITY_LDAP_": "objstore has no LDAP support",
+    "MINIO_IDENTITY_LDAP_SRV_RECORD_NAME": "list the servers in MINIO_IDENTITY_LDAP_SERVER_ADDR, separated by commas",
+    "MINIO_IDENTITY_LDAP_USERNAME_": "use a lookup account and MINIO_IDENTITY_LDAP_USER_DN_SEARCH_FILTER",
     "MINIO_IDENTITY_TLS_": "objstore has no client certificate authentication",
     "MINIO_IDENTITY_PLUGIN_": "objstore has no authentication plugins",
     **dict.fromkeys(
@@ -94,6 +95,10 @@ class MinioVariables:
     def text(self, *names: str) -> str:
         """Return the value of the first of these variables that is set, without surrounding quotes."""
         return unquoted(next(filter(None, [self._value(name) for name in names]), ""))
+
+    def secret(self, name: str) -> str:
+        """Return the value of a variable with any quotes, which can be part of a password."""
+        return self._value(name)
 
     def words(self, name: str) -> list[str]:
         """Split a variable as a shell would."""
@@ -159,14 +164,14 @@ class MinioVariables:
             if name in _KMS_VARIABLES:
                 continue
             prefix = next(filter(name.startswith, _PROTECTIONS), None)
-            if prefix and unquoted(value).lower() not in _OFF and not self._is_disabled(name):
+            if prefix and unquoted(value).lower() not in _OFF and not self.is_disabled(name):
                 yield f"{name} is not supported: {_PROTECTIONS[prefix]}"
         if not self.is_on("MINIO_API_ROOT_ACCESS"):
             yield "MINIO_API_ROOT_ACCESS=off is not supported: the root keys cannot be disabled"
         if self.text("MINIO_PROMETHEUS_AUTH_TYPE").lower() not in {"", "public"}:
             yield "MINIO_PROMETHEUS_AUTH_TYPE must be `public`: /_/metrics needs no authentication"
 
-    def _is_disabled(self, name: str) -> bool:
+    def is_disabled(self, name: str) -> bool:
         """Return whether `GROUP_ENABLE[_TARGET]=off` turns off the group of this variable."""
         switches = {
             other.partition("_ENABLE")[::2]: unquoted(value).lower()

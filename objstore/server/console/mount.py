@@ -111,6 +111,9 @@ def mount_console(
             region=settings.s3.region,
             clock=parts.clock,
         ),
+        ldap=gateway.actions["sts"]["AssumeRoleWithLDAPIdentity"]
+        if gateway.ldap.is_enabled
+        else None,
     )
     api = AdminApi([*_operations(parts, gateway), *store_operations])
     find_version = gateway.services.lists.find_version

@@ -31,6 +31,7 @@ from objstore.config.settings import ListenSettings, Settings
 from objstore.encryption.key_service import KeyService
 from objstore.iam.denials import DenialLog
 from objstore.iam.directory import Directory
+from objstore.iam.ldap_access import LdapAccess
 from objstore.iam.sealing import Sealer
 from objstore.iam.sessions import Sessions
 from objstore.machine import ThreadPool
@@ -45,7 +46,7 @@ from objstore.s3.hosts import HostNames
 from objstore.s3.signature import Authenticator, RegionPolicy, SigningKeyCache
 from objstore.server.gateway.instruments import Instruments, open_instruments
 from objstore.server.gateway.node_status import read_status
-from objstore.server.gateway.query_actions import Actions, query_actions
+from objstore.server.gateway.query_actions import Actions, open_ldap, query_actions
 from objstore.server.gateway.request_log import RequestLog
 from objstore.server.gateway.services import Services
 from objstore.server.http.memory_limit import limit_uploads
@@ -108,6 +109,7 @@ class Gateway(Struct, frozen=True):
     parts: GatewayParts
     instruments: Instruments
     feed: ChangeFeed
+    ldap: LdapAccess
 
     @property
     def targets(self) -> TargetRegistry:
@@ -174,6 +176,7 @@ class Gateway(Struct, frozen=True):
             self.services.replication_rules,
             parts.clock,
             parts.host_id,
+            self.ldap,
         )
         app = MinioAdminApi(self.edge, self.pipeline, backend, public_host=public_host)
         return self.instruments.wrap(app, "minio-admin")
@@ -186,10 +189,8 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     hash_pool = ThreadPool(_HASH_THREADS, thread_name_prefix="hash")
     gate = FeatureGate(parts.control)
     registry = BucketRegistry(parts.control, GatedCatalog(parts.catalog, gate), parts.ids)
-    sealer = Sealer(bytes.fromhex(parts.root_keys.store_key.reveal()), os.urandom)
-    directory = Directory(parts.control, sealer, jitter=random.Random())  # noqa: S311 - spreads retries
+    directory = _directory(parts)
     identities = _identities(settings, parts.root_keys, directory)
-    directory.now = parts.clock.now
     quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.clock)
     catalog = CommandPipeline(parts.catalog, gate, parts.ids, lambda: quotas.under_way)
     keys = KeyService(parts.control, settings.kms, clock=parts.clock, region=settings.s3.region)
@@ -204,7 +205,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         control=parts.control,
         keys=keys,
         metrics=parts.metrics,
-        targets=TargetRegistry(parts.control, sealer),
+        targets=TargetRegistry(parts.control, directory.sealer),
         clock=parts.clock,
         quotas=quotas,
         trusted_time=parts.trusted_time,
@@ -219,6 +220,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         instruments = stack.enter_context(
             open_instruments(settings, parts.metrics, edge, directory, pipeline.new_request_id)
         )
+        ldap = stack.enter_context(open_ldap(settings.ldap, directory, parts.clock))
         actions = query_actions(
             directory,
             registry,
@@ -226,6 +228,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             quotas=quotas,
             refused=refused,
             access=settings.access,
+            ldap=ldap,
             find_version=services.lists.find_version,
         )
         queries = QueryApi(edge, pipeline, actions, directory)
@@ -247,7 +250,15 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             parts,
             instruments,
             services.feed,
+            ldap,
         )
+
+
+def _directory(parts: GatewayParts) -> Directory:
+    sealer = Sealer(bytes.fromhex(parts.root_keys.store_key.reveal()), os.urandom)
+    directory = Directory(parts.control, sealer, jitter=random.Random())  # noqa: S311 - spreads retries
+    directory.now = parts.clock.now
+    return directory
 
 
 def _edge(

@@ -2,28 +2,44 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
 from typing import TypeAlias
 
-from objstore.config.settings import AccessSettings
+from objstore.config.settings import AccessSettings, LdapSettings
 from objstore.iam.accounts import AccountActions
 from objstore.iam.actions import actions_of_iam, actions_of_sts
 from objstore.iam.call import Handler
 from objstore.iam.denials import DenialLog
 from objstore.iam.directory import Directory
 from objstore.iam.issuer_keys import IssuerKeys
+from objstore.iam.ldap_access import LdapAccess
 from objstore.iam.records import account_named
 from objstore.iam.sessions import Sessions
 from objstore.iam.simulation import FindVersion, SimulationActions
+from objstore.model.instant import Clock
 from objstore.server.gateway.issuer_documents import fetch_document
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.identities import ROOT, Identities
 from objstore.service.registry import BucketRegistry
 
-__all__ = ["Actions", "query_actions"]
+__all__ = ["Actions", "open_ldap", "query_actions"]
 
 Actions: TypeAlias = Mapping[str, Mapping[str, Handler]]
 """Handlers by the names of their actions, for each service."""
+
+
+@contextmanager
+def open_ldap(settings: LdapSettings, directory: Directory, clock: Clock) -> Iterator[LdapAccess]:
+    """Enable LDAP if it is configured. Otherwise its client is not even imported."""
+    if not settings.ldap_servers:
+        yield LdapAccess(directory, None)
+        return
+    from objstore.iam.ldap_users import LdapUsers  # noqa: PLC0415 - see above
+
+    directory.ldap.is_enabled = True
+    with closing(LdapUsers(settings, directory, clock)) as users:
+        yield LdapAccess(directory, users)
 
 
 def query_actions(  # noqa: PLR0913 - one parameter for each dependency
@@ -35,6 +51,7 @@ def query_actions(  # noqa: PLR0913 - one parameter for each dependency
     refused: DenialLog,
     access: AccessSettings,
     find_version: FindVersion,
+    ldap: LdapAccess,
 ) -> Actions:
     """Return the handlers of each service by the names of their actions."""
     simulation = SimulationActions(directory, registry.find, identities.account_named, find_version)
@@ -55,6 +72,7 @@ def query_actions(  # noqa: PLR0913 - one parameter for each dependency
             directory,
             sessions,
             IssuerKeys(fetch_document, access.issuer_key_hosts),
+            ldap,
             ignores_unknown_roles=access.ignore_unknown_roles,
         ),
     }

@@ -17,7 +17,7 @@ const LOOPBACK = /^(localhost|127\.\d+\.\d+\.\d+|\[::1\])$/;
 const RESUME_MS = 5000;
 
 export function SignIn() {
-  const { server, issuers = [] } = useSession() ?? {};
+  const { server, issuers = [], has_ldap: hasLdap } = useSession() ?? {};
   const { problem } = usePlace().query;
   const isOpen = location.protocol === "http:" && !LOOPBACK.test(location.hostname);
   useEffect(() => {
@@ -30,7 +30,7 @@ export function SignIn() {
       "div",
       { class: "card" },
       h("h1", null, h(Mark, null), "objstore"),
-      h("p", { class: "quiet" }, t("sign-in.about")),
+      h("p", { class: "quiet" }, t(hasLdap ? "sign-in.ldap" : "sign-in.about")),
       isOpen && h("p", { class: "note warn" }, t("sign-in.open")),
       server?.is_dev && h("p", { class: "note" }, t("sign-in.dev")),
       problem && h("p", { class: "note bad", role: "alert" }, explain(new RequestError(problem, ""))),
@@ -76,6 +76,7 @@ const Issuers = ({ issuers, target }) =>
   );
 
 function Form() {
+  const hasLdap = useSession()?.has_ldap;
   const [accessKey, setAccessKey] = useState("");
   const [secretKey, setSecretKey] = useState("");
   const [isRunning, setRunning] = useState(false);
@@ -86,9 +87,10 @@ function Form() {
     setRunning(true);
     setError("");
     try {
-      await signIn(accessKey.trim(), secretKey.trim());
+      await signIn(accessKey.trim(), hasLdap ? secretKey : secretKey.trim());
     } catch (failure) {
-      setError(explain(failure));
+      const isWrong = hasLdap && failure instanceof RequestError && failure.code === "InvalidCredentials";
+      setError(isWrong ? t("sign-in.ldap.wrong") : explain(failure));
       setRunning(false);
     }
   };
@@ -96,7 +98,7 @@ function Form() {
     "form",
     { onSubmit: submit },
     h(Field, {
-      label: t("access-key"),
+      label: t(hasLdap ? "sign-in.ldap.name" : "access-key"),
       value: accessKey,
       onInput: setAccessKey,
       autocomplete: "username",
@@ -104,7 +106,7 @@ function Form() {
       required: true,
     }),
     h(Field, {
-      label: t("secret-key"),
+      label: t(hasLdap ? "sign-in.ldap.password" : "secret-key"),
       value: secretKey,
       onInput: setSecretKey,
       type: "password",

@@ -27,7 +27,7 @@ import { createStore, useStore } from "./store.js";
 
 /**
  * @typedef {{signed_in: boolean, user?: User, expires?: string, token?: string, may?: string[], server: Server,
- *   issuers?: Issuer[]}} Session
+ *   issuers?: Issuer[], has_ldap?: boolean}} Session
  */
 
 /** @typedef {{id: string, name: string}} Issuer of tokens, whose accounts can sign in */

@@ -1,0 +1,106 @@
+"""The commands `objstore-node ldap`."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from objstore.cli.admin.commands import admin_command
+from objstore.cli.options import json_option
+from objstore.cli.output import echo, echo_json
+
+if TYPE_CHECKING:
+    from objstore.cli.admin.client import AdminClient
+
+__all__ = ["ldap"]
+
+_POLICIES: Final = click.argument("policies", metavar="POLICY...", nargs=-1, required=True)
+_USER: Final = click.option("--user", default="", metavar="NAME|DN", help="LDAP user.")
+_GROUP: Final = click.option("--group", default="", metavar="DN", help="LDAP group.")
+
+
+@click.group(short_help="Test LDAP sign-in, and attach policies to LDAP users and groups.")
+def ldap() -> None:
+    """Test LDAP sign-in, and attach policies to LDAP users and groups. The `ldap_*` settings name the directory.
+
+    \b
+    Examples:
+      objstore-node ldap attach readwrite --group cn=staff,ou=groups,dc=example,dc=com
+      objstore-node ldap test alice
+    """  # noqa: D301 - click needs the backspace
+
+
+@admin_command(
+    ldap,
+    "test",
+    "Test the LDAP settings step by step.\n\n"
+    "On each server: connect, bind as the lookup account and find the base DNs. With USER, also find the user and its groups, "
+    "and resolve its policies. Exit code: 0 all steps passed; 1 a step failed.",
+    "  objstore-node ldap test\n  objstore-node ldap test alice",
+)
+@click.argument("user", default="", metavar="[USER]")
+@json_option
+async def check(client: AdminClient, user: str, *, is_json: bool) -> int:
+    response = await client.api("POST", "ldap/test", {"user": user})
+    if is_json:
+        echo_json(json.dumps(response, indent=2))
+    for step in () if is_json else response["steps"]:
+        if step["step"] == "connect":
+            echo(step["server"])
+        echo(f"  {'ok' if step['is_ok'] else 'FAILED':<7}{step['step']:<18}{step['detail']}")
+    return int(not all(step["is_ok"] for step in response["steps"]))
+
+
+@admin_command(
+    ldap,
+    "attach",
+    "Attach policies to an LDAP user or group.",
+    "  objstore-node ldap attach readwrite --group cn=staff,ou=groups,dc=example,dc=com\n"
+    "  objstore-node ldap attach consoleAdmin --user alice",
+)
+@_POLICIES
+@_USER
+@_GROUP
+async def attach(client: AdminClient, policies: tuple[str, ...], user: str, group: str) -> None:
+    change = {"user": user, "group": group, "attach": policies}
+    response = await client.api("POST", "ldap/policies", change)
+    added = ", ".join(response["attached"])
+    echo(
+        f"Attached {added} to {response['dn']}." if added else "The policies are already attached."
+    )
+
+
+@admin_command(
+    ldap,
+    "detach",
+    "Detach policies from an LDAP user or group.\n\nExit code: 0 all were detached; 1 one of them was not attached.",
+    "  objstore-node ldap detach consoleAdmin --user alice",
+)
+@_POLICIES
+@_USER
+@_GROUP
+async def detach(client: AdminClient, policies: tuple[str, ...], user: str, group: str) -> int:
+    change = {"user": user, "group": group, "detach": policies}
+    response = await client.api("POST", "ldap/policies", change)
+    if response["detached"]:
+        echo(f"Detached {', '.join(response['detached'])} from {response['dn']}.")
+    if missing := sorted(set(policies) - set(response["detached"])):
+        echo(f"Not attached to {response['dn']}: {', '.join(missing)}", err=True)
+    return int(bool(missing))
+
+
+@admin_command(
+    ldap, "list", "List the LDAP users and groups that have policies.", "  objstore-node ldap list"
+)
+@json_option
+async def list_policies(client: AdminClient, *, is_json: bool) -> None:
+    response = await client.api("GET", "ldap/policies")
+    if is_json:
+        echo_json(json.dumps(response, indent=2))
+        return
+    for one in response["attachments"]:
+        echo(f"{one['kind']:<6}{one['dn']}: {', '.join(one['policies'])}")
+    if not response["attachments"]:
+        echo("No LDAP user or group has a policy.", err=True)

@@ -1,0 +1,80 @@
+"""The step-by-step test of the LDAP settings, which changes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from objstore.iam.ldap_access import policy_name
+from objstore.iam.ldap_view import LdapView
+from objstore.outbound.errors import OutboundError
+
+if TYPE_CHECKING:
+    from objstore.iam.ldap_queries import LdapQueries
+    from objstore.iam.ldap_users import LdapUsers
+
+__all__ = ["LdapStep", "check_server"]
+
+_STEPS: Final = ("connect", "bind", "find bases", "find user", "find groups", "resolve policies")
+
+
+class LdapStep(msgspec.Struct, frozen=True):
+    """The result of one step on one server."""
+
+    server: str
+    step: str
+    is_ok: bool
+    detail: str
+
+
+def check_server(users: LdapUsers, view: LdapView, server: str, login: str) -> list[LdapStep]:
+    """Run the steps until one fails; blocks. Without a user name, they end after the base DNs."""
+    steps: list[LdapStep] = []
+    with closing(users.servers.queries(server)) as queries:
+        try:
+            for detail in _run(users, view, queries, login):
+                steps.append(LdapStep(server, _STEPS[len(steps)], is_ok=True, detail=detail))
+        except OutboundError as error:
+            steps.append(LdapStep(server, _STEPS[len(steps)], is_ok=False, detail=str(error)))
+    return steps
+
+
+def _run(users: LdapUsers, view: LdapView, queries: LdapQueries, login: str) -> Iterator[str]:
+    """Yield the outcome of each of `_STEPS`."""
+    settings = users.settings
+    queries.connect()
+    trust = "not verified" if settings.ldap_tls_skip_verify else "verified"
+    yield (
+        "unencrypted"
+        if settings.ldap_tls == "none"
+        else f"{settings.ldap_tls}, certificate {trust}"
+    )
+    queries.bind_lookup_account()
+    yield settings.ldap_bind_dn if settings.ldap_bind_password else "anonymous"
+    queries.check_bases()
+    yield "; ".join(filter(None, (settings.ldap_user_base_dn, settings.ldap_group_base_dn)))
+    if not login:
+        return
+    entries = queries.entries(login)
+    if not entries:
+        raise _failure(f"no entry matches {settings.ldap_user_filter} for {login!r}")
+    if len(entries) > 1:
+        raise _failure(f"{len(entries)} entries match: {'; '.join(one.dn for one in entries[:5])}")
+    if queries.is_disabled(entries[0]):
+        raise _failure(f"{entries[0].dn} is disabled or expired")
+    yield entries[0].dn
+    user = queries.describe(entries[0], login)
+    yield "; ".join(user.groups) or "none"
+    mappings = view.mappings_of(user.dn, user.groups)
+    if not mappings:
+        raise _failure("neither the user nor a group has a policy; run `objstore-node ldap attach`")
+    yield "; ".join(
+        f"{', '.join(map(policy_name, one.attached))} from {one.dn}" for one in mappings
+    )
+
+
+def _failure(cause: str) -> OutboundError:
+    return OutboundError(cause, retryable=False)
