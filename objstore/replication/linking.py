@@ -40,7 +40,7 @@ _log = structlog.get_logger("objstore.data")
 async def can_link(data: DataStore, extents: Sequence[Extent], *, is_reduced: bool) -> bool:
     """Return whether the extents have the scheme and the drives that a new write would get. No drive is called."""
     homes, online = data.locations, data.lives()
-    for extent in extents:
+    for extent in map(_with_late_shards, extents):
         await homes.catch_up(extent.ring_version)
         schemes = (data.scheme_of(size, is_reduced=is_reduced) for size in (extent.size, 2**62))
         if extent.scheme not in schemes or not standing_of(extent, homes, ()).is_at_home:
@@ -70,7 +70,7 @@ async def link_extents(
             data_id=linked_data_id(new_id(), extent.data_id, extent.part),
             part=extent.part if part is None else part,
             ring_version=version,
-            misplaced=(),
+            misplaced=tuple(entry for entry in extent.misplaced if entry.drive is None),
         )
         for extent in extents
     ]
@@ -119,12 +119,21 @@ async def _link_on(
     return None
 
 
+def _with_late_shards(extent: Extent) -> Extent:
+    """Expect the shards that are recorded as missing on their primary drives, because most were only written late.
+
+    The link fails if one is absent. Otherwise the new extent keeps the record, so that the repair verifies that shard.
+    """
+    stored = tuple(entry for entry in extent.misplaced if entry.drive is not None)
+    return replace(extent, misplaced=stored) if extent.misplaced else extent
+
+
 def _batches(
     data: DataStore, sources: Sequence[Extent], linked: Sequence[Extent]
 ) -> Iterator[_Batch]:
     batch: _Batch = {}
     count = 0
-    for source, extent in zip(sources, linked, strict=True):
+    for source, extent in zip(sources, map(_with_late_shards, linked), strict=True):
         for block in range(extent.blocks_count):
             links = zip(shard_ids(source, block), shard_ids(extent, block), strict=True)
             for drive, link in zip(located(data.locations, extent, block), links, strict=True):

@@ -191,6 +191,7 @@ def test_backend(backend, workers, code):
         check_bucket_replication(store)
         check_change_feed(store)
         check_restore(store)
+        check_links(store)
         check_website(store)
         check_reports([scatter(store.client(node, attempts=5)) for node in store.nodes])
         check_scrub(store, code, options, replaces_file=backend == "cluster" and workers == 1)
@@ -431,6 +432,34 @@ def check_key_rotation(store):
     assert totals(store)["objstore_rewrap_keys"] == 3
     for key in "abcdef":
         assert store.client(0).get_object(**target, Key=key)["Body"].read() == b"data"
+
+
+def check_links(store):
+    """Every process links, also on remote drives. In a cluster, only a bucket with one partition can rename."""
+
+    def inodes():
+        directories = [one for node in store.nodes for one in store.directories(node)]
+        found = set()
+        for path in shard_files(directories):
+            with suppress(FileNotFoundError):
+                found |= {path.stat().st_ino} if path.stat().st_size == 4096 + len(body) else set()
+        return found
+
+    s3, body = scatter(store.client(store.nodes[-1], attempts=8)), os.urandom(234_567)
+    tags = [{"Key": "objstore:partitions", "Value": "1"}]
+    s3.create_bucket(Bucket="linked", CreateBucketConfiguration={"Tags": tags})
+    s3.put_object(Bucket="restored", Key="source", Body=body)
+    copies = sum(len(store.directories(node)) for node in store.nodes)
+    written = wait_until(inodes, "all copies", accept=lambda found: len(found) == copies)
+    s3.copy_object(Bucket="linked", Key="0", CopySource="restored/source")
+    for number in range(4):
+        s3.rename_object(Bucket="linked", Key=str(number + 1), RenameSource=str(number))
+    if len(store.nodes) > 1:
+        with pytest.raises(ClientError, match="objstore:partitions=1"):
+            s3.rename_object(Bucket="restored", Key="new", RenameSource="source")
+    s3.delete_object(Bucket="restored", Key="source")
+    assert store.client(0).get_object(Bucket="linked", Key="4")["Body"].read() == body
+    assert inodes() == written
 
 
 def check_restore(store):

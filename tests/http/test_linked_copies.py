@@ -14,11 +14,14 @@ from random import Random
 import pytest
 from botocore.exceptions import ClientError
 from click.testing import CliRunner
+from msgspec.structs import replace
 
 from objstore.cli.main import cli
 from objstore.clock import SystemClock
 from objstore.jobs.job import JobState
 from objstore.model.instant import Instant
+from objstore.model.objects import Misplaced
+from objstore.replication.linking import link_extents
 from objstore.storage.system import System
 from tests.http.conftest import open_web
 from tests.http.test_space_on_disk import parts_of
@@ -208,6 +211,26 @@ def test_a_failed_link_leads_to_a_copy_and_leaves_no_names(bucket, monkeypatch):
         1
     ] * 8
     assert bucket.read("copy") == bucket.read("renamed") == BODY
+
+
+def test_a_shard_that_was_written_late_is_linked_and_queued_for_repair(bucket):
+    bucket.put_object("source", Body=BODY)
+    _, catalog, data, ids = parts_of(bucket.node.web)
+
+    async def link():
+        record = await bucket.node.web.node.app.s3._handlers["head_bucket"].__self__._registry.find(
+            bucket.name
+        )
+        stored = (await catalog.find(record, b"source")).version.body.extent
+        late = replace(stored, misplaced=(Misplaced(0, 1, None),))
+        return await link_extents(
+            data, [late], lambda: ids.data(SystemClock().now()), is_reduced=False
+        )
+
+    before = shard_files(bucket.directories)
+    (linked,) = bucket.node.portal.call(link)
+    assert linked.misplaced == (Misplaced(0, 1, None),)
+    assert len(set(shard_files(bucket.directories)) - set(before)) == 4
 
 
 def test_the_scrub_repairs_damage_under_every_name(bucket):
