@@ -62,9 +62,12 @@ class Bench:
             request(number)
             times.append(perf_counter() - begun)
         cpu_ms = (cpu_s(pids) - started_s) / ROUNDS * 1000
-        added = (self._used_bytes() - used) / ROUNDS / size
+        added = " ".join(
+            f"{(now - old) / ROUNDS / size:8.2%}"
+            for now, old in zip(self._used_bytes(), used, strict=True)
+        )
         latency = f"{statistics.median(times) * 1000:8.1f} {max(times) * 1000:8.1f}"
-        print(f"{self._server.name:9} {title:34} {latency} {cpu_ms:8.1f} {added:9.2%}", flush=True)
+        print(f"{self._server.name:9} {title:34} {latency} {cpu_ms:8.1f} {added}", flush=True)
 
     def copy(self, key: str, source: str, **arguments: Any) -> None:
         self.s3.copy_object(Bucket=BUCKET, Key=key, CopySource=f"{BUCKET}/{source}", **arguments)
@@ -89,17 +92,18 @@ class Bench:
             parts = list(pool.map(part, range(count)))
         self.s3.complete_multipart_upload(**named, MultipartUpload={"Parts": parts})
 
-    def _used_bytes(self) -> int:
-        """Count each file once, including directories and catalogs."""
-        sizes = {}
+    def _used_bytes(self) -> tuple[int, int]:
+        """Return the space of the data and of the rest: catalogs, their bounded logs, and etcd. Each file counts once."""
+        data, rest = {}, {}
         for folder, _, names in os.walk(self._home):
             for path in (Path(folder), *(Path(folder, name) for name in names)):
                 try:
                     status = path.stat()
                 except FileNotFoundError:
                     continue
+                sizes = data if {"shards", "trash", "small"} & set(path.parts) else rest
                 sizes[status.st_ino] = status.st_blocks * 512
-        return sum(sizes.values())
+        return sum(data.values()), sum(rest.values())
 
 
 def measure_small(bench: Bench) -> None:
@@ -147,7 +151,7 @@ def main() -> None:
     if args.nodes > 1:
         isolate_network()
     shape = Shape(args.nodes, args.drives, None)
-    print(f"{'':44} {'median':>8} {'max ms':>8} {'CPU ms':>8} {'space':>9}")
+    print(f"{'':44} {'median':>8} {'max ms':>8} {'CPU ms':>8} {'data':>8} {'metadata':>8}")
     with tempfile.TemporaryDirectory(dir=args.dir) as base:
         home = Path(base, "objstore")
         with start_objstore(
