@@ -106,6 +106,8 @@ STEPS = [
     ("abort_multipart_upload", U, b"", 204),
     ("delete_objects", {"Delete": {"Objects": [{"Key": "p"}]}}, DELETE, 400),  # nothing in a link can vouch for the document
     ("delete_object", K, b"", 204),
+    ("rename_object", {"Key": "r", "RenameSource": "c", "ClientToken": "t"}, b"", 200),
+    ("delete_object", {"Key": "r"}, b"", 204),
     ("delete_object", {"Key": "c"}, b"", 204),
     ("delete_object", {"Key": "u"}, b"", 204),
     ("delete_bucket", {}, b"", 204),
@@ -119,6 +121,7 @@ ONLY_VERSION_4 = {
     "get_object_attributes", "get_bucket_policy_status", "put_public_access_block", "get_public_access_block",
     "delete_public_access_block", "put_bucket_ownership_controls", "get_bucket_ownership_controls",
     "delete_bucket_ownership_controls", "put_bucket_encryption", "get_bucket_encryption", "delete_bucket_encryption",
+    "rename_object",
 }  # fmt: skip
 """Version 2 does not sign the names of newer sub-resources, so that anybody could append them to a link."""
 
@@ -168,6 +171,7 @@ def test_a_link_for_every_operation(place, version):
             if "SignedHeaders=host%3B" in link:
                 told = {"x-amz-acl": "private", "x-amz-object-attributes": "ETag"}
                 told["x-amz-copy-source"] = f"{bucket}/k"
+                told |= {"x-amz-rename-source": "c", "x-amz-client-token": "t"}
                 headers = {name: value for name, value in told.items() if name in link}
             answer = http.request(method, link, body=content or None, headers=headers)
             if version == 2 and operation in ONLY_VERSION_4:

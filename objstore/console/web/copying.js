@@ -51,7 +51,7 @@ export async function copyObject(source, target, { mayReplace = true } = {}) {
 export async function renameObject(bucket, key, newKey) {
   const headers = { "x-amz-rename-source": `/${bucket}/${encodeURIComponent(key)}`, "If-None-Match": "*" };
   try {
-    await send({ method: "PUT", path: `${address(bucket, newKey)}?renameObject`, headers });
+    await send({ method: "PUT", path: address(bucket, newKey, { renameObject: "" }), headers });
     return true;
   } catch (error) {
     if (error instanceof RequestError && ["NotImplemented", "AccessDenied", "InvalidRequest"].includes(error.code)) return false;
