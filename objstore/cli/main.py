@@ -131,6 +131,7 @@ _LAZY_COMMANDS = {
     "resume": "objstore.cli.resume",
     "scrub": "objstore.cli.scrub",
     "server": "objstore.cli.server",
+    "snapshot": "objstore.cli.admin.snapshots",
     "tolerance": "objstore.cli.admin.tolerance",
     "watch": "objstore.cli.watch",
     "target": "objstore.cli.admin.targets",

@@ -36,7 +36,7 @@ from objstore.policy.principals import bind_principals
 from objstore.policy.statement import AuthorizationRequest, Policy
 from objstore.s3.dates import iso_date
 
-__all__ = ["TokenActions"]
+__all__ = ["TokenActions", "check_not_denied"]
 
 _POLICY_CHARACTERS_MAX: Final = 2048
 _POLICIES_MAX: Final = 10
@@ -317,10 +317,15 @@ def _session_name(call: IamCall) -> str:
 
 
 def _require_own_session(call: IamCall, action: str) -> None:
-    """A session with the caller's own permissions needs a long-term key. It needs no Allow, but an explicit Deny applies."""
-    caller = call.caller
-    if caller.temporary is not None:
+    """A session with the caller's own permissions needs a long-term key."""
+    if call.caller.temporary is not None:
         raise Denied(f"Cannot call {action} with session credentials")
+    check_not_denied(call, action)
+
+
+def check_not_denied(call: IamCall, action: str) -> None:
+    """Raise `Denied` for an explicit Deny of an STS action that needs no Allow."""
+    caller = call.caller
     resource = Resource(caller.arn, caller.arn)
     decision = decide(question_of(call, f"sts:{action}", resource), caller.rights(call.account))
     if not decision.is_allowed and decision.statement is not None:

@@ -26,6 +26,7 @@ from objstore.jobs.pitr import RestoreJob, RestoreParts, RestoreWindowGauges
 from objstore.jobs.repair import Repairer
 from objstore.jobs.rewrap import RewrapJob
 from objstore.jobs.share_counters import ShareCounterJob
+from objstore.jobs.snapshots import SnapshotJob, SnapshotParts
 from objstore.jobs.sweep import Places, Sweeper, SweepSettings
 from objstore.jobs.transitions import TransitionJob
 from objstore.jobs.usage_history import UsageSampler
@@ -99,6 +100,7 @@ def node_jobs(
         _change_log_job(backend, path, trusted_now, pauses),
         RewrapJob(control, registry, path.gateway.catalog, path.gateway.keys, ids, clock),
         *_restore_jobs(path),
+        _snapshot_job(path, pauses),
         _inventory_job(path),
         BucketRecovery(control, registry, clock),
         UsageSampler(control, registry, catalog, clock),
@@ -116,6 +118,21 @@ def _ldap_jobs(path: RequestPath) -> Iterator[Job]:
     if path.gateway.ldap.is_enabled:
         users = path.gateway.ldap.users
         yield LdapRefreshJob(users.refresh, users.settings.ldap_refresh_s, path.parts.clock)
+
+
+def _snapshot_job(path: RequestPath, pauses: Pauses) -> Job:
+    gateway, parts = path.gateway, path.parts
+    return SnapshotJob(
+        SnapshotParts(
+            parts.control,
+            gateway.registry,
+            gateway.catalog,
+            gateway.services.snapshots,
+            pauses,
+            parts.clock,
+            parts.trusted_time,
+        )
+    )
 
 
 def _inventory_job(path: RequestPath) -> Job:

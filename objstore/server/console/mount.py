@@ -40,6 +40,8 @@ from objstore.admin.shares import (
     ShareViews,
     ShownShare,
 )
+from objstore.admin.snapshot_schedules import SnapshotSchedulesApi
+from objstore.admin.snapshots import SnapshotsApi
 from objstore.api.app import NodeApp
 from objstore.api.edge import Edge
 from objstore.api.pipeline import CALLER
@@ -57,6 +59,7 @@ from objstore.console.revoked_sessions import RevokedSessions
 from objstore.console.session import Sessions
 from objstore.console.zip_route import ZipRoute
 from objstore.iam.records import account_named
+from objstore.iam.sessions import Sessions as StsSessions
 from objstore.model.errors import Unavailable
 from objstore.policy.caller import Caller
 from objstore.s3.operations import OPERATIONS
@@ -66,6 +69,7 @@ from objstore.server.gateway.build import Gateway, GatewayParts
 from objstore.server.gateway.issuer_documents import fetch_document
 from objstore.server.gateway.issuer_secrets import secret_for
 from objstore.service.identities import ROOT
+from objstore.service.pitr.records import RestoreRecords
 from objstore.service.reading import ObjectReader
 
 __all__ = ["mount_console"]
@@ -196,7 +200,21 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     ).operation()
     yield from PolicyViews(parts.control, registry, gateway.directory).operations()
     yield from _share_operations(parts, gateway)
+    yield from _snapshot_operations(parts, gateway)
     yield from iam_operations(gateway.actions, gateway.directory)
+
+
+def _snapshot_operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
+    directory = gateway.directory
+    yield from SnapshotsApi(
+        gateway.registry,
+        gateway.services.snapshots,
+        parts.catalog,
+        RestoreRecords(parts.control),
+        StsSessions(directory.sealer, directory, gateway.identities.caller_of),
+        partial(_s3_address, parts.settings),
+    ).operations()
+    yield from SnapshotSchedulesApi(parts.control, gateway.registry).operations()
 
 
 def _share_operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:

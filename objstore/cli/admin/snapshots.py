@@ -1,0 +1,272 @@
+"""The command group `snapshot`: bucket snapshots, their schedules, and credentials that are pinned to one."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import quote
+
+import click
+
+from objstore.cli.admin.commands import admin_command
+from objstore.cli.durations import format_duration, parse_duration
+from objstore.cli.options import json_option
+from objstore.cli.output import echo, echo_json, echo_response, format_size
+from objstore.model.plural import counted
+
+if TYPE_CHECKING:
+    from objstore.cli.admin.client import AdminClient
+
+__all__ = ["snapshot"]
+
+_VARIABLES: Final = {
+    "AWS_ACCESS_KEY_ID": "access_key_id",
+    "AWS_SECRET_ACCESS_KEY": "secret_access_key",
+    "AWS_SESSION_TOKEN": "session_token",
+    "AWS_ENDPOINT_URL": "endpoint",
+    "AWS_REGION": "region",
+}
+_PROCESS_FIELDS: Final = {
+    "AccessKeyId": "access_key_id",
+    "SecretAccessKey": "secret_access_key",
+    "SessionToken": "session_token",
+    "Expiration": "expires",
+}
+
+_bucket = click.argument("bucket")
+_snapshot = click.argument("name", metavar="SNAPSHOT")
+
+
+@click.group(short_help="Take, compare, restore and schedule bucket snapshots.")
+def snapshot() -> None:
+    """Manage bucket snapshots: read-only states of a bucket that share their data with it. SNAPSHOT is a name or an ID.
+
+    \b
+    Examples:
+      objstore-node snapshot create photos before-cleanup
+      objstore-node snapshot diff photos before-cleanup
+      objstore-node snapshot restore photos before-cleanup --dry-run
+    """  # noqa: D301 - what click reads
+
+
+@admin_command(
+    snapshot,
+    "create",
+    "Take a snapshot of a bucket.",
+    "  objstore-node snapshot create photos before-cleanup",
+)
+@_bucket
+@click.argument("name", required=False, default="")
+@json_option
+async def create(client: AdminClient, bucket: str, name: str, *, is_json: bool) -> None:
+    found = await client.api("POST", _path(bucket, "snapshots"), {"name": name})
+    title = f"{found['id']} ({name})" if name else found["id"]
+    line = f"Created snapshot {title} with {counted(found['objects'], 'object')}."
+    echo_response(found, [line], is_json=is_json)
+
+
+@admin_command(
+    snapshot,
+    "list",
+    "List the snapshots of a bucket, oldest first.\n\n"
+    "RETAINED is the size of the objects that are neither in the bucket nor in a newer snapshot.",
+    "  objstore-node snapshot list photos",
+)
+@_bucket
+@json_option
+async def list_(client: AdminClient, bucket: str, *, is_json: bool) -> None:
+    found = await client.api("GET", _path(bucket, "snapshots"))
+    echo_response(found, _table(found), is_json=is_json)
+
+
+@admin_command(
+    snapshot,
+    "diff",
+    "List the keys that were added, changed or deleted between a snapshot and another one or the live bucket.",
+    "  objstore-node snapshot diff photos monday\n"
+    "  objstore-node snapshot diff photos monday tuesday --prefix 2026/",
+)
+@_bucket
+@_snapshot
+@click.argument("other", required=False)
+@click.option("--prefix", default="", metavar="PREFIX", help="Compare only keys with this prefix.")
+@click.option("--json", "is_json", is_flag=True, help="Print one JSON object for each key.")
+async def diff(
+    client: AdminClient, bucket: str, name: str, other: str | None, prefix: str, *, is_json: bool
+) -> None:
+    async def id_of(name: str) -> str:
+        """A name could pass to another snapshot between two pages."""
+        return str((await client.api("GET", _path(bucket, "snapshots", name)))["id"])
+
+    path, after = _path(bucket, "snapshots", await id_of(name), "diff"), ""
+    query = {"prefix": prefix} if other is None else {"prefix": prefix, "to": await id_of(other)}
+    counts = Counter(added=0, changed=0, deleted=0)
+    while after is not None:
+        page = await client.api("GET", path, query={**query, "after": after})
+        for one in page["changes"]:
+            counts[one["change"]] += 1
+            if is_json:
+                echo_json(json.dumps(one, ensure_ascii=False))
+            else:
+                echo(f"{one['change']:<8} {one['key']}")
+        after = page["next"]
+    echo(", ".join(f"{count:,} {change}" for change, count in counts.items()), err=True)
+
+
+@admin_command(
+    snapshot,
+    "delete",
+    "Delete a snapshot, and permanently delete the objects that only it keeps.",
+    "  objstore-node snapshot delete photos before-cleanup",
+)
+@_bucket
+@_snapshot
+async def delete(client: AdminClient, bucket: str, name: str) -> None:
+    await client.api("DELETE", _path(bucket, "snapshots", name))
+    echo(f"Deleted snapshot {name}.")
+
+
+@admin_command(
+    snapshot,
+    "credentials",
+    "Print temporary credentials with which any S3 client reads a snapshot under the bucket's name.\n\n"
+    "They can read the whole snapshot and nothing else. They end early if the snapshot is deleted or the root key changes.",
+    '  eval "$(objstore-node snapshot credentials datasets v3 --duration 7d)"\n'
+    "  objstore-node snapshot credentials datasets v3 --format credential-process",
+)
+@_bucket
+@_snapshot
+@click.option(
+    "--duration",
+    default="12h",
+    show_default=True,
+    metavar="LENGTH",
+    callback=parse_duration,
+    help="From 1m to 30d.",
+)
+@click.option(
+    "--format",
+    "form",
+    type=click.Choice(["shell", "json", "credential-process"]),
+    default="shell",
+    show_default=True,
+    help="`credential-process` is for the setting credential_process of an AWS profile.",
+)
+@json_option
+async def credentials(
+    client: AdminClient, bucket: str, name: str, duration: int, form: str, *, is_json: bool
+) -> None:
+    path = _path(bucket, "snapshots", name, "credentials")
+    found = await client.api("POST", path, {"duration_seconds": duration})
+    if is_json or form == "json":
+        echo_json(json.dumps(found, indent=2))
+    elif form == "credential-process":
+        fields = {field: found[key] for field, key in _PROCESS_FIELDS.items()}
+        echo_json(json.dumps({"Version": 1, **fields}, indent=2))
+    else:
+        echo(f"# Snapshot {found['snapshot_id']} of {bucket}, read-only, until {found['expires']}")
+        for variable, key in _VARIABLES.items():
+            echo(f"export {variable}={shlex.quote(found[key])}")
+
+
+@snapshot.group(short_help="Take snapshots periodically, and delete the old ones.")
+def schedule() -> None:
+    """Manage snapshot schedules. A schedule takes one snapshot in each period, and deletes only its own snapshots.
+
+    \b
+    Examples:
+      objstore-node snapshot schedule set photos hourly --every 1h --keep 24
+      objstore-node snapshot schedule list photos
+    """  # noqa: D301 - what click reads
+
+
+@admin_command(
+    schedule,
+    "set",
+    "Add or replace a schedule.\n\n"
+    "It takes its first snapshot at once. Lowering --keep deletes the schedule's oldest snapshots.",
+    "  objstore-node snapshot schedule set photos hourly --every 1h --keep 24\n"
+    "  objstore-node snapshot schedule set photos daily --every 1d --keep 30",
+)
+@_bucket
+@click.argument("name")
+@click.option(
+    "--every",
+    required=True,
+    metavar="LENGTH",
+    callback=parse_duration,
+    help="The period, such as 15m, 1h or 7d.",
+)
+@click.option(
+    "--keep",
+    required=True,
+    type=click.IntRange(1),
+    metavar="N",
+    help="Keep the newest N snapshots.",
+)
+@json_option
+async def set_schedule(
+    client: AdminClient, bucket: str, name: str, every: int, keep: int, *, is_json: bool
+) -> None:
+    request = {"every_seconds": every, "keep": keep}
+    found = await client.api("PUT", _path(bucket, "snapshot-schedules", name), request)
+    echo_response(found, [_schedule_line(found)], is_json=is_json)
+
+
+@admin_command(
+    schedule,
+    "list",
+    "List the schedules of a bucket.\n\nExit code: 1 if one is failing; 0 otherwise.",
+    "  objstore-node snapshot schedule list photos",
+)
+@_bucket
+@json_option
+async def list_schedules(client: AdminClient, bucket: str, *, is_json: bool) -> int:
+    found = await client.api("GET", _path(bucket, "snapshot-schedules"))
+    lines = [*map(_schedule_line, found["schedules"])] or ["The bucket has no schedules."]
+    echo_response(found, lines, is_json=is_json)
+    return int(any(one["state"] == "failing" for one in found["schedules"]))
+
+
+@admin_command(
+    schedule,
+    "remove",
+    "Remove a schedule. Its snapshots stay.",
+    "  objstore-node snapshot schedule remove photos hourly",
+)
+@_bucket
+@click.argument("name")
+async def remove_schedule(client: AdminClient, bucket: str, name: str) -> None:
+    await client.api("DELETE", _path(bucket, "snapshot-schedules", name))
+    echo(f"Removed the schedule {name}. Its snapshots stay until you delete them.")
+
+
+def _path(*parts: str) -> str:
+    if not all(parts):
+        raise click.UsageError("a name must not be empty")
+    return "/".join(quote(part, safe="") for part in ("buckets", *parts))
+
+
+def _table(found: Mapping[str, Any]) -> Iterator[str]:
+    row = "{:<19}  {:<24}  {:>11}  {:>10}  {:>10}  {}".format
+    if found["snapshots"]:
+        yield row("ID", "CREATED", "OBJECTS", "SIZE", "RETAINED", "NAME")
+    for one in found["snapshots"]:
+        size = "-" if one["bytes"] is None else format_size(one["bytes"])
+        sizes = f"{one['objects']:,}", size, format_size(one["retained_bytes"])
+        yield row(one["id"], one["created"], *sizes, one["name"]).rstrip()
+    count = counted(len(found["snapshots"]), "snapshot")
+    yield f"{count}, {format_size(found['retained_bytes'])} retained"
+
+
+def _schedule_line(one: Mapping[str, Any]) -> str:
+    state = {
+        "active": f"next at {one['next_run']}",
+        "failing": f"failing: {one['error']}",
+        "paused": "paused until `objstore-node resume lifecycle`",
+    }[one["state"]]
+    every = format_duration(one["every_seconds"])
+    return f"{one['name']}: every {every}, keep {one['keep']}, {state}"
