@@ -25,7 +25,12 @@ from objstore.console.openid import OpenId
 from objstore.console.origin_checks import require_own_origin, require_page
 from objstore.console.revoked_sessions import RevokedSessions
 from objstore.iam.call import Handler, IamCall, Origin
-from objstore.iam.errors import InvalidLdapCredentials, MissingParameter, ValidationError
+from objstore.iam.errors import (
+    InvalidLdapCredentials,
+    MissingParameter,
+    QueryRefusal,
+    ValidationError,
+)
 from objstore.iam.parameters import Parameters
 from objstore.model.errors import ExpiredToken, InvalidAccessKeyId, InvalidToken
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
@@ -211,6 +216,9 @@ class Sessions:
             credentials = (await self._ldap(call))["Credentials"]
         except (InvalidLdapCredentials, MissingParameter, ValidationError):
             return None
+        except QueryRefusal:  # This may also be a wrong guess of a secret key.
+            await self._sleep(self._throttle.failed(name, peer_address(request), now))
+            raise
         access_key, token = credentials["AccessKeyId"], credentials["SessionToken"]
         return Session(secrets.token_urlsafe(16), access_key, now, now, token)
 

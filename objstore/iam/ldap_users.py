@@ -211,7 +211,10 @@ def _find_all(
     results: list[DirectoryUser | OutboundError | None] = []
     for user, _ in batch:
         try:
-            results.append(queries.find(user.login, user.dn))
+            names = dict.fromkeys((user.login, user.username))  # An email address can change.
+            results.append(
+                next(filter(None, (queries.find(name, user.dn) for name in names)), None)
+            )
         except OutboundError as error:
             if error.retryable:
                 raise

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import lru_cache
 from typing import Final
 
 from objstore.iam.records import LdapIdentity, LdapMapping, account_id_of, account_named
@@ -28,6 +29,7 @@ LDAP_NAME_PREFIX: Final = "ldap:"
 _GROUPS_SHOWN: Final = 10
 
 
+@lru_cache(maxsize=8192)
 def mapping_name(dn: str, *, is_group: bool) -> str:
     """Return the name of the `LdapMapping` of a DN. Raises `ValueError`."""
     return f"{'group' if is_group else 'user'}/{dn_key(dn)}"

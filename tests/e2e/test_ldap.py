@@ -67,14 +67,18 @@ SET_UP = [
     ["idp", "ldap", "policy", "attach", "ALIAS", "staff", "--group", "CN=staff, OU=Groups,dc=example,dc=com"],
     ["idp", "ldap", "policy", "attach", "ALIAS", "no-writes", "--group", group_dn("contractors")],
     ["idp", "ldap", "policy", "attach", "ALIAS", "sales", "--group", SALES],
-    ["idp", "ldap", "policy", "attach", "ALIAS", "readonly", "writeonly", "--user", user_dn("dave")],
-    ["idp", "ldap", "policy", "detach", "ALIAS", "writeonly", "--user", "dave"],
+    ["idp", "ldap", "policy", "attach", "ALIAS", "readonly", "--user", user_dn("dave")],
     ["idp", "ldap", "accesskey", "create", "ALIAS", "bob", "--access-key", "bob-key", "--secret-key", SECRET],
+]  # fmt: skip
+MORE_SET_UP = [
+    ["idp", "ldap", "policy", "attach", "ALIAS", "writeonly", "--user", "dave"],
+    ["idp", "ldap", "policy", "detach", "ALIAS", "writeonly", "--user", "dave"],
     ["idp", "ldap", "accesskey", "create", "ALIAS", "carol", "--access-key", "limited-key", "--secret-key", SECRET,
      "--policy", "one-file.json"],
     ["idp", "ldap", "accesskey", "create", "ALIAS", "alice", "--access-key", "disabled-key", "--secret-key", SECRET],
     ["idp", "ldap", "accesskey", "disable", "ALIAS", "disabled-key"],
 ]  # fmt: skip
+"""For the extended test. Each command derives keys with Argon2, which takes about 1 CPU second."""
 PREFIXES = (
     *(
         "shared",
@@ -127,12 +131,12 @@ def client(url, keys):
 
 def allows(s3, verb, prefix):
     try:
-        getattr(s3, f"{verb}_object")(Bucket="data", Key=f"{prefix}/k")
+        response = getattr(s3, f"{verb}_object")(Bucket="data", Key=f"{prefix}/k")
     except ClientError as error:
         if error.response["ResponseMetadata"]["HTTPStatusCode"] != 403:
             raise
         return False
-    return True
+    return verb == "put" or response["Body"].read() == b""
 
 
 def decisions(url):
@@ -223,8 +227,8 @@ def sign_in_with_browser(browser, console_url, name):
         page.get_by_role("link", name="k", exact=True).wait_for()
 
 
-def set_up(server, directory):
-    for words in SET_UP:
+def set_up(server, directory, more=()):
+    for words in (*SET_UP, *more):
         mc(server, directory, words)
     root = server.client()
     for prefix in PREFIXES:
@@ -277,7 +281,7 @@ def test_commands_console_and_import_of_a_standalone_server(slapd, minio, tmp_pa
     with minio, like_minio(minio, tmp_path) as new:
         listings = []
         for server in (minio, new):
-            set_up(server, tmp_path)
+            set_up(server, tmp_path, MORE_SET_UP)
             entities = mc(server, tmp_path, ["idp", "ldap", "policy", "entities", "ALIAS"])[0][
                 "result"
             ]
@@ -303,6 +307,11 @@ def test_commands_console_and_import_of_a_standalone_server(slapd, minio, tmp_pa
         ):
             assert mc(new, tmp_path, ["idp", "ldap", *words])
 
+        mc(
+            new,
+            tmp_path,
+            ["idp", "ldap", "accesskey", "edit", "ALIAS", "bob-key", "--name", "backup"],
+        )
         mc(minio, tmp_path, ["admin", "cluster", "iam", "export", "ALIAS", "--output", "iam.zip"])
         with S3Server(environment=variables(slapd.settings()), syncs=False) as imported:
             words = [
@@ -315,7 +324,9 @@ def test_commands_console_and_import_of_a_standalone_server(slapd, minio, tmp_pa
                 tmp_path / "iam.zip",
             ]
             subprocess.run(words, env=import_environment(minio, imported, tmp_path), check=True)
-            assert decisions(imported.endpoint_url) == decisions(new.endpoint_url)
+            found = decisions(new.endpoint_url)
+            assert decisions(imported.endpoint_url) == found
+            assert decisions(minio.endpoint_url) ^ found == DIFFERENCES
 
         _, output = command(
             new,

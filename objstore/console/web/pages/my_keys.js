@@ -17,7 +17,8 @@ export function Page() {
   );
   const code = loaded.error instanceof RequestError && loaded.error.code;
   // IAM responds with ValidationError to a role session, which has no user name.
-  const reason = code === "AccessDenied" ? "denied" : code === "ValidationError" && "role";
+  const problem = code === "AccessDenied" ? "denied" : code === "ValidationError" && "role";
+  const reason = problem && (name.startsWith("ldap:") ? "ldap" : problem);
   return h(
     "div",
     { class: "page" },
