@@ -7,15 +7,15 @@ from dataclasses import replace
 from hypothesis import strategies as st
 from hypothesis.stateful import precondition
 
+from tests.model.client import ROOT
 from tests.model.clock import now_ms
 from tests.model.invariants import SAME_RULES, require
-from tests.model.machine import actors, keys, pick, picks, step
+from tests.model.machine import Machine, actors, keys, pick, picks, step
 from tests.model.reference import ENABLED, NULL, Change, Objection, upload_actions
-from tests.model.rules.encryption import Encryption
 from tests.model.wire import list_versions
 
 
-class Rename(Encryption):
+class Rename(Machine):
     @precondition(lambda self: any(self.bucket.visible()))
     @step(actor=actors, position=picks, key=keys, is_conditional=st.booleans())
     def rename(self, actor, position, key, is_conditional):
@@ -28,7 +28,8 @@ class Rename(Encryption):
         )
         response = self.clients[actor].s3("PUT", f"/{bucket.name}/{key}", headers, renameObject="")
         if self.is_spread:
-            require(response.status == 501, SAME_RULES, f"a spread bucket returns {response}")
+            expected = {501, *[403] * (actor != ROOT)}
+            require(response.status in expected, SAME_RULES, f"a spread bucket returns {response}")
             return
         moved = replace(source, key=key, retention=None, has_hold=False)
         stored, actions = self.with_defaults(moved), upload_actions(moved)
