@@ -1,4 +1,4 @@
-"""The admin API operations for point-in-time restores and for the restore window."""
+"""The admin API operations for restores to a time or a snapshot, and for the restore window."""
 
 from __future__ import annotations
 
@@ -14,12 +14,13 @@ from objstore.admin.operation import Operation
 from objstore.admin.principal import AdminPrincipal, client_headers
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
-from objstore.model.features import POINT_IN_TIME_RESTORE
+from objstore.model.features import POINT_IN_TIME_RESTORE, SNAPSHOTS
 from objstore.model.instant import MS_PER_SECOND, Instant
-from objstore.model.limits import KEY_BYTES_MAX
+from objstore.model.limits import KEY_BYTES_MAX, SNAPSHOTS_MAX
 from objstore.model.names import CanonicalId
 from objstore.model.objects import BucketRecord, Quota, Versioning
 from objstore.model.restore_window import WINDOW_S_MAX, RestoreWindow
+from objstore.model.snapshots import created_at
 from objstore.model.warehouse import is_warehouse
 from objstore.service.pitr.records import (
     Phase,
@@ -31,6 +32,7 @@ from objstore.service.pitr.records import (
 from objstore.service.pitr.window import RestoreWindows
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
+from objstore.service.snapshots.registry import SnapshotRegistry, view_of
 
 __all__ = ["RestoreViews"]
 
@@ -55,14 +57,16 @@ class RestoreNamed(RestoreBucket, frozen=True, forbid_unknown_fields=True):
 class NewRestore(RestoreBucket, frozen=True, forbid_unknown_fields=True):
     """The parameters of a restore."""
 
-    at: str
+    at: str = ""
     """An ISO 8601 time with a time zone, such as 2030-01-31T09:30:00Z."""
+    snapshot: str = ""
+    """The name or ID of a snapshot, instead of `at`."""
     prefix: str = ""
     dry_run: bool = False
     allow_incomplete: bool = False
     """Use the remaining versions of a versioned bucket if no restore window covers the time."""
     allow_data_loss: bool = False
-    """Also change keys where that destroys the only copy of some content."""
+    """Also change keys where that destroys the only copy of some content. No undo snapshot is taken."""
     delete_after_failures: bool = False
     """Delete the keys that were created later even if other keys could not be restored."""
 
@@ -90,6 +94,10 @@ class Restore(msgspec.Struct, frozen=True, kw_only=True):
     bucket: str
     prefix: str
     at: str
+    snapshot: str | None
+    """The ID of the snapshot that is restored. `at` is then its creation time."""
+    undo_snapshot: str | None
+    """The ID of the snapshot that keeps what this restore replaces. Restoring it undoes this restore."""
     dry_run: bool
     allow_data_loss: bool
     exact: bool
@@ -151,6 +159,7 @@ class RestoreViews:
         control: ControlStore,
         registry: BucketRegistry,
         windows: RestoreWindows,
+        snapshots: SnapshotRegistry,
         quota_of: Callable[[CanonicalId], Quota | None],
         ids: Ids,
     ) -> None:
@@ -158,6 +167,7 @@ class RestoreViews:
         self._records = RestoreRecords(control)
         self._registry = registry
         self._windows = windows
+        self._snapshots = snapshots
         self._quota_of = quota_of
         self._ids = ids
         self._starting = asyncio.Lock()
@@ -166,7 +176,7 @@ class RestoreViews:
         yield Operation(
             method="POST",
             path="restores",
-            meaning="Start restoring a bucket or prefix to a point in time, or a dry run of that.",
+            meaning="Start restoring a bucket or prefix to a point in time or a snapshot, or a dry run of that.",
             serve=self._start,
             takes=NewRestore,
             gives=Restore,
@@ -220,7 +230,9 @@ class RestoreViews:
         if prefix and is_warehouse(bucket):
             message = "Restore a warehouse without a prefix, so that its catalog and its files stay consistent."
             raise ConsoleError(409, "InvalidBucketState", message)
-        at, now, scope = _parse_time(request.at, principal.now), principal.now, principal.scope
+        snapshot = await self._snapshot(principal, bucket, request)
+        now, scope = principal.now, principal.scope
+        at = created_at(snapshot) if snapshot else _parse_time(request.at, now)
         requester = Requester(
             principal.caller.arn,
             principal.caller.identity.access_key,
@@ -230,7 +242,7 @@ class RestoreViews:
             scope.get("tls_version", ""),
             tuple(client_headers(scope)),
         )
-        is_exact = await self._is_exact(bucket, request, at, now)
+        is_exact = not snapshot and await self._is_exact(bucket, request, at, now)
         restore_id = self._ids.data(now).hex()
         run = RestoreRun(
             *(restore_id, bucket.name, bucket.bucket_id, prefix, at, now, requester),
@@ -238,12 +250,33 @@ class RestoreViews:
             is_exact=is_exact,
             allows_data_loss=request.allow_data_loss,
             deletes_after_failures=request.delete_after_failures,
+            snapshot=snapshot,
         )
-        await self._features.require(POINT_IN_TIME_RESTORE)
+        await self._features.require(SNAPSHOTS if snapshot else POINT_IN_TIME_RESTORE)
         async with self._starting:
             await self._require_no_conflict(run)
+            if run.needs_undo_snapshot and not run.is_dry_run:
+                run.undo_snapshot = await self._snapshots.create(bucket, f"before-restore-{run.id}")
             await self._records.add(run)
         return _shown(run)
+
+    async def _snapshot(
+        self, principal: AdminPrincipal, bucket: BucketRecord, request: NewRestore
+    ) -> int:
+        """Return the ID of the snapshot to restore, or 0 for a restore to a time."""
+        if bool(request.at) == bool(request.snapshot):
+            raise ConsoleError(400, "InvalidParameter", "Specify either `at` or `snapshot`.")
+        if request.at:
+            return 0
+        found = await self._snapshots.find(bucket, request.snapshot)
+        _require_listing(principal, view_of(bucket, found.id), request.prefix.encode())
+        if request.allow_data_loss:
+            return found.id
+        principal.require("CreateBucketSnapshot", bucket)
+        if len(await self._snapshots.list(bucket)) >= SNAPSHOTS_MAX:
+            message = "The bucket has no room for an undo snapshot. Delete a snapshot, or allow data loss."
+            raise ConsoleError(400, "TooManySnapshots", message)
+        return found.id
 
     async def _is_exact(
         self, bucket: BucketRecord, request: NewRestore, at: Instant, now: Instant
@@ -389,9 +422,13 @@ def _shown(run: RestoreRun) -> Restore:
         bucket=run.bucket,
         prefix=run.prefix.decode(),
         at=_time_text(run.at),
+        snapshot=str(run.snapshot) if run.snapshot else None,
+        undo_snapshot=str(run.undo_snapshot)
+        if run.undo_snapshot and not run.has_ended_unchanged
+        else None,
         dry_run=run.is_dry_run,
         allow_data_loss=run.allows_data_loss,
-        exact=run.is_exact and not done.has_unknown_history,
+        exact=bool(run.is_exact or run.snapshot) and not done.has_unknown_history,
         requester=run.requester.arn,
         state=run.state,
         error=run.error,

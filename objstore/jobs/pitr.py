@@ -1,4 +1,4 @@
-"""The restore job, which advances all running point-in-time restores, and the job that measures restore windows.
+"""The restore job, which advances all running restores to a time or a snapshot, and the job that measures restore windows.
 
 A restore makes three passes over its keys. The first adds up the copies, and ends the restore if they exceed a quota or the free
 space. The second copies, and the third deletes. A dry run makes the same passes without writing.
@@ -30,6 +30,7 @@ from objstore.model.errors import (
     HistoryForgotten,
     InvalidToken,
     NoSuchBucket,
+    NoSuchSnapshot,
     ObjstoreError,
     PreconditionFailed,
     Unavailable,
@@ -64,9 +65,11 @@ from objstore.service.pitr.records import (
     RestoreRun,
     RestoreState,
 )
+from objstore.service.pitr.snapshots import SnapshotKeepers, SnapshotScan
 from objstore.service.pitr.window import RestoreWindows, has_window
 from objstore.service.pitr.writer import RestoreWriter
 from objstore.service.registry import BucketRegistry
+from objstore.service.snapshots.registry import view_of
 
 __all__ = ["RestoreJob", "RestoreParts", "RestoreWindowGauges"]
 
@@ -77,6 +80,7 @@ _CHANGED: Final = "A client changed the key during the restore, so it was left a
 _UNCOVERED: Final = (
     "The restore window no longer covers the time. The remaining keys were left as they are."
 )
+_SNAPSHOT_GONE: Final = "The snapshot or the undo snapshot of this restore was deleted. The remaining keys were left as they are."
 
 _log = structlog.get_logger("objstore.restore")
 
@@ -119,6 +123,10 @@ class RestoreJob(Job):
         self._revision = 0
         self._running = 0
         self._keys = dict.fromkeys(("changed", "skipped", "failed"), 0)
+
+    @property
+    def parts(self) -> RestoreParts:
+        return self._parts
 
     async def work(self) -> JobState:
         self._revision = await self._parts.control.revision()
@@ -180,13 +188,13 @@ class RestoreJob(Job):
                 await self._records.save(run, cursor)
                 raise
             except ObjstoreError as error:
-                run.state, run.error = RestoreState.FAILED, _message(error)
-                run.ended = parts.clock.now()
+                run.error = _SNAPSHOT_GONE if isinstance(error, NoSuchSnapshot) else _message(error)
+                run.state, run.ended = RestoreState.FAILED, parts.clock.now()
             if not await self._records.save(run, cursor) or run.state is RestoreState.RUNNING:
                 return
             _log.info("restore_ended", id=run.id, bucket=run.bucket, state=run.state.value)
         with suppress(NoSuchBucket):
-            await parts.writer.abort_uploads(run, bucket)
+            await parts.writer.clean_up(run, bucket)
         await self._records.archive(run, bucket)
 
     async def _advance(self, run: RestoreRun, bucket: BucketRecord) -> None:
@@ -204,11 +212,7 @@ class RestoreJob(Job):
 
         await checkpoint()
         permissions = self._permissions(run, bucket)
-        # The record of the bucket can be stale. `_require_coverage` checks the window of an exact restore.
-        windowed = run.is_exact or has_window(bucket)
-        scan = HistoryScan(
-            parts.catalog, bucket, run.prefix, run.at, run.started, has_window=windowed
-        )
+        scan = _scan(parts.catalog, run, bucket)
         while True:
             page, is_last = await scan.page(plan.position)
             await self._require_coverage(run, bucket)
@@ -225,6 +229,11 @@ class RestoreJob(Job):
                 return
 
     async def _end_pass(self, run: RestoreRun, plan: Plan, bucket: BucketRecord) -> None:
+        if run.snapshot and plan.has_failed_copy:  # The parts of a deleted snapshot look damaged.
+            view = view_of(bucket, run.snapshot)
+            await self._parts.catalog.list_current(
+                view, prefix=b"", delimiter=b"", after=b"", limit=1
+            )
         if plan.phase is Phase.CHECK:
             plan.is_serial = await self._parts.capacity.require_quota(bucket, plan.demand)
             await self._parts.capacity.require_space(plan.demand)
@@ -232,7 +241,12 @@ class RestoreJob(Job):
         elif plan.phase is Phase.COPY and plan.deletions:
             plan.phase, plan.position = Phase.DELETE, b""
         else:
-            run.progress.skipped += max(plan.deletions, 0)
+            if (
+                run.snapshot
+            ):  # A new key is no longer listed once a client or an earlier attempt has deleted it.
+                run.progress.deleted += max(plan.deletions, 0)
+            else:
+                run.progress.skipped += max(plan.deletions, 0)
             raise _Ended(RestoreState.DONE)
 
     async def _restorer(
@@ -247,13 +261,16 @@ class RestoreJob(Job):
             run.is_exact or run.allows_data_loss or await parts.windows.keeps(bucket, run.started)
         )
         lifecycle = await parts.configurations.read(bucket, LIFECYCLE)
+        keepers = await SnapshotKeepers(
+            parts.catalog, bucket, has_undo=run.needs_undo_snapshot
+        ).load()
         return KeyRestorer(
             run=run,
             bucket=bucket,
             catalog=parts.catalog,
             writer=parts.writer,
             permissions=permissions,
-            losses=LossCheck(parts.catalog, bucket, lifecycle, parts.clock, may_remove),
+            losses=LossCheck(parts.catalog, bucket, lifecycle, parts.clock, keepers, may_remove),
             master_keys=parts.master_keys,
             checkpoint=checkpoint,
         )
@@ -264,7 +281,7 @@ class RestoreJob(Job):
             found = RestorePermissions(
                 parts.identities, parts.data_keys, run.requester, bucket, parts.clock.now()
             )
-            found.to_list(run.prefix)
+            found.to_list(run.prefix, run.snapshot)
         except (Denied, InvalidToken, ExpiredToken) as error:
             cause = f"The requester has lost access: {_message(error)} Start the restore again."
             raise _Ended(RestoreState.FAILED, cause) from error
@@ -293,7 +310,7 @@ class RestoreJob(Job):
                 break
             plan.position = history.key
             if isinstance(outcome, _Copy):
-                self._parts.capacity.add(plan.demand, *outcome[:2], is_linked=outcome.is_linked)
+                self._parts.capacity.add(plan.demand, **outcome._asdict())
             elif plan.phase is Phase.COPY and needs_deletion(history):
                 plan.deletions += 1
             elif plan.phase is Phase.COPY:
@@ -342,6 +359,15 @@ class _Copy(NamedTuple):
     source: ObjectVersion
     replaced: ObjectVersion | None
     is_linked: bool
+    is_kept: bool
+
+
+def _scan(catalog: Catalog, run: RestoreRun, bucket: BucketRecord) -> HistoryScan | SnapshotScan:
+    if run.snapshot:
+        return SnapshotScan(catalog, bucket, run)
+    # The record of the bucket can be stale. `_require_coverage` checks the window of an exact restore.
+    windowed = run.is_exact or has_window(bucket)
+    return HistoryScan(catalog, bucket, run.prefix, run.at, run.started, has_window=windowed)
 
 
 async def _measure(restorer: KeyRestorer, history: KeyHistory) -> _Copy | None:
@@ -350,14 +376,19 @@ async def _measure(restorer: KeyRestorer, history: KeyHistory) -> _Copy | None:
     if change is None or change.source is None or change.to is None:
         return None
     is_linked = await restorer.writer.can_link(restorer.bucket, change.source)
-    return _Copy(change.source, await restorer.losses.replaced(history.key), is_linked)
+    replaced = await restorer.losses.replaced(history.key)
+    is_kept = replaced is not None and restorer.losses.snapshots.may_keep(replaced)
+    return _Copy(change.source, replaced, is_linked, is_kept)
 
 
 def _needs_work(run: RestoreRun, plan: Plan, history: KeyHistory) -> bool:
     if plan.phase is not Phase.DELETE:
-        return not (is_untouched(history) or needs_deletion(history))
+        # A key that was written since a snapshot can have its old date and ETag, but other attributes.
+        return not ((is_untouched(history) and not run.snapshot) or needs_deletion(history))
     # Without a window, a restored key looks new once its source version is gone. `_end_pass` counts the keys that were new.
-    return needs_deletion(history) and (run.is_exact or not is_overwritten(history))
+    return needs_deletion(history) and (
+        run.is_exact or bool(run.snapshot) or not is_overwritten(history)
+    )
 
 
 def _batches(
@@ -376,7 +407,7 @@ def _batches(
 def _is_interruption(outcome: object) -> bool:
     """Return whether an outcome says nothing about its key."""
     if isinstance(outcome, ObjstoreError):
-        return isinstance(outcome, Unavailable | NoSuchBucket)
+        return isinstance(outcome, Unavailable | NoSuchBucket | NoSuchSnapshot)
     return isinstance(outcome, BaseException)
 
 

@@ -16,9 +16,16 @@ from objstore.model.errors import check
 from objstore.model.names import BucketId, ObjectKey, PartitionId
 from objstore.model.restore_window import object_key_of
 
-__all__ = ["CLUSTER_SPREAD", "PARTITIONS_COUNT", "partition_of", "partitions_of"]
+__all__ = [
+    "CLUSTER_SPREAD",
+    "PARTITIONS_COUNT",
+    "STANDALONE_SPREAD",
+    "partition_of",
+    "partitions_of",
+]
 
 PARTITIONS_COUNT: Final = 256
+STANDALONE_SPREAD: Final = 1
 CLUSTER_SPREAD: Final = 32
 """The number of partitions of a new bucket in a cluster.
 

@@ -133,6 +133,7 @@ SNAPSHOTS: Final = Feature(
     (
         *("BeginSnapshot", "CommitSnapshot", "DropSnapshot"),
         *("BucketRecord.has_snapshots", "BucketRecord.snapshot"),
+        *("RestoreRun.snapshot", "RestoreRun.undo_snapshot"),
     ),
 )
 

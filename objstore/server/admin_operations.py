@@ -76,6 +76,7 @@ def store_operations(
         backend.control,
         path.gateway.registry,
         restore_windows(path),
+        path.gateway.services.snapshots,
         path.gateway.directory.quota_of,
         path.parts.ids,
     ).operations()

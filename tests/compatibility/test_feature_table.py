@@ -10,7 +10,12 @@ import msgspec
 import pytest
 
 from objstore.iam.directory import Record as IamRecord
-from objstore.metadata.state_machine.commands import AnyCommand, Command, LifecycleApplied
+from objstore.metadata.state_machine.commands import (
+    AnyCommand,
+    Command,
+    LifecycleApplied,
+    SnapshotDropped,
+)
 from objstore.metadata.state_machine.records import Outcome
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.changes import LogState
@@ -18,6 +23,7 @@ from objstore.model.features import FEATURES, feature_of, gated_fields
 from objstore.model.objects import BucketRecord, Conditions, ObjectVersion, Part, Upload
 from objstore.placement.ring import _RingRecord
 from objstore.s3.configurations import ADMIN_KINDS, KINDS
+from objstore.service.pitr.records import RestoreRun
 from tests.compatibility import discovery
 from tests.compatibility.released import RELEASES, load_sample
 from tests.compatibility.test_formats import RECORDS, short, successors
@@ -109,7 +115,9 @@ def test_gate_sees_every_format_in_the_table():
     commands = set(get_args(AnyCommand))
     whole = commands | set(get_args(IamRecord))
     seen = {kind.__name__ for kind in whole if feature_of(kind.__name__)} | ITEM_KINDS.keys()
-    for kind in commands | GATED_RECORDS | {BucketSettings, Conditions, LogState, _RingRecord}:
+    for kind in (
+        commands | GATED_RECORDS | {BucketSettings, Conditions, LogState, _RingRecord, RestoreRun}
+    ):
         seen |= {f"{kind.__name__}.{field.name}" for field in gated_fields(kind)}
     assert sorted(name for feature in FEATURES for name in feature.formats) == sorted(seen)
 
@@ -126,8 +134,8 @@ def test_gated_fields_are_last_and_in_order_of_level():
 def test_released_fields_take_no_new_types_or_enum_values(commit):
     """The gate cannot see these, and an older node cannot decode them. Put the new value into a new field."""
     released = released_fields(commit)
-    # Only gated commands return LifecycleApplied.
-    known = {*released, *get_args(AnyCommand), LifecycleApplied}
+    # Only gated commands return LifecycleApplied and SnapshotDropped.
+    known = {*released, *get_args(AnyCommand), LifecycleApplied, SnapshotDropped}
     pending = [
         field.type
         for kind in stored_structs() & released.keys()

@@ -1,10 +1,11 @@
-"""Retired versions: their expiry, and the jobs that maintain stored data."""
+"""Retired versions: their expiry, and the jobs that maintain what a restore window or only a snapshot keeps."""
 
 from __future__ import annotations
 
 import json
 import re
 import shutil
+from functools import partial
 from random import Random
 
 import anyio
@@ -50,19 +51,28 @@ def store(opener):
         yield play, directories
 
 
-async def write_old(client, headers=()):
-    await client.window(HOUR_S)
+each_keeper = pytest.mark.parametrize("keeper", ["window", "snapshot"])
+
+
+async def write_old(client, headers=(), keeper="window"):
+    """Return the time or the ID of the snapshot to which `restore_to` can return."""
+    if keeper == "window":
+        await client.window(HOUR_S)
     for key, body in OLD.items():
         await (
             client.upload(key, [body], headers)
             if key == "parts"
             else client.ok("PUT", key, body, headers)
         )
-    return client.mark()
+    return client.mark() if keeper == "window" else await client.snapshot()
 
 
-async def retire_old(client, headers=()):
-    at = await write_old(client, headers)
+def restore_to(client, point):
+    return client.restore("", snapshot=point) if point.isdigit() else client.restore(point)
+
+
+async def retire_old(client, headers=(), keeper="window"):
+    at = await write_old(client, headers, keeper)
     for key in OLD:
         await client.ok("DELETE", key)
     return at
@@ -191,11 +201,12 @@ def test_s3_requests_cannot_see_retired_versions(store):
     store[0](story)
 
 
-def test_sweep_scrub_and_check_keep_retired_data(store, monkeypatch):
+@each_keeper
+def test_sweep_scrub_and_check_keep_retired_data(store, monkeypatch, keeper):
     monkeypatch.setattr(throttle, "_BUSY_PERCENT", 100)
     monkeypatch.setattr(service._Scrubber, "interval_s", 0.02)
     play, directories = store
-    at = play(retire_old)
+    at = play(partial(retire_old, keeper=keeper))
     assert check_store(directories[:1]).is_whole
 
     async def story(client):
@@ -203,17 +214,18 @@ def test_sweep_scrub_and_check_keep_retired_data(store, monkeypatch):
         await client.job("sweeper").sweep()
         result = await ScrubClient(client.web).run()
         assert (result["result"], result["found"]) == ("complete", 0)
-        assert counts(await client.restore(at)) == {"restored": 4}
+        assert counts(await restore_to(client, at)) == {"restored": 4}
         assert await client.contents() == OLD
 
     play(story, sweep_age_s=60.0)
 
 
 @pytest.mark.parametrize("when", ["before", "during"])
-def test_a_rebalance_moves_retired_data(store, monkeypatch, when):
+@each_keeper
+def test_a_rebalance_moves_retired_data(store, monkeypatch, when, keeper):
     """A second directory makes the rebalancer rewrite every extent. `during` retires a version that it has already listed."""
     play, directories = store
-    at = play(retire_old if when == "before" else write_old)
+    at = play(partial(retire_old if when == "before" else write_old, keeper=keeper))
     clients, move = [], Rebalancer._try
 
     async def retire_first(self, *arguments):
@@ -230,7 +242,7 @@ def test_a_rebalance_moves_retired_data(store, monkeypatch, when):
         assert len(shard_files(directories[1:2])) == 2
 
     async def restore(client):
-        assert counts(await client.restore(at)) == {"restored": 4}
+        assert counts(await restore_to(client, at)) == {"restored": 4}
         assert await client.contents() == OLD
 
     monkeypatch.setattr(Rebalancer, "_try", retire_first)
@@ -275,12 +287,13 @@ def test_retired_data_survives_the_replacement_of_every_drive(store):
     play(restore, 3)
 
 
-def test_key_rotation_rewraps_retired_versions(store, monkeypatch):
+@each_keeper
+def test_key_rotation_rewraps_retired_versions(store, monkeypatch, keeper):
     monkeypatch.setattr(rewrap, "PAGE_ITEMS", 3)
     monkeypatch.setattr(rewrap.RewrapJob, "interval_s", 0.01)
 
     async def story(client):
-        at = await retire_old(client, {"x-amz-server-side-encryption": "AES256"})
+        at = await retire_old(client, {"x-amz-server-side-encryption": "AES256"}, keeper)
         path = "/_/api/v1/master-keys"
         assert (await client.web.ask("POST", f"{path}/objstore-default/rotate")).status == 200
 
@@ -289,7 +302,7 @@ def test_key_rotation_rewraps_retired_versions(store, monkeypatch):
 
         run = await until(rewrap, accept=lambda run: run["ended"])
         assert (run["rewrapped"], run["failed"]) == (4, 0)
-        await client.restore(at)
+        await restore_to(client, at)
         assert await client.contents() == OLD
 
     store[0](story)

@@ -15,7 +15,7 @@ from objstore.encryption.key_service import KeyService
 from objstore.iam.directory import Directory
 from objstore.iam.principals import PrincipalIds
 from objstore.metadata.catalog import Catalog
-from objstore.metadata.partitioning import CLUSTER_SPREAD
+from objstore.metadata.partitioning import CLUSTER_SPREAD, STANDALONE_SPREAD
 from objstore.model.errors import check
 from objstore.model.instant import Clock
 from objstore.model.trusted_time import ReadTrustedTime
@@ -164,7 +164,7 @@ class Services:
         linker = self._linker
         links = LinkedCopies(catalog, writes, linker, ids, keys, ingest.default_class)
         self.restore_writer = partial(
-            RestoreWriter, catalog, writes, ingest, linker, keys, hash_pool, ids
+            RestoreWriter, catalog, writes, ingest, linker, keys, self.snapshots, hash_pool, ids
         )
         self._merges = MergeService(catalog, writes, ingest, ids, keys, hash_pool)
         return (
@@ -184,7 +184,7 @@ class Services:
             ids,
             self.configurations,
             regions=RegionPolicy(settings.s3.region, settings.s3.region_strict),
-            spread=CLUSTER_SPREAD if settings.cluster.join else 1,
+            spread=CLUSTER_SPREAD if settings.cluster.join else STANDALONE_SPREAD,
             ownership="BucketOwnerPreferred" if settings.s3.takes_acls else "",
         )
 

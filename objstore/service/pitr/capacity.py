@@ -23,7 +23,7 @@ __all__ = ["RestoreCapacity"]
 
 _USAGE_S: Final = 5.0
 _ANY_SIZE: Final = 2**62
-_ORDER: Final = "Nothing was changed. A restore copies before it deletes, so both must fit at once."
+_ORDER: Final = "Nothing was changed. A restore copies before it deletes, so both must fit at once. Snapshots count too."
 
 
 class _Schemes(Protocol):
@@ -48,9 +48,13 @@ class RestoreCapacity:
         replaced: ObjectVersion | None,
         *,
         is_linked: bool = False,
+        is_kept: bool = False,
     ) -> None:
-        """Count the next copy. Parts count in full until their upload replaces the old object. Links need no drive space."""
-        growth = source.size - (0 if replaced is None else replaced.size)
+        """Count the next copy. Parts count in full until their upload replaces the old object. Links need no drive space.
+
+        `is_kept` means that a snapshot keeps the replaced object, which then still counts toward a quota in bytes.
+        """
+        growth = source.size - (0 if replaced is None or is_kept else replaced.size)
         needed = source.size if isinstance(source.body, PartsBody) else growth
         if needed > 0:
             peak = demand.net_bytes + needed

@@ -32,6 +32,8 @@ class Listed(NamedTuple):
     is_delete_marker: bool
     address: tuple[ObjectKey, VersionId]
     """The key and ID of its catalog row, which differ for a retired version."""
+    snapshot: int = 0
+    """The snapshot in which `address` is valid, or 0 for the live bucket."""
 
 
 class KeyHistory(Struct):
@@ -44,7 +46,7 @@ class KeyHistory(Struct):
     """When the restore began."""
     current: Listed | None = None
     is_damaged: bool = False
-    """Whether the arrival of a version is unknown, because its record cannot be read."""
+    """Whether the history is unknown, because the record of a version cannot be read."""
 
 
 class HistoryScan:

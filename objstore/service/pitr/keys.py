@@ -17,6 +17,7 @@ from objstore.service.pitr.master_keys import MasterKeyCheck
 from objstore.service.pitr.permissions import RestorePermissions
 from objstore.service.pitr.records import RestoreRun
 from objstore.service.pitr.writer import Destination, RestoreWriter
+from objstore.service.snapshots.registry import view_of
 
 __all__ = ["KeyChange", "KeyRestorer", "is_overwritten", "is_untouched", "needs_deletion"]
 
@@ -67,7 +68,7 @@ class KeyRestorer:
     async def check(self, history: KeyHistory) -> KeyChange | None:
         """Make every check that needs no object data."""
         if history.is_damaged:
-            raise CorruptRecord("the arrival of a version is unknown")
+            raise CorruptRecord("the record of a version cannot be read")
         key, target = history.key, history.target
         source = await self._find(target)
         if await self._is_equal(source, target, history.at_start):
@@ -81,7 +82,7 @@ class KeyRestorer:
         if _identity_of(current) != _identity(history.current):
             raise PreconditionFailed
         if source is not None and target is not None:
-            call = await self.permissions.to_restore(key, target.version_id, source, current)
+            call = await self.permissions.to_restore(key, target, source, current)
         elif current is not None:
             call = self.permissions.to_delete(current)
         else:
@@ -114,7 +115,8 @@ class KeyRestorer:
         """Return the record of a listed object, or None for a delete marker or a missing key."""
         if listed is None or listed.is_delete_marker:
             return None
-        version = (await self.catalog.find(self.bucket, *listed.address)).version
+        view = view_of(self.bucket, listed.snapshot)
+        version = (await self.catalog.find(view, *listed.address)).version
         if version is None or (version.last_modified, version.etag) != (
             listed.last_modified,
             listed.etag,

@@ -1,7 +1,7 @@
 """The data-loss check of a restore: finds the content that a copy or a deletion would destroy.
 
 Without enabled versioning, a write replaces the key's null version. With a `NewerNoncurrentVersions` rule, a write makes
-lifecycle delete an older version at once. Neither is a loss while the restore window keeps what is removed.
+lifecycle delete an older version at once. Neither is a loss while the restore window or a snapshot keeps what is removed.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from objstore.model.lifecycle_actions import Action, KeyRules, rules_for
 from objstore.model.names import NULL_VERSION, ObjectKey
 from objstore.model.objects import BucketRecord, ObjectVersion, Versioning
 from objstore.service.pitr.attributes import has_same_content
+from objstore.service.pitr.snapshots import SnapshotKeepers
 
 __all__ = ["LossCheck", "key_failure"]
 
@@ -41,6 +42,7 @@ class LossCheck:
     bucket: BucketRecord
     lifecycle: Lifecycle | None
     clock: Clock
+    snapshots: SnapshotKeepers
     may_remove: bool
     """Whether the restore window keeps removed versions, or the requester allows their loss."""
 
@@ -76,6 +78,8 @@ class LossCheck:
     async def _has_other_copy(self, replaced: ObjectVersion, source: ObjectVersion | None) -> bool:
         if source is not None and has_same_content(source, replaced):
             return True
+        if await self.snapshots.keeps(replaced):
+            return True
         for row in await self._rows(replaced.key):
             if row[8] != NULL_VERSION and row[2] == replaced.etag:
                 other = await self._object(row)
@@ -95,6 +99,8 @@ class LossCheck:
         for newer in (count for count in rules.retained_counts if count < len(rows)):
             version = await self._object(rows[newer])
             if version is None or (source is not None and has_same_content(source, version)):
+                continue
+            if await self.snapshots.keeps(version):
                 continue
             due = rules.noncurrent(version, rows[newer - 1][1] if newer else now, newer, now)
             if due is not None and due.action is Action.DELETE_NONCURRENT and due.at <= now:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from objstore.model.errors import AccessDenied
 from objstore.model.instant import Instant
-from objstore.model.names import ObjectKey, VersionId
+from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.s3.access import about
 from objstore.s3.auth_context import AuthorizationContext, FactAway, actions_of
@@ -20,8 +20,10 @@ from objstore.service.attributes import attribute_headers
 from objstore.service.encryption import DataKeys
 from objstore.service.identities import Identities
 from objstore.service.permits import Permits
+from objstore.service.pitr.history import Listed
 from objstore.service.pitr.records import Requester
 from objstore.service.ports import Call
+from objstore.service.snapshots.registry import view_of
 
 __all__ = ["RestorePermissions"]
 
@@ -45,8 +47,9 @@ class RestorePermissions:
         self._bucket = bucket
         self._now = now
 
-    def to_list(self, prefix: bytes) -> None:
-        self._require(self._context("ListObjectVersions", None, query={"prefix": prefix}))
+    def to_list(self, prefix: bytes, snapshot: int) -> None:
+        context = self._context("ListObjectVersions", None, query={"prefix": prefix})
+        self._require(replace(context, bucket=view_of(self._bucket, snapshot)))
 
     def to_delete(self, current: ObjectVersion) -> Call:
         """Return the call with which the write path accepts the deletion."""
@@ -55,14 +58,15 @@ class RestorePermissions:
     async def to_restore(
         self,
         key: ObjectKey,
-        version_id: VersionId,
+        listed: Listed,
         source: ObjectVersion,
         current: ObjectVersion | None,
     ) -> Call:
         """Authorize reading a version and writing an object with its attributes. Return the call for the write path."""
         bucket = self._bucket
-        read = replace(self._context("GetObject", key), version_id=version_id)
-        self._require(about(read, bucket, source))
+        view = view_of(bucket, listed.snapshot)
+        read = replace(self._context("GetObject", key), bucket=view, version_id=listed.version_id)
+        self._require(about(read, view, source))
         headers = attribute_headers(source, bucket)
         if current is None:
             headers["if-none-match"] = "*"  # The commit has this condition.

@@ -151,6 +151,26 @@ class RestoreRun(Struct, array_like=True):
     """None before the first step. Older releases drop this field and the next two, which restarts the checks."""
     allows_data_loss: bool = False
     deletes_after_failures: bool = False
+    snapshot: int = 0
+    """If set, the restore returns to this snapshot. `at` is then its creation time, and `is_exact` is false."""
+    undo_snapshot: int = 0
+    """The snapshot that was taken at the start (`objstore.service.pitr.snapshots`)."""
+
+    @property
+    def needs_undo_snapshot(self) -> bool:
+        """Whether the restore takes one, or would if it were not a dry run."""
+        return bool(self.snapshot) and not self.allows_data_loss
+
+    @property
+    def has_ended_unchanged(self) -> bool:
+        """Whether the restore has ended, and no attempt can have changed a key."""
+        done = self.progress
+        if self.state is RestoreState.RUNNING:
+            return False
+        is_idle = not (done.restored or done.deleted or done.skipped or done.failed)
+        return self.cursor[0] in {None, Phase.CHECK} or (
+            self.state is RestoreState.DONE and is_idle
+        )
 
     @property
     def cursor(self) -> tuple[Phase | None, bytes]:

@@ -53,6 +53,7 @@ from objstore.service.listing import scan_uploads
 from objstore.service.pitr.records import RestoreRun
 from objstore.service.ports import Call, Ids
 from objstore.service.reading import one_piece
+from objstore.service.snapshots.registry import SnapshotRegistry
 from objstore.service.writes.path import WritePath
 from objstore.service.writes.validation import validate
 
@@ -106,6 +107,7 @@ class RestoreWriter:
         ingest: Ingest,
         linker: Linker,
         keys: DataKeys,
+        snapshots: SnapshotRegistry,
         hash_pool: Executor,
         ids: Ids,
         clock: Clock,
@@ -115,6 +117,7 @@ class RestoreWriter:
         self._ingest = ingest
         self._linker = linker
         self._keys = keys
+        self.snapshots = snapshots
         self._hash_pool = hash_pool
         self._ids = ids
         self._clock = clock
@@ -205,8 +208,10 @@ class RestoreWriter:
                 async for _ in pieces:
                     continue
 
-    async def abort_uploads(self, run: RestoreRun, bucket: BucketRecord) -> None:
-        """Abort the uploads that a restore has left unfinished."""
+    async def clean_up(self, run: RestoreRun, bucket: BucketRecord) -> None:
+        """Abort the uploads that an ended restore has left unfinished, and delete an undo snapshot that keeps nothing for it."""
+        if run.undo_snapshot and run.has_ended_unchanged:
+            await self.snapshots.delete(bucket, run.undo_snapshot)
         async for upload in scan_uploads(self._catalog, bucket, run.prefix):
             if upload.upload_id == _upload_id(run, upload.key):
                 await self._abort(run, bucket, upload.key)

@@ -89,6 +89,22 @@ class RestoreClient:
             return await self.api("GET", "restore-window")
         return await self.api("PUT", "restore-window", seconds=seconds)
 
+    async def snapshot(self, name: str = "") -> str:
+        value = f"true; name={name}" if name else "true"
+        response = await self.ok("PUT", "", b"", {"x-tigris-snapshot": value})
+        return response.headers["x-tigris-snapshot-version"]
+
+    async def snapshots(self) -> list[str]:
+        """Return the IDs of the snapshots, once the restore job has tidied up."""
+        async with asyncio.timeout(60):
+            while await self.job("restore").status():  # noqa: ASYNC110 - the job has no event for it
+                await asyncio.sleep(0.002)
+        listing = await self.ok("GET", "", b"", {"x-tigris-snapshot": "box"})
+        return re.findall(r"<Name>(\d+)", listing.body.decode())
+
+    async def delete_snapshot(self, snapshot: str) -> None:
+        await self.ok("DELETE", "", b"", {"x-tigris-snapshot-version": snapshot})
+
     async def start(self, at: str, **values: Any) -> Any:
         self.mark()
         return await self.api("POST", "restores", at=at, **values)
