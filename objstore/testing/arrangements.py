@@ -26,6 +26,7 @@ class Arrangements(ABC):
 
     _advanced = timedelta(0)
     """The sum of all calls of `advance_time`. It is kept here so that it survives a restart of the server."""
+    _latest_snapshot: int | None = None
 
     @abstractmethod
     def ask(self, what: str, **arguments: Any) -> Any:
@@ -36,13 +37,20 @@ class Arrangements(ABC):
         self.ask("reset")
 
     def snapshot(self) -> int:
-        """Take a snapshot of all buckets and objects, and return its number for `restore`."""
+        """Take a snapshot of all buckets and objects for `rollback`, and return its number for `restore`."""
         number: int = self.ask("snapshot")
+        self._latest_snapshot = number
         return number
 
     def restore(self, snapshot: int) -> None:
         """Restore a snapshot. A snapshot can be restored any number of times."""
         self.ask("restore", number=snapshot)
+
+    def rollback(self) -> None:
+        """Restore the latest snapshot. This takes milliseconds if only a few unversioned objects have changed."""
+        if self._latest_snapshot is None:
+            raise ValueError("there is no snapshot to roll back to: call snapshot() first")
+        self.restore(self._latest_snapshot)
 
     @property
     def requests(self) -> list[SeenRequest]:

@@ -25,6 +25,7 @@ _VERSION = re.compile(
 )
 _UPLOAD = re.compile(r"<Upload>.*?<Key>(.*?)</Key>.*?<UploadId>(.*?)</UploadId>", re.DOTALL)
 _BUCKET = re.compile(r"<Bucket>.*?<Name>(.*?)</Name>", re.DOTALL)
+_SNAPSHOT = re.compile(r"<Bucket><Name>([0-9]+)")
 _GONE = ("NoSuchBucket",)
 _NOT_LOCKED = (
     "InvalidRequest",
@@ -66,7 +67,7 @@ def remove_all_buckets(client: OwnClient) -> None:
 
 
 def remove_bucket(client: OwnClient, name: str) -> None:
-    """Delete a bucket with all versions and uploads in it; a missing bucket is not an error."""
+    """Delete a bucket with all its versions, uploads and snapshots; a missing bucket is not an error."""
     remove = RawCall("DELETE", f"/{name}")
     if client.ask(remove, refusals=(*_IN_THE_WAY, *_GONE)).code not in _IN_THE_WAY:
         return
@@ -83,13 +84,21 @@ def remove_bucket(client: OwnClient, name: str) -> None:
             abort = RawCall("DELETE", _path(name, key), (("uploadId", upload),))
             client.ask(abort, refusals=("NoSuchUpload",))
         versions = _listed(client, name, "versions", _VERSION)
-        if not versions:  # A restore window can still hold deleted ones.
+        if not versions:  # Snapshots and a restore window can still hold deleted ones.
+            _delete_snapshots(client, name)
             body = json.dumps({"bucket": name, "seconds": 0}).encode()
             client.ask(RawCall("PUT", "/_/api/v1/restore-window", body=body))
         for key, version in tried.intersection(versions):
             _delete_locked(client, _path(name, key), version)
         _delete(client, name, versions)
         tried = set(versions)
+
+
+def _delete_snapshots(client: OwnClient, name: str) -> None:
+    listing = RawCall("GET", f"/{name}", headers=(("x-tigris-snapshot", name),))
+    for snapshot in _SNAPSHOT.findall(client.ask(listing, refusals=_GONE).body.decode()):
+        delete = RawCall("DELETE", f"/{name}", headers=(("x-tigris-snapshot-version", snapshot),))
+        client.ask(delete, refusals=("NoSuchSnapshot", *_GONE))
 
 
 def _path(name: str, key: str) -> str:

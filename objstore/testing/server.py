@@ -244,7 +244,7 @@ class S3Server(Arrangements):
             super().reset()
             self._is_sown = False
             self._sow()
-            self._beginning = self.snapshot()  # which is quicker to bring back than to upload
+            self._beginning = self.ask("snapshot")  # It is restored faster than it is uploaded.
         else:
             self.restore(self._beginning)
 

@@ -43,6 +43,7 @@ COMMANDS = {
     "pytest": (PYTEST, "1 passed"),
     "global_client": ((*PYTEST, "-n", "2"), "1 passed"),
     "own_server": ((*PYTEST, "-n", "2"), "2 passed"),
+    "rollback": (PYTEST, "2 passed"),
     "trouble": (PYTEST, "4 passed"),
     "lifecycle": (PYTEST, "2 passed"),
     "events": (PYTEST, "1 passed"),

@@ -1,7 +1,7 @@
 """A controllable node for tests, which can be closed, changed and reopened while its port stays open.
 
 It wraps the same node that `objstore-node` opens, and the product code knows nothing of it. Content is replaced while the node is
-closed, so no cache can keep old content. Requests wait meanwhile.
+closed, so no cache can keep old content, unless `rollback` can undo the changes in the open node. Requests wait meanwhile.
 """
 
 from __future__ import annotations
@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
@@ -20,6 +20,7 @@ from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
 from objstore.server.node import Node, open_node
 from objstore.testing.rehearsal.due_actions import advance_in_steps
+from objstore.testing.rehearsal.rollback import FastRollback
 from objstore.testing.rehearsal.stage_app import StageApp, StageConsole
 from objstore.testing.rehearsal.stage_clock import StageClock
 from objstore.testing.rehearsal.unsynced import is_unsynced
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 
 __all__ = ["Stage", "open_stage"]
 
+T = TypeVar("T")
 Change = Callable[[], None]
 """What is done to the directories while no node has them open."""
 _IDLE_S = 10.0
@@ -45,7 +47,10 @@ class Stage:
         self._node: asyncio.Future[Node] = asyncio.get_running_loop().create_future()
         self._change: asyncio.Future[Change | None] | None = None
         self._changing = asyncio.Lock()
-        self.app = StageApp(self.opened, clock, settings.listen)
+        self._rollback = FastRollback(clock, may_have_snapshots=self._snapshots.exists())
+        # Directories that outlive the server must not be left with bucket snapshots.
+        self._is_temporary = all(path.is_relative_to(scratch) for path in settings.storage.dirs)
+        self.app = StageApp(self.opened, clock, settings.listen, self._rollback)
 
     async def opened(self) -> Node:
         """Return the node as soon as it is open; raise what its opening raised."""
@@ -81,7 +86,12 @@ class Stage:
     @property
     def console(self) -> StageConsole:
         """The web console of whichever node is open; test servers have none unless asked for."""
-        return StageConsole(self.opened)
+        return StageConsole(self._without_rollback)
+
+    async def _without_rollback(self) -> Node:
+        node = await self.opened()
+        await self._rollback.discard(node)
+        return node
 
     @property
     def workers(self) -> WorkerGroup | None:
@@ -114,15 +124,29 @@ class Stage:
     async def _reopen(self, change: Change) -> None:
         """Let requests in flight finish, close the node, make a change, and open it again."""
         async with self._changing:
-            if self.workers is not None:
-                raise ValueError("test controls are not available with --workers")
-            self._node = asyncio.get_running_loop().create_future()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_IDLE_S):
-                    await self.app.wait_until_idle()
+            await self._hold_requests()
+            self._rollback.forget()
             if self._change is not None:
                 self._change.set_result(change)
             await self.opened()
+
+    async def _hold_requests(self) -> Node:
+        """Make new requests wait for `_node`, and let those in flight finish."""
+        if self.workers is not None:
+            raise ValueError("test controls are not available with --workers")
+        node, self._node = self._open, asyncio.get_running_loop().create_future()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_IDLE_S):
+                await self.app.wait_until_idle()
+        return node
+
+    async def _while_idle(self, work: Callable[[Node, int], Awaitable[T]], number: int) -> T:
+        async with self._changing:
+            node = await self._hold_requests()
+            try:
+                return await work(node, number)
+            finally:
+                self._node.set_result(node)
 
     async def reset(self) -> None:
         """Remove everything but the buckets that the server was started with."""
@@ -136,7 +160,10 @@ class Stage:
     async def snapshot(self) -> int:
         """Keep what there is, and return its number."""
         number = 1 + len(list(self._snapshots.glob("*")))  # some may be of an earlier run
+        await self._without_rollback()
         await self._reopen(lambda: self._copy_out(self._snapshots / str(number)))
+        if self._is_temporary:
+            await self._while_idle(self._rollback.prepare, number)
         return number
 
     async def restore(self, number: object) -> None:
@@ -144,14 +171,20 @@ class Stage:
         kept = self._snapshots / str(number)
         if not isinstance(number, int) or not kept.exists():
             raise ValueError(f"there is no snapshot {number}")
+        if await self._while_idle(self._rollback.roll_back, number):
+            return
         await self._reopen(lambda: self._copy_in(kept))
         self.app.has_people = True  # as far as is known
+        if self._is_temporary:
+            await self._while_idle(self._rollback.prepare, number)
 
     async def advance(self, *, total_ms: int) -> None:
         """Advance the clock, and return when no lifecycle action is due. Raises `ValueError` if one failed."""
         async with self._changing:
             day_s = self._settings.s3.lifecycle_day_s
-            await advance_in_steps(await self.opened(), self.clock, total_ms, day_s=day_s)
+            await advance_in_steps(
+                await self._without_rollback(), self.clock, total_ms, day_s=day_s
+            )
 
     def _empty(self) -> None:
         for directory in self._settings.storage.dirs:

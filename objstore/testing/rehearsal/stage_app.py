@@ -22,6 +22,7 @@ from objstore.server.console.lazy import ConsoleApps, LazyConsole
 from objstore.server.node import Node
 from objstore.testing.endpoint import OWN_HEADER
 from objstore.testing.rehearsal.interventions import Interventions, Named, error_named
+from objstore.testing.rehearsal.rollback import FastRollback
 from objstore.testing.rehearsal.stage_clock import StageClock
 
 __all__ = ["Seen", "StageApp", "StageConsole"]
@@ -47,7 +48,9 @@ class StageApp:
         opened: Callable[[], Awaitable[Node]],
         clock: StageClock,
         listen: ListenSettings,
+        rollback: FastRollback,
     ) -> None:
+        self._rollback = rollback
         self._opened = opened
         self._clock = clock
         self._names = host_names(listen, machine=socket.gethostname())
@@ -72,16 +75,20 @@ class StageApp:
             headers=scope["headers"],
             scheme=scope["scheme"],
         )
+        headers, is_read = dict(raw.headers), raw.method in {"GET", "HEAD"}
+        is_own = _OWN in headers
         if raw.raw_path.startswith(b"/_/"):
+            if not is_own and (not is_read or raw.raw_path.startswith(b"/_/api/")):
+                await self._rollback.discard(node)
             await node.app(scope, receive, send)
             return
         self._requests_count += 1
         self._idle.clear()
         self.has_people |= raw.method == "POST" and raw.raw_path == b"/"
-        headers = dict(raw.headers)
-        is_own = _OWN in headers
         self._clock.hear(parse_basic(headers.get(b"x-amz-date", b"")), is_alone=is_own)
         try:
+            if self._rollback.is_active and (not is_read or b"x-tigris-snapshot" in headers):
+                await self._rollback.note(node, self.name(raw))
             if is_own:
                 await node.app(scope, receive, send)
             else:
