@@ -23,7 +23,7 @@ from objstore.storage.store_mark import read_mark, write_mark
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.machines.files import read_if_present
 from tests.kit.machines.power_cut import Disk, lasting_points, read_events
-from tests.kit.machines.store_look import Question, StoreLook, digest_of
+from tests.kit.machines.store_look import Question, StoreLook, digest_of, probe_query
 from tests.kit.machines.warm_server import SMALL, WarmServer
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
@@ -41,6 +41,7 @@ SEEN = SMALL | {
     "objstore.server.backends.single.BALLAST_BYTES": ROOM_BYTES,
     "objstore.drives.replica_stores.BALLAST_BYTES": ROOM_BYTES,
     "objstore.cluster.control.writer.BALLAST_BYTES": ROOM_BYTES,
+    "objstore.service.command_pipeline.HOLD_S": 0.05,
 }
 """Nobody fills these drives, so that little has to be kept for when somebody does."""
 RECORDED = SEEN | {
@@ -52,12 +53,15 @@ RECORDED = SEEN | {
 BUSY = ("--sweep-age-s", "1", "--sweep-every-s", "0.2", "--trash-retention-s", "0")
 FAULTS = 10
 LITTLE, LARGE = 300, 300_000
+SELECTOR = "x-tigris-snapshot-version"
 
 pytestmark = pytest.mark.timeout(600 + IMAGES)
 
 
 class Session:
     """What a client does, and when it knew what."""
+
+    tuned = RECORDED
 
     def __init__(self, record, rng, before=None):
         self.record, self.rng = record, rng
@@ -66,6 +70,8 @@ class Session:
         self.uploads = [] if before is None else before.uploads
         """Open ones: path, id, ETag and bytes of the part, and since when that is stored."""
         self.renames = []
+        self.spans = []
+        """The first and last moments of requests during which the power must also fail."""
         self.number = 0 if before is None else before.number + 1
 
     def connect(self, server):
@@ -161,9 +167,8 @@ class Session:
     @property
     def question(self):
         """What to look at in an image."""
-        return tuple(self.known), [
-            (path, upload, end_of_upload(etag)) for path, upload, etag, _, _ in self.uploads
-        ]
+        uploads = [(path, upload, end_of_upload(etag)) for path, upload, etag, _, _ in self.uploads]
+        return tuple(self.known), uploads
 
     def judge(self, seen, moment):
         """Yield what is not as it may be after a failure at a moment."""
@@ -171,6 +176,7 @@ class Session:
         if not self.known.keys() <= seen.bodies.keys():
             return  # the faults say why
         there = {path for path in self.known if seen.bodies[path] not in (None, digest_of(b""))}
+        there = {path for path in there if SELECTOR not in path}
         for path in self.known:
             allowed = [
                 body if body is None else digest_of(body) for body in self.allowed(path, moment)
@@ -188,7 +194,7 @@ class Session:
 
     def after(self, moment, record):
         """Return the session that goes on where a failure at a moment has ended this one."""
-        following = Session(record, self.rng, self)
+        following = type(self)(record, self.rng, self)
         for path in self.known:
             first, *others = self.allowed(path, moment)
             following.known[path] = [(0, 0, first), *((0, NEVER, there) for there in others)]
@@ -196,10 +202,54 @@ class Session:
         return following
 
 
+class SnapshotSession(Session):
+    """The bucket has two partitions, so a snapshot is begun, committed and dropped in each of them."""
+
+    tuned = RECORDED | {"objstore.metadata.partitioning.STANDALONE_SPREAD": 2}
+    paths = tuple(f"/{BUCKET}/{name}" for name in "abcdef")
+
+    def settle(self):
+        """A listing of the snapshots completes what the failure has interrupted."""
+        self.ask("GET", "/", headers=(("x-tigris-snapshot", BUCKET),))
+        super().settle()
+
+    def change_snapshots(self, method, header, value):
+        begun = self.moment()
+        answer = self.ask(method, f"/{BUCKET}", headers=((header, value),))
+        self.spans.append((begun, self.moment()))
+        return answer.headers.get(SELECTOR)
+
+    def snapshot(self):
+        snapshot = self.change_snapshots("PUT", "x-tigris-snapshot", "true")
+        for path in self.paths:
+            state = (*self.spans[-1], self.known[path][-1][2])
+            self.known[f"{path}?{SELECTOR}={snapshot}"] = [(0, 0, None), state]
+        return snapshot
+
+    def play(self):
+        """Deleting the newer snapshot passes some of its versions to the older one, and frees others."""
+        for path, size in zip(self.paths, (LITTLE, LARGE) * 3, strict=True):
+            self.put(path, size)
+        self.snapshot()
+        self.put(self.paths[3], LARGE)
+        newer = self.snapshot()
+        self.put(self.paths[0], LITTLE)
+        for path in self.paths[1::2]:
+            self.do(path, None, "DELETE", path)
+        self.change_snapshots("DELETE", SELECTOR, newer)
+        for path in self.paths:
+            self.known[f"{path}?{SELECTOR}={newer}"].append((*self.spans[-1], None))
+
+    @property
+    def question(self):
+        """A partition that was holding its writes must take them again."""
+        return *super().question, self.paths
+
+
 def read(client, path):
     """Return the bytes of an object, nothing for a bucket, and None for what is not there."""
     is_bucket = path.count("/") == 1
-    query = (("location", ""),) if is_bucket else ()
+    path, query = probe_query(f"{path}?location" if is_bucket else path)
     answer = client.send(client.signed(RawCall("GET", path, query)))
     if answer.status == 404:
         return None
@@ -241,7 +291,7 @@ def record_session(base, recorder, session):
     options = {
         "buckets": [BUCKET],
         "environment": environment,
-        "tuned": RECORDED,
+        "tuned": session.tuned,
         "arguments": BUSY,
     }
     with WarmServer(sorted(store.iterdir()), preload=recorder, **options) as server:
@@ -279,7 +329,11 @@ def cut_power(base, session, disk, look):
     if IMAGES:
         moments = sorted(rng.choices(range(len(events)), k=min(IMAGES, SEED_IMAGES) // ROUNDS))
     else:
-        moments = sorted(map(rng.choice, lasting_points(events).values()))
+        during = [
+            [number for number, event in enumerate(events) if begun < event.end <= acknowledged]
+            for begun, acknowledged in session.spans
+        ]
+        moments = sorted(map(rng.choice, [*lasting_points(events).values(), *during * 3]))
     last = rng.choice(moments)
     at = 0
     known = {}
@@ -303,12 +357,12 @@ def cut_power(base, session, disk, look):
     return following
 
 
-def play(recorder, count, seed, look):
+def play(recorder, count, seed, look, kind):
     """Let the power fail during a first start and a session, and then during the start after that, and so on."""
     with quick_directory() as base:
         for name in "abcdef"[:count]:
             (base / "store" / name).mkdir(parents=True)
-        session = Session(base / "record", random.Random(seed))
+        session = kind(base / "record", random.Random(seed))
         for _ in range(ROUNDS):
             disk = record_session(base, recorder, session)
             session = yield from cut_power(base, session, disk, look)
@@ -320,14 +374,21 @@ def tell(what):
 
 
 @pytest.mark.system(long=True)
-@pytest.mark.parametrize("count", [1, 3] if IMAGES < SEED_IMAGES else [1, 2, 3, 4])
-def test_a_power_failure_takes_nothing_that_was_acknowledged(recorder, count):
+@pytest.mark.parametrize(
+    ("count", "kind"),
+    [
+        *((count, Session) for count in ([1, 3] if IMAGES < SEED_IMAGES else [1, 2, 3, 4])),
+        (1, SnapshotSession),
+        pytest.param(3, SnapshotSession, marks=pytest.mark.extended),
+    ],
+)
+def test_a_power_failure_takes_nothing_that_was_acknowledged(recorder, count, kind):
     """A drive that lies in no way, but was not asked to sync, costs users their objects."""
     faults = []
     with StoreLook(tuned=SEEN) as look:
         for seed in range(SEED, SEED + max(1, IMAGES // SEED_IMAGES)):
             tell(f"OBJSTORE_SEED={seed}, {count} directories, {len(faults)} faults before")
-            for fault in play(recorder, count, seed, look):
+            for fault in play(recorder, count, seed, look, kind):
                 faults.append(f"OBJSTORE_SEED={seed}, {fault}")
                 tell(faults[-1])
             if len(faults) >= FAULTS:

@@ -1,7 +1,7 @@
-"""Objects that share shard files, under random copies, renames, deletions, kills and replaced drives.
+"""Objects that share shard files, under random copies, renames, snapshots, deletions, kills and replaced drives.
 
-Garbage collection, the sweep and the trash purge run without pause. Every name must read whole, and deleting everything must
-return the space. To add a step, write a function that takes the `History`, and give it a weight in `STEPS`.
+Garbage collection, the sweep and the trash purge run without pause. Every name and snapshot must read whole, and deleting
+everything must return the space. To add a step, write a function that takes the `History`, and give it a weight in `STEPS`.
 
     OBJSTORE_SEED=1 OBJSTORE_STEPS=2000 .venv/bin/python -m pytest tests/crash/test_shared_data.py
 """
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -46,6 +47,7 @@ TUNED = (
         "objstore.service.linked_copies.MERGED_BYTES_MAX": 0,
     }
 )
+SELECTOR = "x-tigris-snapshot-version"
 BUSY = ("--sweep-age-s", "2", "--sweep-every-s", "1", "--trash-retention-s", "0")
 
 
@@ -55,6 +57,7 @@ class History:
     def __init__(self, server, rng):
         self.server, self.rng = server, rng
         self.objects: dict[str, list[bytes]] = {}
+        self.snapshots: dict[str, dict[str, list[bytes]]] = {}
         self.tokens = map(str, count())
         self.connect()
 
@@ -107,12 +110,22 @@ class History:
             for name in names
         ]
 
+    def raw(self, *call, **more):
+        with RawClient.of(self.server) as client:
+            response = client.send(client.signed(RawCall(*call, **more)))
+        assert response.status < 300, response
+        return response
+
     def admin(self, path):
-        client = RawClient.of(self.server)
-        try:
+        with RawClient.of(self.server) as client:
             return json.loads(client.send(client.signed(RawCall("GET", f"/_/api/v1/{path}"))).body)
-        finally:
-            client.close()
+
+    def in_snapshot(self, snapshot):
+        def get(path):
+            return self.raw("GET", path, headers=((SELECTOR, snapshot),)).body
+
+        keys = re.findall("<Key>(.*?)<", get(f"/{BUCKET}").decode())
+        return {key: get(f"/{BUCKET}/{key}") for key in keys}
 
 
 def put(history):
@@ -162,8 +175,45 @@ def delete(history):
     del history.objects[key]
 
 
+def take_snapshot(history):
+    response = history.raw("PUT", f"/{BUCKET}", headers=(("x-tigris-snapshot", "true"),))
+    history.snapshots[response.headers[SELECTOR]] = history.objects.copy()
+
+
+def any_snapshot(history):
+    if not history.snapshots:
+        take_snapshot(history)
+    return history.rng.choice([*history.snapshots])
+
+
+def delete_snapshot(history):
+    snapshot = any_snapshot(history)
+    history.raw("DELETE", f"/{BUCKET}", headers=((SELECTOR, snapshot),))
+    del history.snapshots[snapshot]
+
+
+def restore_snapshot(history):
+    """The restored objects share their files with the snapshot, and the replaced ones stay in the undo snapshot."""
+    snapshot = any_snapshot(history)
+    body = json.dumps({"bucket": BUCKET, "snapshot": snapshot}).encode()
+    path = f"/_/api/v1/restores/{json.loads(history.raw('POST', '/_/api/v1/restores', body=body).body)['id']}"
+    run = wait_until(
+        lambda: json.loads(history.raw("GET", path, (("bucket", BUCKET),)).body),
+        history.server.log_tail,
+        accept=lambda run: run["state"] != "running",
+    )
+    assert (run["state"], run["failures"]) == ("done", [])
+    if run["undo_snapshot"]:
+        history.snapshots[run["undo_snapshot"]] = history.objects
+    history.objects = history.snapshots[snapshot].copy()
+
+
 def verify(history):
     assert history.matches(history.objects)
+    for snapshot, objects in history.snapshots.items():
+        assert history.in_snapshot(snapshot) == {
+            key: b"".join(parts) for key, parts in objects.items()
+        }
 
 
 def kill_during_rename(history):
@@ -209,16 +259,21 @@ STEPS = {
     copy_parts: 10,
     rename: 25,
     delete: 12,
+    take_snapshot: 4,
+    delete_snapshot: 4,
+    restore_snapshot: 2,
     verify: 4,
     kill_during_rename: 2,
     replace_drive: 2,
 }
-"""Each step runs exactly this often in every 100."""
+"""Each step runs exactly this often in every 110."""
 
 
 def delete_everything(history):
     for key in history.objects:
         history.call("delete_object", key)
+    while history.snapshots:
+        delete_snapshot(history)
 
 
 def test_every_name_reads_whole_and_deleting_everything_returns_the_space():

@@ -32,7 +32,8 @@ ROOT = Path(__file__).resolve().parents[3]
 KEYS = "test-access-key", "test-secret-key-0123456789"
 COUNTERS = """
 SELECT number, objects, size_bytes, count(current), ifnull(sum(size), 0) FROM shards
-LEFT JOIN (SELECT shard, size, 1 AS current FROM objects UNION ALL SELECT shard, size, NULL FROM versions) ON shard = number
+LEFT JOIN (SELECT shard, size, 1 AS current FROM objects
+    UNION ALL SELECT shard, size, NULL FROM versions WHERE key < x'ff') ON shard = number
 GROUP BY number HAVING objects <> count(current) OR size_bytes <> ifnull(sum(size), 0)
 """
 
@@ -47,6 +48,8 @@ class Question:
     """Buckets and objects, or other GET requests as `path?name` or `path?name=value`."""
     uploads: Sequence[tuple[str, str, bytes]] = ()
     """Path, id and end of uploads that may be open: they are completed."""
+    writable: Sequence[str] = ()
+    """Paths of objects that must be writable if their bucket exists."""
 
 
 @dataclass(slots=True)
@@ -176,6 +179,9 @@ async def _look(question: Question, seen: Seen) -> None:
         await _ask(node.app, "PUT", new, body=b"new")
         if await _read(node.app, new) != digest_of(b"new"):
             seen.faults.append("it takes nothing new")
+        for path in question.writable:
+            if (await _ask(node.app, "PUT", path, body=b"new"))[0] not in {200, 404}:
+                seen.faults.append(f"{path} cannot be written")
 
 
 async def _read(app: Any, path: str) -> bytes | None:
