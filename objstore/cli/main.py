@@ -133,6 +133,7 @@ _LAZY_COMMANDS = {
     "server": "objstore.cli.server",
     "snapshot": "objstore.cli.admin.snapshots",
     "tolerance": "objstore.cli.admin.tolerance",
+    "warehouse": "objstore.cli.admin.warehouse",
     "watch": "objstore.cli.watch",
     "target": "objstore.cli.admin.targets",
 }

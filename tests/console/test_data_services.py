@@ -1,4 +1,4 @@
-"""Object lock, lifecycle, encryption and the scrub in the browser, checked with boto3."""
+"""Object lock, lifecycle, encryption, the scrub and Iceberg tables in the browser, checked with boto3."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ import uuid
 import zipfile
 from datetime import UTC, datetime
 
+import httpx
 import pytest
 from botocore.exceptions import ClientError
 
+from objstore.testing.warehouses import make_warehouse
 from tests.console.conftest import sign_in
 from tests.console.controls import (
     choose,
@@ -22,6 +24,7 @@ from tests.console.controls import (
     wait_for_toast,
 )
 from tests.kit.clients.actor import allow, policy
+from tests.kit.clients.iceberg import SCHEMA, appending, table_path
 from tests.kit.machines.corruptions import flip, shard_files
 
 NEXT_YEAR = datetime.now(UTC).year + 1  # noqa: TID251 - the browser uses the real time
@@ -289,3 +292,30 @@ def test_missing_permissions_and_an_unfinished_upgrade(stranger, console, s3, bu
     )
     control(dialog(stranger), "lock.enable").click()
     dialog(stranger).get_by_text("node-3").wait_for()
+
+
+def test_iceberg_tables_with_their_schemas_and_snapshots(go, console, bucket):
+    from axe_playwright_python.sync_playwright import Axe
+
+    make_warehouse(console, bucket)
+    with httpx.Client(base_url=f"{console.endpoint_url}/_iceberg/v1", trust_env=False) as http:
+        form = {"client_id": console.access_key, "client_secret": console.secret_key}
+        token = http.post("oauth/tokens", data={"grant_type": "client_credentials", **form}).json()
+        http.headers["authorization"] = f"Bearer {token['access_token']}"
+        for path, body in (
+            ("namespaces", {"namespace": ["shop", "eu"]}),
+            ("namespaces/shop%1Feu/tables", {"name": "<b>orders", "schema": SCHEMA}),
+            (table_path("shop.eu.<b>orders"), appending(2**62 + 1, number=1)),
+        ):
+            http.post(f"{bucket}/{path}", json=body).raise_for_status()
+    page = go("tables")
+    page.set_viewport_size({"width": 320, "height": 640})
+    for link, shown in ((bucket, f"ATTACH '{bucket}'"), ("<b>orders", f"{2**62 + 1} (main)")):
+        page.get_by_role("link", name=link).click()
+        page.get_by_text(shown).wait_for()
+        assert Axe().run(page).response["violations"] == []
+        assert page.evaluate("document.documentElement.scrollWidth") <= 320
+    page.get_by_role("heading", name="shop.eu.<b>orders").wait_for()
+    page.get_by_role("row", name="n long").wait_for()
+    page.get_by_role("link", name=text("tables.files")).click()
+    page.get_by_role("link", name="metadata").wait_for()

@@ -442,6 +442,26 @@ def test_a_killed_node_costs_a_pause_and_nothing_else(nodes, gateway, pattern):
             nodes[number % 2].client().delete_object(Bucket="bucket", Key=key)
 
 
+@pytest.mark.parametrize(
+    ("writers_count", "kills", "rows"),
+    [(2, 1, 1), pytest.param(8, 3 * ROUNDS, 5, marks=pytest.mark.extended)],
+)
+def test_iceberg_appends_survive_killed_leaders(nodes, gateway, writers_count, kills, rows):
+    """Every node leads partitions of the bucket. The second gateway has two processes, and is killed in its turn."""
+    from tests.kit.clients.iceberg_writers import appending  # It loads PyArrow.
+
+    with (
+        gateway.bucket() as bucket,
+        appending([gateway, nodes[1]], bucket, writers_count) as writers,
+    ):
+        for number in range(kills):
+            writers.wait(rows)
+            nodes[number % len(nodes)].kill()
+            writers.wait(rows)
+            nodes[number % len(nodes)].start()
+    print(Counter(writers.outcomes.values()))  # noqa: T201 - shows that the faults had an effect
+
+
 def test_every_node_shows_what_all_do_and_its_own_past(cluster):
     """Whoever looks after a cluster opens the console of any node, and has there what one machine shows."""
     for node in cluster:

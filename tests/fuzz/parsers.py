@@ -32,6 +32,13 @@ from objstore.config.text import decode
 from objstore.encryption.cipher import DataKey
 from objstore.encryption.streams import RangeDecryptor
 from objstore.iam.errors import ValidationError
+from objstore.iceberg import documents as iceberg_documents
+from objstore.iceberg import names as iceberg_names
+from objstore.iceberg import routes as iceberg_routes
+from objstore.iceberg.authentication import parse_form
+from objstore.iceberg.errors import CatalogError
+from objstore.iceberg.metadata import decompressed
+from objstore.iceberg.state import decode_state, encode_state
 from objstore.importer.bucket_lifecycle import rules_of, translate_lifecycle
 from objstore.importer.bucket_policy import translate_policy
 from objstore.importer.iam_export import read_export
@@ -443,6 +450,31 @@ def fuzz_feed_token(data: bytes) -> None:
     for text in (_text(data), base64.urlsafe_b64encode(data).decode()):
         with _refusals_are_answers():
             assert all(position >= 0 for position, _ in decode_token(text).positions)
+
+
+def fuzz_iceberg(data: bytes) -> None:
+    """A path, a form, a location, a body or the catalog object: no folder or location has a wildcard or leaves its prefix."""
+    keys = []
+    with suppress(CatalogError):
+        target = iceberg_routes.resolve("GET", data)
+        keys += [target.table.folder[:-1]] if target.name else []
+    with suppress(CatalogError):
+        keys.append(iceberg_names.location_of("box", _text(data)))
+    with suppress(CatalogError):
+        keys.append(iceberg_names.folder_of(iceberg_names.checked_namespace((_text(data),)))[:-1])
+    for key in keys:
+        assert not set("*?$") & set(key)
+        assert not {"", ".", ".."} & set(key.split("/"))
+    for read in (parse_form, decompressed):
+        with suppress(CatalogError):
+            read(data)
+    for name in ("CommitTransaction", "CreateNamespace", "CreateTable", "RenameTable"):
+        with suppress(CatalogError):
+            msgspec.json.encode(iceberg_documents.parse(data, getattr(iceberg_documents, name)))
+    with suppress(CatalogError):
+        state = decode_state(data, "box")
+        state.validate()
+        assert decode_state(encode_state(state, state.change_id), "box") == state
 
 
 def fuzz_key_file(data: bytes) -> None:

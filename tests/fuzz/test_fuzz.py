@@ -19,7 +19,7 @@ CORPUS = HERE / "corpus"
 PARSERS = (
     "authorization", "aws_chunked", "checksums", "ciphertext", "copy_source", "dates", "document", "feed_token",
     "form", "forwarded",
-    "headers", "import_settings", "import_source", "key_file", "lifecycle", "metadata",
+    "headers", "iceberg", "import_settings", "import_source", "key_file", "lifecycle", "metadata",
     "minio_body", "minio_policy", "minio_target", "notification", "object_lock", "outbound", "presigned", "ranges",
     "replication", "replication_verify", "tagging", "target", "tokens", "xml",
 )  # fmt: skip

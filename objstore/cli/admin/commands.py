@@ -33,6 +33,7 @@ _READING: Final = frozenset(
         *("lifecycle preview", "locate", "master-keys list", "master-keys status", "pitr status"),
         *("policy list", "reports status", "scrub list", "scrub status", "search", "share list"),
         *("ldap list", "ldap test", "replication status", "replication verify"),
+        *("warehouse list", "warehouse show"),
         *("schedule list", "snapshot credentials", "snapshot diff", "snapshot list"),
         *("status", "target list", "target test", "user list", "watch"),
     }

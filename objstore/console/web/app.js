@@ -41,6 +41,7 @@ const PAGES = {
   "master-keys": () => import("./pages/master_keys.js"),
   targets: () => import("./pages/targets.js"),
   imports: () => import("./pages/imports.js"),
+  tables: () => import("./pages/tables.js"),
   metrics: () => import("./pages/metrics.js"),
   transfers: () => import("./pages/transfers.js"),
 };
@@ -52,6 +53,7 @@ const PAGES = {
 const MENU = [
   { page: "overview", icon: "home", text: "nav.overview" },
   { page: "buckets", icon: "bucket", text: "nav.buckets", also: ["browse", "object", "settings"] },
+  { page: "tables", icon: "table", text: "nav.tables" },
   { page: "transfers", icon: "transfers", text: "nav.transfers" },
   { page: "shares", icon: "link", text: "nav.shares" },
   { page: "keys", icon: "key", text: "nav.my-keys" },

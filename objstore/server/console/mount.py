@@ -60,6 +60,7 @@ from objstore.console.session import Sessions
 from objstore.console.zip_route import ZipRoute
 from objstore.iam.records import account_named
 from objstore.iam.sessions import Sessions as StsSessions
+from objstore.iceberg.admin import WarehousesApi
 from objstore.model.errors import Unavailable
 from objstore.policy.caller import Caller
 from objstore.s3.operations import OPERATIONS
@@ -198,6 +199,12 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     yield ReplicationVerifyApi(
         registry, parts.catalog, services.configurations, destinations, parts.clock
     ).operation()
+    yield from WarehousesApi(
+        registry,
+        services.configurations,
+        gateway.object_services(),
+        partial(_s3_address, parts.settings),
+    ).operations()
     yield from PolicyViews(parts.control, registry, gateway.directory).operations()
     yield from _share_operations(parts, gateway)
     yield from _snapshot_operations(parts, gateway)

@@ -38,6 +38,7 @@ const DRAWINGS = {
   settings: "M3.5 6h7M14.5 6h2M12.5 4v4M3.5 14h2M9.5 14h7M7.5 12v4",
   trash: "M3.5 5.5h13M8 5.5v-2h4v2M5.5 5.5l.8 11h7.4l.8-11M8.5 8.5v5M11.5 8.5v5",
   sort: "M4 5.5h12M4 10h8M4 14.5h4",
+  table: "M3 4h14v12H3zM3 8h14M3 12h14M8 8v8",
   text: "M5 2.5h6.5L15.5 6.5v11h-10.5zM7.5 10h5M7.5 13.5h5",
   transfers: "M6.5 16.5v-12M3.5 7.5l3-3 3 3M13.5 3.5v12M10.5 12.5l3 3 3-3",
   upload: "M10 13V4M6 7.5l4-4 4 4M3.5 16.5h13",

@@ -4,8 +4,8 @@ import { h } from "../preact.js";
 import { t } from "../texts.js";
 import { Name } from "./name.js";
 
-/** @param {{caption: string, columns: string[], rows: string[][]}} props each row is a key and one text per column */
-export const KeyTable = ({ caption, columns, rows }) =>
+/** @param {{caption: string, first?: string, columns: string[], rows: string[][]}} props each row starts with its name */
+export const KeyTable = ({ caption, first = t("fact.key"), columns, rows }) =>
   h(
     "table",
     { class: "rows key-table" },
@@ -16,7 +16,7 @@ export const KeyTable = ({ caption, columns, rows }) =>
       h(
         "tr",
         null,
-        [t("fact.key"), ...columns].map((name) => h("th", { scope: "col" }, name)),
+        [first, ...columns].map((name) => h("th", { scope: "col" }, name)),
       ),
     ),
     h(

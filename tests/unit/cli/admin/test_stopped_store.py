@@ -27,6 +27,7 @@ from tests.http.conftest import START_MS, Clock, Web, open_web, settings_for
 AT = "2025-06-15T15:06:41Z"
 """One second after `START_MS`."""
 READING = [
+    *("warehouse list", "warehouse show box"),
     *("access denied", "access refused", "account list", "bucket list", "clock", "status"),
     *("access explain --user eve --action s3:GetObject box/due", "account quota press"),
     *("bucket policy box", "bucket quota box", "explain box due", "locate box due"),
@@ -37,8 +38,15 @@ READING = [
     *("replication status kept", "replication verify kept", "tolerance", "tolerance 1 --dry-run"),
 ]
 """Every form of a command that must leave a store as it is."""
-EXIT_CODES = {"access explain": 1, "target test": 1, "watch box": 1, "replication verify": 2}
+EXIT_CODES = {
+    "warehouse show": 1,
+    "access explain": 1,
+    "target test": 1,
+    "watch box": 1,
+    "replication verify": 2,
+}
 CHANGING = {
+    *("warehouse create", "warehouse disable"),
     *("account add", "account add-key", "account remove", "account remove-key", "bucket add"),
     *("bucket remove", "key add", "key remove", "master-keys create", "master-keys protect"),
     *("master-keys rewrap", "master-keys rotate", "pitr cancel", "policy add", "policy attach"),
