@@ -213,7 +213,7 @@ def _read(
     """Read the replicas of a partition; blocks."""
     for drive, path in files.items():
         try:
-            found = read_replicas(path, [partition], history)
+            found = read_replicas(path, partition, history)
         except (ObjstoreError, apsw.Error) as error:
             yield drive, ReplicaReading(0, b"", b"", str(error))
         else:

@@ -7,7 +7,7 @@ not count: until it is promoted, losing a drive may leave no majority.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing
 from enum import Enum
 from pathlib import Path
@@ -54,22 +54,22 @@ class Agreement(Enum):
 
 def read_replicas(
     path: Path,
-    partitions: Collection[PartitionId] | None = None,
+    only: PartitionId | None = None,
     history: DamageHistory | None = None,
 ) -> dict[PartitionId, ReplicaReading]:
-    """Return the state of each partition replica in a catalog file, or of only the given `partitions`.
+    """Return the state of each partition replica in a catalog file, or of `only` one.
 
     Raises `apsw.Error` or `UnknownFormat` if the file cannot be opened.
     """
     with closing(open_catalog_reader(path)) as connection:
         cursors: list[Any] = connection.execute(_CURSORS).fetchall()
-        ends = log_ends(connection) if connection.table_exists("main", "replicas") else {}
+        ends = log_ends(connection, only) if connection.table_exists("main", "replicas") else {}
         return {
             partition: _read(connection, partition, history or DamageHistory())._replace(
                 end=ends.get(partition)
             )
             for partition, _, _ in cursors
-            if partitions is None or partition in partitions
+            if only is None or partition == only
         }
 
 

@@ -44,7 +44,8 @@ _ENDS: Final = (
     "coalesce((SELECT applied FROM partitions WHERE partition=r.partition), 0) "
     "AND kind=? ORDER BY entry DESC LIMIT 1), r.membership) "
     "FROM replicas r LEFT JOIN replica_log l ON l.partition=r.partition "
-    "AND l.entry=(SELECT max(entry) FROM replica_log WHERE partition=r.partition) WHERE r.partition>=0"
+    "AND l.entry=(SELECT max(entry) FROM replica_log WHERE partition=r.partition) "
+    "WHERE r.partition>=0 AND r.partition=coalesce(?, r.partition)"
 )
 _PROMISES: Final = "SELECT partition, epoch, leader FROM replicas"
 _PUT: Final = "INSERT OR REPLACE INTO replicas VALUES (?,?,?,?,?,?,?)"
@@ -85,9 +86,14 @@ class LogEnd(NamedTuple):
     """The partition's membership as of the last log entry. The replica may not have applied it yet."""
 
 
-def log_ends(connection: apsw.Connection) -> dict[PartitionId, LogEnd]:
-    """Return the end of each partition log in a catalog file. Raises `apsw.Error`, `CorruptRecord` or `UnknownFormat`."""
-    rows: Iterable[Any] = connection.execute(_ENDS, (EntryKind.MEMBERSHIP,)).fetchall()
+def log_ends(
+    connection: apsw.Connection, only: PartitionId | None = None
+) -> dict[PartitionId, LogEnd]:
+    """Return the end of each partition log in a catalog file, or of `only` one.
+
+    Raises `apsw.Error`, `CorruptRecord` or `UnknownFormat`.
+    """
+    rows: Iterable[Any] = connection.execute(_ENDS, (EntryKind.MEMBERSHIP, only)).fetchall()
     return {
         partition: LogEnd(epoch, entry, decode_membership(membership))
         for partition, epoch, entry, membership in rows
