@@ -28,7 +28,7 @@ COVERAGE_PERCENT_MIN := 93
 unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHONWARNINGS CDPATH
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: always help run cluster test test-fast test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs docs-site pictures vendor clients client-programs clients-all etcd fresh-machines clean
+.PHONY: always help run cluster test test-fast test-bytecode test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs docs-site pictures vendor clients client-programs clients-all etcd fresh-machines clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
@@ -49,6 +49,11 @@ test-fast: setup ## Run only the fast tests (COVERAGE=1 also enforces the covera
 	$(IN_MEMORY) $(if $(COVERAGE),$(MEASURED_PYTEST),$(PYTEST)) -m "not system"
 	$(if $(COVERAGE),@$(BIN)/python -m slipcover --merge results/coverage.json --out /dev/null --fail-under $(COVERAGE_PERCENT_MIN) \
 		> results/coverage.txt; status=$$?; echo "Line coverage (at least $(COVERAGE_PERCENT_MIN)%):" $$(tail -1 results/coverage.txt); exit $$status)
+
+# Otherwise every worker of the first run compiles all test modules, at the same time as the others.
+test-bytecode: setup
+	@mkdir -p results
+	$(BIN)/python -m pytest --collect-only -qq --ignore tests/tidy > results/collected.txt || { cat results/collected.txt; exit 1; }
 
 test-system: announce-test-system setup clients etcd ## Run the long tests: clusters, faults, clients, deployments, the web console
 	$(PYTEST) -m "system and not extended"

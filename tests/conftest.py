@@ -44,6 +44,17 @@ settings.register_profile(
 settings.load_profile("unhurried")
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Modules and test items live until the end, so the garbage collector need not scan them."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
 @pytest.fixture(scope="session", autouse=True)
 def _unmeasured_subprocesses():
     """Keep the pytest runs that tests start from measuring coverage. They would take themselves for workers of this run."""
@@ -110,7 +121,7 @@ def etcd(etcd_program, tmp_path_factory):
         yield process
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def etcd_members(etcd_program, tmp_path_factory):
     """Give three members to tests that let one of them die at a time."""
     with EtcdMembers(etcd_program, tmp_path_factory.mktemp("etcd-members")) as members:

@@ -10,13 +10,18 @@ In CI, a skipped or expected-to-fail test counts as a failure, unless `needs.OPT
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterable
+from functools import cache
+from pathlib import Path
 
 import pytest
 
 from tests import needs
 
 SYSTEM_DIRECTORIES = ("tests/clients/", "tests/console/", "tests/crash/")
+SYSTEM_TIER = "system and not extended"
+"""The marker expression of `make test-system`."""
 
 
 def system_rows(rows: Iterable[str], *system: str) -> list[object]:
@@ -24,9 +29,27 @@ def system_rows(rows: Iterable[str], *system: str) -> list[object]:
     return [pytest.param(row, marks=pytest.mark.system) if row in system else row for row in rows]
 
 
+@cache
+def declares_system_tests(path: Path) -> bool:
+    """Return whether a test file can contain system tests, without importing it."""
+    return f"{path.parent.as_posix()}/".endswith(SYSTEM_DIRECTORIES) or bool(
+        re.search(rb"mark\.system|system_rows", path.read_bytes())
+    )
+
+
+def pytest_ignore_collect(collection_path, config):
+    """Spare each worker of the system tier the import of the files that have only fast tests."""
+    is_skippable = config.option.markexpr == SYSTEM_TIER and collection_path.match("test_*.py")
+    return (is_skippable and not declares_system_tests(collection_path)) or None
+
+
 def pytest_itemcollected(item):
     if item.nodeid.startswith(SYSTEM_DIRECTORIES):
         item.add_marker("system")
+    if item.get_closest_marker("system") and not declares_system_tests(item.path):
+        raise pytest.UsageError(
+            f"`make test-system` would not collect {item.nodeid}: write `pytest.mark.system` in its file"
+        )
 
 
 @pytest.hookimpl(trylast=True)

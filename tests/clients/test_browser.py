@@ -6,6 +6,7 @@ import json
 import os
 import queue
 import shutil
+import signal
 import subprocess
 import threading
 from contextlib import contextmanager
@@ -80,11 +81,14 @@ def browsing(address, folder):
     # Its protection does not work for root, who would not get a browser at all.
     flags = [*FLAGS, f"--user-data-dir={folder}", *(["--no-sandbox"] if os.geteuid() == 0 else [])]
     with (folder / "log").open("wb") as log:
-        browser = subprocess.Popen([program, *flags, address], stdout=log, stderr=log)
+        # The program may be a shell script, which would not pass a signal on to the browser.
+        browser = subprocess.Popen(
+            [program, *flags, address], stdout=log, stderr=log, process_group=0
+        )
         try:
             yield browser
         finally:
-            browser.terminate()
+            os.killpg(browser.pid, signal.SIGKILL)
             browser.wait(20)
 
 

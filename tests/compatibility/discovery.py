@@ -27,9 +27,8 @@ def modules() -> tuple[ModuleType, ...]:
     return tuple(importlib.import_module(m.name) for m in found if not m.name.endswith("__main__"))
 
 
-@cache
 def syntax_tree(module: ModuleType) -> ast.Module:
-    """Return the parsed source of a module."""
+    """Return the parsed source of a module. Cached trees would slow every garbage collection of later tests."""
     return ast.parse(inspect.getsource(module))
 
 
@@ -64,10 +63,15 @@ def error_families() -> dict[str, list[str]]:
     }
 
 
+@cache
 def record_codecs() -> list[Any]:
     """Return every `RecordCodec` instance."""
     kind = class_named("RecordCodec")
-    return [value for value in gc.get_objects() if type(value) is kind]
+    gc.unfreeze()  # `get_objects` omits what tests/conftest.py has frozen.
+    gc.collect()
+    found = [value for value in gc.get_objects() if type(value) is kind]
+    gc.freeze()
+    return found
 
 
 @cache
@@ -78,6 +82,7 @@ def rpc_methods() -> list[Any]:
     return list(dict.fromkeys(value for value in values if isinstance(value, kinds)))
 
 
+@cache
 def layout_of(kind: Any) -> dict[str, Any] | None:
     """Return the encoding, tag and field names of a struct or named tuple, and None for any other class."""
     if issubclass(kind, msgspec.Struct):

@@ -29,6 +29,8 @@ SIZES = {"inline": 1_000, "extent": 300_000, "multipart": 200_000}
 PART_BYTES_MIN = 5 * 2**20
 PAUSE_S = 0.75
 """Between rounds of the workload. It limits the data that each `cluster check` has to read."""
+SLOW_PAUSES = 4
+"""The pauses between rounds while the commands run. They take most of the time, and no node starts or stops meanwhile."""
 ATTEMPTS = 8
 """SDK attempts per request. Nodes may respond with 503 while leadership moves."""
 
@@ -76,6 +78,7 @@ class Workload:
         self.acknowledged = set()
         self._in_rotation = set(cluster.nodes)
         self._in_use = ()
+        self._is_slow = False
         self._rounds = Counter()
         self._lock = threading.Lock()
         self._stopping = threading.Event()
@@ -101,6 +104,12 @@ class Workload:
         with self._lock:
             self._in_rotation.add(node)
 
+    @contextmanager
+    def slowed(self):
+        self._is_slow = True
+        yield
+        self._is_slow = False
+
     def wait_for_progress(self):
         """Wait until each node in rotation has taken more writes of every kind."""
         before = self._rounds.copy()
@@ -111,9 +120,15 @@ class Workload:
         if self._future.done():
             self._future.result()
 
+    def _pause(self):
+        for _ in range(SLOW_PAUSES):
+            if self._stopping.wait(PAUSE_S) or not self._is_slow:
+                return
+
     def _run(self):
         for number in itertools.count():
-            if self._stopping.wait(PAUSE_S):
+            self._pause()
+            if self._stopping.is_set():
                 return
             with self._lock:
                 nodes = sorted(self._in_rotation)
@@ -334,9 +349,10 @@ def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, tmp_path):
                 workload.wait_for_progress()
                 put(workload.clients[node], f"large-{node}/multipart-of-two")
                 check_iam(cluster, node, f"user-{node}", "0/extent")
-                check_commands(cluster, node, release)
-                check_commands(cluster, (node + 1) % len(cluster.nodes), CURRENT)
-                check_versions(cluster, node, CURRENT)
+                with workload.slowed():
+                    check_commands(cluster, node, release)
+                    check_commands(cluster, (node + 1) % len(cluster.nodes), CURRENT)
+                    check_versions(cluster, node, CURRENT)
                 if is_level_1 and node != cluster.nodes[-1]:
                     check_data_services_refused(cluster, workload.clients[node])
                 elif is_level_1 or node == 1:

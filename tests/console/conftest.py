@@ -71,10 +71,18 @@ def browser():
         yield running
 
 
+@pytest.fixture(scope="session")
+def signed_in():
+    """The browser state that `cookies` keeps for later modules, each of which has its own browser."""
+    return {}
+
+
 @pytest.fixture(scope="module")
-def cookies(browser, console):
+def cookies(browser, console, signed_in):
     """Sign in as root, once for all tests that are about other things."""
-    return root_cookies(browser, console)
+    if console not in signed_in:
+        signed_in[console] = root_cookies(browser, console)
+    return signed_in[console]
 
 
 def root_cookies(browser, server):

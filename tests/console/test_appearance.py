@@ -38,6 +38,8 @@ COVERED_CONTROLS = """(selector) => [...document.querySelectorAll(selector)].fil
   const x = box.left + box.width / 2;
   return [box.top + 1, box.bottom - 1].some((y) => !control.contains(document.elementFromPoint(x, y)));
 }).map((control) => control.outerHTML)"""
+VIOLATIONS = """async () => (await axe.run({ resultTypes: ["violations"] })).violations
+  .map((row) => [row.id, row.nodes[0].html])"""
 GREW = "+3 MiB"
 
 
@@ -66,7 +68,10 @@ def places(s3, bucket, console):
 
 def faults(axe, page):
     """Return what somebody could not use."""
-    found = [(row["id"], row["nodes"][0]["html"]) for row in axe.run(page).response["violations"]]
+    # `Axe.run` would send the library for every page, and fetch the results of all the rules that pass.
+    if not page.evaluate("'axe' in window"):
+        page.evaluate(axe.axe_script)
+    found = page.evaluate(VIOLATIONS)
     is_wide = page.evaluate("document.documentElement.scrollWidth") > NARROWEST
     return [*found, *(["it hangs over the edge"] if is_wide else [])]
 

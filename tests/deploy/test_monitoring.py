@@ -180,7 +180,8 @@ def test_each_case_fires_exactly_its_alert(tmp_path):
     tests = [promtool_case(*case) for case in CASES]
     cases.write_text(yaml.safe_dump({"rule_files": [str(ALERTS)], "tests": tests}))
     subprocess.run([program("promtool"), "check", "rules", ALERTS], check=True)
-    subprocess.run([program("promtool"), "test", "rules", cases], check=True)
+    rare_collections = os.environ | {"GOGC": "800", "GOMAXPROCS": "1"}  # a third less CPU time
+    subprocess.run([program("promtool"), "test", "rules", cases], env=rare_collections, check=True)
 
 
 @contextmanager

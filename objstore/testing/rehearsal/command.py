@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from importlib import import_module
@@ -17,6 +17,8 @@ from objstore.config.settings import Settings
 from objstore.drives.file_limit import connections_that_fit
 from objstore.lazy_imports import MAIN_PROCESS_MODULES, REQUEST_MODULES, preload
 from objstore.observability.health import Readiness
+from objstore.observability.versions import versions
+from objstore.replication import isal
 from objstore.server.serve import run as run_node
 from objstore.testing.rehearsal.door import Door
 from objstore.testing.rehearsal.owner import Owner
@@ -32,10 +34,13 @@ def run(owner: Owner) -> None:
 
 
 def import_rest() -> None:
-    """Import what each server would otherwise import for itself, during and after its start."""
+    """Load what each server would otherwise load for itself, during and after its start."""
     preload(REQUEST_MODULES + MAIN_PROCESS_MODULES)
     for backend in ("single", "multidrive"):
         import_module(f"objstore.server.backends.{backend}")
+    versions()
+    with suppress(ImportError):  # A server that needs ISA-L reports it.
+        isal.require()
     gc.freeze()
 
 

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from objstore.testing.program import inherited_environment
 from tests.kit.clients.processes import ONE_PROCESS
-from tests.kit.machines.etcd_process import find_etcd
+from tests.kit.machines.etcd_process import ONE_THREAD, find_etcd
 from tests.kit.machines.fork_server import run_program
 from tests.kit.machines.hosts import Hosts, Loopback
 from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster
@@ -187,4 +187,4 @@ class DocumentedCluster(MixedCluster):
             "OBJSTORE_ROOT_ACCESS_KEY": ROOT_KEYS[0],
             "OBJSTORE_ROOT_SECRET_KEY": ROOT_KEYS[1],
         }
-        return inherited_environment() | ONE_PROCESS | own
+        return inherited_environment() | ONE_PROCESS | ONE_THREAD | own

@@ -25,14 +25,16 @@ from objstore.testing.ports import free_port
 from tests.kit.machines.signals import pause
 from tests.kit.waiting import wait_until
 
-__all__ = ["EtcdProcess", "find_etcd"]
+__all__ = ["ONE_THREAD", "EtcdProcess", "find_etcd"]
 
 START_S: Final = 300.0
 STOP_S: Final = 300.0
 _POLL_S: Final = 0.02
 _HEALTH_S: Final = 10.0
-_ALONE: Final = ("--heartbeat-interval=20", "--election-timeout=200")
-"""A single member waits for an election with itself before it serves, with every start."""
+_ALONE: Final = ("--heartbeat-interval=100", "--election-timeout=500")
+"""A single member first waits for an election with itself. Shorter intervals would double its CPU time while it is idle."""
+ONE_THREAD: Final = {"GOMAXPROCS": "1"}
+"""The environment of etcd in tests. With more threads, the Go scheduler uses a third more CPU time for the same light load."""
 _CHECKOUT: Final = Path(__file__).resolve().parents[3]
 
 
@@ -115,7 +117,11 @@ class EtcdProcess:
         command = [*_dying_with_us(), str(self._program), *arguments]
         with (self._directory / "etcd.log").open("ab") as log:
             self._process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                command,
+                env=os.environ | ONE_THREAD,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
             )
 
     def await_ready(self) -> None:

@@ -21,6 +21,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cache
@@ -52,8 +53,9 @@ def fork_program(
     """Start `objstore-node` with its output appended to `log`. `preload` is a library to load before the C library;
     the fork calls its function `read_environment` if it has one.
 
-    The options are `tuned` (see `tests.kit.machines.tuning`), `user` (an ID; needs root) and `stderr` (a path). As in a new
-    interpreter, a `sitecustomize.py` in the first directory of PYTHONPATH runs before the program.
+    The options are `tuned` (see `tests.kit.machines.tuning`), `user` (an ID; needs root), `stderr` (a path) and
+    `clock_offset_s` (added to the wall clock). As in a new interpreter, a `sitecustomize.py` in the first directory of PYTHONPATH
+    runs before the program.
     """
     launch = [sys.executable, "-P", "-m", __name__, str(preload)]
     own = {"PYTHONPATH": str(_ROOT)} | ({"LD_PRELOAD": str(preload)} if preload else {})
@@ -97,7 +99,10 @@ def import_product() -> None:
 
 
 def _prepare_fork(
-    tuned: Mapping[str, Any] | None = None, user: int | None = None, stderr: str = ""
+    tuned: Mapping[str, Any] | None = None,
+    user: int | None = None,
+    stderr: str = "",
+    clock_offset_s: int = 0,
 ) -> None:
     libraries = ctypes.CDLL(None)
     prctl = libraries.prctl
@@ -112,6 +117,9 @@ def _prepare_fork(
         os.setresuid(user, user, user)
         prctl(_PR_SET_DUMPABLE, 1)  # As after `exec`. Otherwise /proc/self would belong to root.
     prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+    if clock_offset_s:
+        real_time_ns = time.time_ns
+        time.time_ns = lambda: real_time_ns() + clock_offset_s * 10**9
     paths = [path for path in os.environ.get("PYTHONPATH", "").split(os.pathsep) if path]
     if paths and (script := Path(paths[0], "sitecustomize.py")).exists():
         sys.path.insert(0, paths[0])

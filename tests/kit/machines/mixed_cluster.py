@@ -35,7 +35,7 @@ from botocore.credentials import Credentials
 
 from objstore.testing.forks import ServerProcess
 from tests.kit.clients.processes import ONE_PROCESS
-from tests.kit.machines.etcd_process import find_etcd
+from tests.kit.machines.etcd_process import ONE_THREAD, find_etcd
 from tests.kit.machines.fork_server import fork_program, run_program
 from tests.kit.machines.ports import reserved_ports
 from tests.kit.waiting import wait_until
@@ -128,7 +128,7 @@ class MixedCluster:
         self.secret = folder / "cluster.key"
         self._drives = drives
         self._clock_offset_s = clock_offset_s
-        self._tuned = tuned
+        self._fork_options: dict[str, Any] = {"tuned": tuned, "clock_offset_s": clock_offset_s}
         self._reservation = ExitStack()
         self._first_port = self._reservation.enter_context(
             reserved_ports(nodes * _PORTS_PER_NODE, first=first_port)
@@ -192,7 +192,7 @@ class MixedCluster:
     def _launch(self, node: int, code: Path, words: Sequence[str]) -> ServerProcess:
         if self._can_fork(code):
             return fork_program(
-                words, node_environment(code), self.log_path(node), tuned=self._tuned
+                words, node_environment(code), self.log_path(node), **self._fork_options
             )
         return self._spawn(node, self._command(words), node_environment(code))
 
@@ -215,7 +215,7 @@ class MixedCluster:
         return ()
 
     def _can_fork(self, code: Path) -> bool:
-        return (code / "objstore").samefile(CURRENT / "objstore") and not self._clock_offset_s
+        return (code / "objstore").samefile(CURRENT / "objstore")
 
     def wait_ready(self, node: int) -> None:
         """Wait until a node reports that it is ready. Raises `RuntimeError` if it exits instead."""
@@ -299,7 +299,7 @@ class MixedCluster:
     def run(self, code: Path, *words: str) -> subprocess.CompletedProcess[str]:
         """Run an `objstore-node` command with the given code."""
         if self._can_fork(code):
-            return run_program(words, node_environment(code), tuned=self._tuned)
+            return run_program(words, node_environment(code), **self._fork_options)
         return subprocess.run(
             self._command(words),
             env=node_environment(code),
@@ -342,6 +342,7 @@ def node_environment(code: Path) -> dict[str, str]:
     return (
         kept
         | ONE_PROCESS
+        | ONE_THREAD
         | {
             "PYTHONPATH": str(code.resolve()),
             "OBJSTORE_ROOT_ACCESS_KEY": ROOT_KEYS[0],

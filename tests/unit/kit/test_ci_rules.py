@@ -10,7 +10,7 @@ import sys
 
 import pytest
 
-from tests import needs
+from tests import needs, tiers
 
 SUITE = {
     "conftest.py": """
@@ -100,6 +100,23 @@ def test_single_skip_in_ci_fails_the_run(run_pytest, test):
     done = run_pytest(test, "test_idle.py", ci="true")
     assert done.returncode != 0
     assert "CI does not allow this skip" in done.stdout
+
+
+def test_system_tier_imports_only_files_with_system_tests(run_pytest, tmp_path):
+    marked = "import pytest\npytestmark = pytest.mark.system\ndef test_slow(): pass"
+    (tmp_path / "test_slow.py").write_text(marked)
+    (tmp_path / "test_fast.py").write_text("raise ImportError")
+    done = run_pytest("-m", tiers.SYSTEM_TIER)
+    assert done.returncode == 0, done.stdout
+    assert "test_slow PASSED" in done.stdout
+
+
+def test_system_test_that_its_tier_would_miss_fails_the_fast_tier(run_pytest, tmp_path):
+    hidden = "from pytest import mark as m\n@m.system\ndef test_slow(): pass"
+    (tmp_path / "test_hidden.py").write_text(hidden)
+    done = run_pytest("-m", "not system", "test_hidden.py", "test_idle.py")
+    assert done.returncode != 0
+    assert "would not collect test_hidden.py::test_slow" in done.stdout + done.stderr
 
 
 def test_file_times_include_running_servers_and_failures_print_immediately(run_pytest, tmp_path):

@@ -14,7 +14,7 @@ echo "$@" >> "$0.calls"
 case " $* " in *" $FAILING "*) echo "$FAILING is broken"; exit 2;; esac
 """
 INSTALLATION = ("setup", "client-programs", "clients", "etcd", "needs-check")
-BEFORE_TESTS = (*INSTALLATION, "gates", "docs-site", "smoke")
+BEFORE_TESTS = (*INSTALLATION, "test-bytecode", "gates", "docs-site", "smoke")
 STEPS = (*BEFORE_TESTS, "fresh-machines", "test-fast", "test-system")
 
 
