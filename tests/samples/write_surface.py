@@ -19,6 +19,7 @@ import re
 import sys
 import tempfile
 from contextlib import closing, contextmanager
+from functools import cache
 from pathlib import Path
 from urllib.parse import urlencode, urlsplit
 
@@ -106,6 +107,7 @@ def settings():
     return rows | {f"users.{field.name}": {} for field in user_keys}
 
 
+@cache
 def environment_variables():
     """Return the `OBJSTORE_*` variables that the source names literally."""
     return {
@@ -119,6 +121,7 @@ def environment_variables():
 # --- Logs
 
 
+@cache
 def log_events(methods=LOG_METHODS):
     """Return the string literals that are the first argument of these methods, or of any call if `methods` is None."""
     return {
