@@ -339,6 +339,9 @@ def test_commands_console_and_import_of_a_standalone_server(slapd, minio, tmp_pa
             "data/shared/k",
         )
         assert f"no-writes of the LDAP group {group_dn('contractors')}" in output
+        bob = client(new.endpoint_url, sign_in(new.endpoint_url, "bob", password_of("bob")))
+        mc(new, tmp_path, ["idp", "ldap", "accesskey", "sts-revoke", "ALIAS", "bob", "--all"])
+        assert not allows(bob, "get", "shared")
         assert command(new, "ldap", "attach", "readwrite", "--user", "alice")[0] == 0
         assert f"user  {user_dn('alice')}: readwrite" in command(new, "ldap", "list")[1]
         with running_browser() as browser:

@@ -321,6 +321,9 @@ def test_credentials_cannot_widen_themselves_or_pass_for_a_local_user(story):
         assert await alice("update-service-account", {"newPolicy": {}}, accessKey="own-key") is None
         assert "s3:*" in (await alice("info-access-key", accessKey="own-key"))["policy"]
 
+        assert (
+            await root("revoke-tokens/builtin", user="alice", fullRevoke="true") == "NotImplemented"
+        )
         assert await root("revoke-tokens/ldap", user="alice", fullRevoke="true") is None
         assert (await alice.s3(), await key.s3(), await bob.s3()) == (DENIED, ALLOWED, ALLOWED)
         root.web.clock.at += 3_600_000
@@ -351,13 +354,15 @@ REQUESTS = {
     "idp/ldap/list-access-keys": (None, {"userDN": "alice"}),
     "idp/ldap/list-access-keys-bulk": (None, {"userDNs": "dave"}),
     "revoke-tokens/ldap": (None, {"user": "alice", "fullRevoke": "true"}),
+    "revoke-tokens/builtin": (None, {"user": "alice", "fullRevoke": "true"}),
     "idp-config/ldap": (None, {}),
     "idp-config/ldap/_": (None, {}),
 }
 
 
 def test_every_route_is_authorized(story):
-    assert {route.path for route in app.ROUTES.values() if "ldap" in route.path} == REQUESTS.keys()
+    paths = {route.path for route in app.ROUTES.values() if "ldap" in route.path}
+    assert paths | {"revoke-tokens/builtin"} == REQUESTS.keys()
 
     @story
     async def _(root):

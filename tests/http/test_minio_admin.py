@@ -308,6 +308,7 @@ def test_every_route_is_authorized(story, statements, is_allowed):
         "datausageinfo",
         *(route.path for route in app.remote_targets.ROUTES),  # See test_target_grants.py.
         *(route.path for route in app.ROUTES.values() if "ldap" in route.path),  # See test_ldap.py.
+        "revoke-tokens/builtin",  # Likewise.
     }
 
     @story

@@ -95,6 +95,18 @@ async def _revoke(request: AdminRequest) -> None:
     await ldap.users.end_sessions(user.dn)
 
 
+async def _revoke_any(request: AdminRequest) -> None:
+    """`mc` also sends LDAP users to the route for local users, whose sessions cannot be revoked this way."""
+    request.backend.ldap.require_on_keys(
+        request.call, "DeleteAccessKey", is_own=not request.optional("user")
+    )
+    name = request.optional("user")
+    if name and await request.find(Kind.USER, name):
+        message = f"{name} is a local user: deactivate its key to end its sessions. For the LDAP user, give the DN."
+        raise AdminError(501, "NotImplemented", message)
+    await _revoke(request)
+
+
 async def _list_configurations(request: AdminRequest) -> list[dict[str, Any]]:
     request.backend.ldap.require(request.call, "GetUser")
     return [{"type": "ldap", "name": "_", "enabled": request.backend.ldap.is_enabled}]
@@ -131,6 +143,7 @@ ROUTES: Final = (
     Route("POST", "idp/ldap/policy/detach", _ASSOCIATION, _detach, decrypts=True, encrypts=True),
     Route("GET", "idp/ldap/policy-entities", "ListUserPolicies", _entities, encrypts=True),
     Route("POST", "revoke-tokens/ldap", "RemoveServiceAccount", _revoke, status=204),
+    Route("POST", "revoke-tokens/builtin", "RemoveServiceAccount", _revoke_any, status=204),
     Route("GET", "idp-config/ldap", "ConfigUpdate", _list_configurations, encrypts=True),
     Route("GET", _CONFIG, "ConfigUpdate", _configuration, encrypts=True),
     *(Route(method, _CONFIG, "ConfigUpdate", _configure) for method in ("PUT", "POST", "DELETE")),
