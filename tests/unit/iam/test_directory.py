@@ -27,6 +27,7 @@ from objstore.iam.errors import (
     ValidationError,
 )
 from objstore.iam.issuer_keys import IssuerKeys
+from objstore.iam.ldap_access import LdapAccess
 from objstore.iam.managed import PolicyActions
 from objstore.iam.parameters import Parameters
 from objstore.iam.permission import require
@@ -62,7 +63,9 @@ class Place:
         simulation = SimulationActions(self.directory, None, lambda _: None, None)
         self.actions = {
             **actions_of_iam(self.directory, simulation, OWNER),
-            **actions_of_sts(self.directory, sessions, IssuerKeys(None)),
+            **actions_of_sts(
+                self.directory, sessions, IssuerKeys(None), LdapAccess(self.directory, None)
+            ),
         }
 
     async def do(self, action, caller=ACCOUNT, **parameters):
