@@ -98,7 +98,7 @@ class Machine(RuleBasedStateMachine):
         self.clients = pick(self.store.servers, self._node_number).clients
         self.root: Client = self.clients[ROOT]
 
-    # Subjects extend these four methods, and call `super()`.
+    # Subjects extend these five methods, and call `super()`.
 
     def objections(self, change: Change) -> Iterator[Objection]:
         """Yield the reasons to reject a change."""
@@ -116,6 +116,9 @@ class Machine(RuleBasedStateMachine):
     def compare(self) -> None:
         found = self.settle()
         require_equal(self.bucket.versions(), found)
+
+    def require_readable(self, client: Client) -> None:
+        """Read what a subject keeps outside the bucket's versions. The client can be that of a restored backup."""
 
     # Requests.
 
@@ -226,6 +229,7 @@ class Machine(RuleBasedStateMachine):
         ):  # Otherwise Hypothesis has cut the sequence short, and would not report a failure.
             reader = pick(self.store.servers, self._node_number + 1).clients[ROOT]
             require_equal(self.bucket.versions(), read_bucket(reader, self.bucket.name))
+            self.require_readable(reader)
             for version in self.bucket.visible():
                 if version.encryption != "SSE-C":
                     current = reader.s3("GET", f"/{self.bucket.name}/{version.key}")

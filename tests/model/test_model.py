@@ -7,6 +7,8 @@ import os
 import pytest
 
 from tests.model.campaign import open_campaign
+from tests.model.client import ROOT
+from tests.model.entry_points import delete_object, multipart, put_object
 from tests.model.rules.backups import Backups
 from tests.model.rules.damage import Damage
 from tests.model.rules.encryption import Encryption
@@ -21,11 +23,23 @@ from tests.model.rules.rename import Rename
 from tests.model.rules.replication import Replication
 from tests.model.rules.restarts import Restarts
 from tests.model.rules.restore import Restore
-from tests.model.store import SHAPES
+from tests.model.rules.snapshots import Snapshots
+from tests.model.store import INLINE_BYTES, SHAPES
 
 pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(0)]
 
-REQUESTS = [Restore, Merge, Lifecycle, Limits, Rename, Policies, Encryption, Locks, Objects]
+REQUESTS = [
+    Snapshots,
+    Restore,
+    Merge,
+    Lifecycle,
+    Limits,
+    Rename,
+    Policies,
+    Encryption,
+    Locks,
+    Objects,
+]
 """Subjects whose rules take milliseconds."""
 OPERATIONS = [Healing, Damage, Backups, Restarts]
 """Subjects whose rules stop the store or read all of it."""
@@ -60,7 +74,25 @@ def test_requests(campaign, shape):
         assert campaign.unused_rules(chosen(REQUESTS)) == set()
 
 
+def maintain_what_only_a_snapshot_keeps(campaign):
+    """A fixed sequence, because the few random ones of a CI run seldom have these steps in this order."""
+    machine = type("Server", (Healing, Damage, Objects), {})(campaign)
+    uploads = {"kept/a": put_object, "kept/b": multipart, "kept/c": put_object}
+    for key, entry in uploads.items():
+        machine.put(ROOT, entry, key, 100 if key == "kept/c" else 3 * INLINE_BYTES, "", "STANDARD")
+    machine.take_snapshot(ROOT)
+    for key in uploads:
+        machine.delete(ROOT, delete_object, key)
+    machine.damage_kept_shard()
+    if len(machine.store.directories) > 1:
+        machine.replace_drive(0)
+    machine.back_up_and_restore(0)
+    machine.restore_snapshot(ROOT, 0, "")
+    assert [version.key for version in machine.bucket.visible()] == [*uploads]
+
+
 def test_requests_and_operations(campaign, shape):
+    maintain_what_only_a_snapshot_keeps(campaign)
     run(campaign, OPERATIONS + REQUESTS, {"one": 24, "four": 4, "cluster": 2}[shape])
 
 

@@ -50,3 +50,4 @@ class Backups(Machine):
             copy.start()
             copy.run_lifecycle()
             require_equal(expected, read_bucket(copy.servers[0].clients[ROOT], self.bucket.name))
+            self.require_readable(copy.servers[0].clients[ROOT])

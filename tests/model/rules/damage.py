@@ -16,7 +16,7 @@ from tests.model.machine import pick, picks, step
 from tests.model.reference import ENABLED, NULL
 from tests.model.rules.backups import Backups
 from tests.model.rules.locks import Locks
-from tests.model.rules.restore import Restore
+from tests.model.rules.snapshots import Snapshots
 from tests.model.wire import get_version, list_versions
 
 faults = st.sampled_from(["payload", "header", "truncated", "deleted", "record"])
@@ -38,7 +38,7 @@ def irreplaceable(machine):
     return [one for one in bucket.objects() if current.get((one.key, one.body), one) is one]
 
 
-class Damage(Backups, Restore, Locks):
+class Damage(Backups, Snapshots, Locks):
     @precondition(lambda self: is_redundant(self) and with_full_redundancy(self))
     @step(at_most=2, position=picks, fault=faults)
     def damage_and_repair(self, position, fault):
@@ -58,6 +58,10 @@ class Damage(Backups, Restore, Locks):
     @precondition(lambda self: not is_redundant(self) and not self.has_lock and irreplaceable(self))
     @step(at_most=2, position=picks, fault=faults, overwrites=st.booleans())
     def damage_and_replace(self, position, fault, overwrites):
+        while self.snapshots:  # They would keep the damaged version.
+            self.delete_snapshot(0)
+        if not irreplaceable(self):  # Lifecycle has run meanwhile.
+            return
         version = pick(irreplaceable(self), position)
         directory, row = self._row_of(version)
         if fault == "record" or not row.data_id:
@@ -90,6 +94,32 @@ class Damage(Backups, Restore, Locks):
             self.set_window(0)
             self.measure_window()
 
+    def damage_kept_shard(self):
+        """Damage a version that only a snapshot keeps. The check must find that, and the scrub repair it from redundancy."""
+        directories = self.store.directories
+        row = next(
+            row
+            for directory in directories
+            if (directory / "catalog.sqlite").exists()
+            for row in catalog_rows(directory)
+            if row.data_id and row.values.get("key") == b"\xff\x02" + self.kept()[0].key.encode()
+        )
+        path = shard_files(directories, row.data_id)[0]
+        intact = path.read_bytes()
+        damage_shard(path, "payload", Random(0))
+        if is_redundant(self):
+            self._require_scrub(unrecoverable=[])
+            repaired = [one.read_bytes() for one in shard_files(directories, row.data_id)]
+            require(intact in repaired, READ_BACK, "the scrub has not repaired a snapshot's shard")
+        else:
+            check = self.store.command("check", *directories)
+            require(
+                check.code == 1,
+                READ_BACK,
+                f"a snapshot is damaged, but the check ends with {check}",
+            )
+            path.write_bytes(intact)
+
     def _row_of(self, version):
         """Return a directory that has the catalog row of a version, with that row."""
         listed = next(
@@ -105,7 +135,12 @@ class Damage(Backups, Restore, Locks):
         )
 
     def _damage_record(self, directory, row):
+        """A replica that was lagging may have moved the row to another table since it was read."""
+        names = ("shard", "key", "sequence")
+        identity = [row.values[name] for name in names]
         with self.store.stopped():
+            rows = catalog_rows(directory)
+            (row,) = (one for one in rows if [*map(one.values.get, names)] == identity)
             damage_row(directory, row, Random(0), "record")
 
     def _require_scrub(self, unrecoverable):

@@ -27,6 +27,7 @@ class Healing(Machine):
         is_whole = scrub.code == 0 and json.loads(scrub.stdout)["last"]["repaired"] == 0
         require(is_whole, READ_BACK, f"the scrub after a rebuild ends with {scrub}")
         self.read_again()
+        self.require_readable(self.root)
 
     def _is_rebuilt(self):
         root = self.store.servers[0].clients[ROOT]

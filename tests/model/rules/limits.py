@@ -27,6 +27,9 @@ class Limits(Machine):
     def used_bytes(self):
         return sum(version.size for version in self.bucket.versions())
 
+    def freed_bytes(self, version):
+        return version.size
+
     def objections(self, change):
         """A write that fits only after it has replaced a version may be rejected, because both exist for a moment."""
         yield from super().objections(change)
@@ -36,7 +39,7 @@ class Limits(Machine):
             and not change.frees_source
         ):
             excess = self.used_bytes() + change.new.size - self.quota_bytes
-            freed = change.old.size if change.old else 0
+            freed = self.freed_bytes(change.old) if change.old else 0
             if excess > 0:
                 yield Objection(
                     "it exceeds the quota", is_binding=min(excess, change.new.size) > freed

@@ -63,6 +63,10 @@ class Restore(Machine):
         start = self.covered_from()
         return [version for at, version in self.bucket.removed if self.window_ms and at > start]
 
+    def recoverable(self):
+        """Return the versions that a restore can bring back."""
+        return self.bucket.objects() + self.retired()
+
     @initialize(length_ms=windows)
     def start_with_window(self, length_ms):
         if length_ms:
@@ -104,15 +108,20 @@ class Restore(Machine):
     )
     def restore(self, actor, position, prefix, allow_incomplete):
         at, then = pick(self._moments[::-1], position)
-        target = {one.key: self._last_state(one) for one in then if one.key.startswith(prefix)}
-        before = {one.key: one for one in self.bucket.visible() if one.key.startswith(prefix)}
         is_covered = self.window_ms and at >= self.covered_from()
-        must_succeed = is_covered and self._is_permitted(actor, before, target)
         request = {"at": iso_time(at), "prefix": prefix, "allow_incomplete": allow_incomplete}
+        self.check_restore(actor, then, is_covered, **request)
 
-        dry_run = self._run_restore(actor, dry_run=True, **request)
+    def check_restore(self, actor, then, is_covered, **request):
+        """`then` has the versions to restore. `is_covered` means that the store keeps all that the restore needs or replaces."""
+        prefix = request["prefix"]
+        target = {one.key: self.last_state(one) for one in then if one.key.startswith(prefix)}
+        before = {one.key: one for one in self.bucket.visible() if one.key.startswith(prefix)}
+        must_succeed = is_covered and self._is_permitted(actor, before, target)
+
+        dry_run = self.run_restore(actor, dry_run=True, **request)
         require_equal(self.bucket.versions(), self.observe())
-        run = self._run_restore(actor, **request)
+        run = self.run_restore(actor, **request)
         finding = f"the dry run reports {dry_run}, the restore {run}"
         require(summary(dry_run) == summary(run), DRY_RUN, finding)
         self._follow_restore(actor, run.get("changes", ()))
@@ -127,7 +136,7 @@ class Restore(Machine):
         if is_covered:
             require_copies_before_deletes(before, target, after)
 
-    def _run_restore(self, actor, **request):
+    def run_restore(self, actor, **request):
         """Return the ended restore, or the error that rejected it."""
         run = (
             self.clients[actor].admin("POST", "restores", bucket=self.bucket.name, **request).json()
@@ -139,7 +148,7 @@ class Restore(Machine):
 
         return self.store.wait_until(result, "the restore ends") if "id" in run else run
 
-    def _last_state(self, version):
+    def last_state(self, version):
         """A restore does not undo changes to the attributes of a version."""
         known = [*self.bucket.versions(), *(one for _, one in self.bucket.removed)]
         return next(
@@ -169,7 +178,7 @@ class Restore(Machine):
         """Apply the reported changes to the model, deletes first, after checking that each was allowed."""
         self.store.run_lifecycle()
         newest = {version.key: version for version in reversed(self.observe())}
-        sources, start = self.bucket.objects() + self.retired(), len(self.bucket.removed)
+        sources, start = self.recoverable(), len(self.bucket.removed)
         for entry in sorted(reported, key=lambda one: one["action"]):
             key, source = entry["key"], None
             found = newest.get(key, Version(key))
@@ -180,7 +189,7 @@ class Restore(Machine):
                 require(
                     matches,
                     READ_BACK,
-                    f"the restore produced {found}, which the bucket and its window did not hold",
+                    f"the restore produced {found}, which the bucket, its window and its snapshots did not hold",
                 )
                 source = min(
                     matches,
@@ -199,7 +208,7 @@ class Restore(Machine):
                 self.bucket.add(replace(change.new, id=version_id, modified=now_ms()))
             else:
                 self.bucket.delete_key(key, version_id)
-        kept = {version.body for version in self.bucket.objects() + self.retired()}
+        kept = {version.body for version in self.recoverable()}
         for _, version in self.bucket.removed[start:]:
             require(
                 version.is_marker or version.body in kept,

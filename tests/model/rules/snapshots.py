@@ -1,0 +1,154 @@
+"""Bucket snapshots: they never change, count toward the quota, and can be restored."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from hypothesis import strategies as st
+from hypothesis.stateful import initialize, precondition
+
+from tests.model.client import ROOT, Client
+from tests.model.invariants import NO_LOSS, READ_BACK, SAME_RULES, require
+from tests.model.machine import actors, pick, picks, step
+from tests.model.reference import SUSPENDED, UNSET, Objection, Version
+from tests.model.rules.limits import Limits
+from tests.model.rules.restore import Restore
+from tests.model.wire import Listed, list_versions, read_bucket
+
+SELECTOR = "x-tigris-snapshot-version"
+
+
+class Snapshot(NamedTuple):
+    versions: list[Version]
+    listing: list[Listed]
+    """Of the same versions, from the live bucket."""
+
+
+class SnapshotClient(NamedTuple):
+    """Sends the requests of a client to a snapshot."""
+
+    client: Client
+    snapshot: str
+
+    def s3(self, method, path, headers=(), **query):
+        return self.client.s3(method, path, {**dict(headers), SELECTOR: self.snapshot}, **query)
+
+
+def identity(version):
+    """Lifecycle and tags can change the other attributes in place."""
+    return version.name, version.modified, version.body
+
+
+def has_snapshots(machine):
+    return machine.snapshots
+
+
+class Snapshots(Restore, Limits):
+    def __init__(self, campaign):
+        super().__init__(campaign)
+        self.snapshots: dict[str, Snapshot] = {}
+
+    def kept(self):
+        """Return the versions that have left the bucket, once for each snapshot that has them."""
+        live = set(map(identity, self.bucket.objects()))
+        held = (version for one in self.snapshots.values() for version in one.versions)
+        return [self.last_state(version) for version in held if identity(version) not in live]
+
+    def recoverable(self):
+        return super().recoverable() + self.kept()
+
+    def used_bytes(self):
+        return super().used_bytes() + sum({identity(one): one.size for one in self.kept()}.values())
+
+    def freed_bytes(self, version):
+        held = (identity(old) for one in self.snapshots.values() for old in one.versions)
+        return 0 if identity(version) in held else super().freed_bytes(version)
+
+    def objections(self, change):
+        """A renamed object may stay in a snapshot. A version that has become current again may count twice."""
+        yield from super().objections(change)
+        if self.quota_bytes is not None and self.snapshots and "PutObject" in change.actions:
+            repeated = sum(one.size for one in self.kept()) * (self.bucket.versioning != UNSET)
+            if self.used_bytes() + repeated + change.new.size > self.quota_bytes:
+                yield Objection("snapshots may fill the quota", is_binding=False)
+
+    def compare(self):
+        super().compare()
+        for snapshot, (_, expected) in self.snapshots.items():
+            found = list_versions(SnapshotClient(self.root, snapshot), self.bucket.name)
+            is_same = [one[:4] for one in found] == [one[:4] for one in expected]
+            require(is_same, NO_LOSS, f"snapshot {snapshot} lists {found}, not {expected}")
+
+    def require_readable(self, client):
+        super().require_readable(client)
+        listed = self._listed(client)
+        require(listed == [*self.snapshots], READ_BACK, f"{listed} are not {[*self.snapshots]}")
+        for snapshot, (versions, _) in self.snapshots.items():
+            found = read_bucket(SnapshotClient(client, snapshot), self.bucket.name)
+            is_same = [(one.name, one.body) for one in found] == [
+                (one.name, one.body) for one in versions
+            ]
+            require(is_same, NO_LOSS, f"snapshot {snapshot} holds {found}, not {versions}")
+
+    @initialize(is_wanted=st.booleans())
+    def start_with_snapshot(self, is_wanted):
+        if is_wanted:
+            self.take_snapshot(ROOT)
+
+    @step(at_most=3, actor=actors)
+    def take_snapshot(self, actor):
+        self.compare()  # Lifecycle actions that are due must not race with the snapshot.
+        state = self._state()
+        response = self.clients[actor].s3(
+            "PUT", f"/{self.bucket.name}", {"x-tigris-snapshot": "true"}
+        )
+        require(response.ok, SAME_RULES, f"taking a snapshot returns {response}")
+        self.snapshots[response.headers[SELECTOR]] = state
+
+    @precondition(has_snapshots)
+    @step(at_most=2)
+    def read_snapshots(self):
+        self.require_readable(self.root)
+
+    @precondition(has_snapshots)
+    @step(at_most=2, position=picks)
+    def delete_snapshot(self, position):
+        client = SnapshotClient(self.root, pick([*self.snapshots], position))
+        response = client.s3("DELETE", f"/{self.bucket.name}")
+        require(response.ok, SAME_RULES, f"deleting a snapshot returns {response}")
+        del self.snapshots[client.snapshot]
+        code = client.s3("GET", f"/{self.bucket.name}").element("Code")
+        require(code == "NoSuchSnapshot", READ_BACK, f"a deleted snapshot lists as {code!r}")
+
+    @precondition(has_snapshots)
+    @step(at_most=3, actor=actors, position=picks, prefix=st.sampled_from(["", "", "docs/"]))
+    def restore_snapshot(self, actor, position, prefix):
+        """The undo snapshot keeps only current versions, so a restore may refuse to remove older ones."""
+        self.compare()
+        snapshot = pick([*self.snapshots], position)
+        may_remove = self.bucket.versioning == SUSPENDED or getattr(self, "lifecycle", None)
+        is_covered = self.window_ms or not may_remove
+        then = self.snapshots[snapshot].versions
+        self.check_restore(actor, then, is_covered, prefix=prefix, snapshot=snapshot)
+
+    def run_restore(self, actor, **request):
+        """A restore that changes nothing deletes its undo snapshot just after it ends."""
+        state = "snapshot" in request and self._state()
+        run = super().run_restore(actor, **request)
+        if run.get("undo_snapshot"):
+            self.snapshots[run["undo_snapshot"]] = state
+        if state:
+            self.store.wait_until(
+                lambda: self._listed(self.root) == [*self.snapshots], "no other snapshot is left"
+            )
+        return run
+
+    def _state(self):
+        visible = list(self.bucket.visible())
+        names = {version.name for version in visible}
+        return Snapshot(visible, [one for one in self._read if one[:2] in names])
+
+    def _listed(self, client):
+        response = client.s3("GET", "/", {"x-tigris-snapshot": self.bucket.name})
+        return re.findall(r"<Name>(\d+)", response.body.decode())
