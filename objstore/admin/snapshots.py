@@ -199,6 +199,9 @@ class SnapshotsApi(NamedTuple):
 
     async def _delete(self, principal: AdminPrincipal, request: SnapshotNamed) -> Nothing:
         bucket, snapshot = await self._find(principal, request, "DeleteBucketSnapshot")
+        if restore := (await self.restores.snapshots_in_use(bucket)).get(snapshot.id):
+            message = f"Restore {restore} uses the snapshot. Wait for it or cancel it."
+            raise ConsoleError(409, "RestoreInProgress", message)
         await self.snapshots.delete(bucket, snapshot.id)
         return Nothing()
 

@@ -27,6 +27,7 @@ from objstore.model.objects import BucketRecord
 from objstore.model.trusted_time import ReadTrustedTime
 from objstore.observability.metrics import Gauge
 from objstore.service.delivery import cause_of
+from objstore.service.pitr.records import RestoreRecords
 from objstore.service.registry import BucketRegistry
 from objstore.service.snapshots.registry import SnapshotRegistry, items_prefix
 from objstore.service.snapshots.schedules import Schedule, Schedules, schedules_in
@@ -163,6 +164,9 @@ class SnapshotJob(Job):
         visit.error = next(filter(None, errors), "")
         snapshots = await parts.snapshots.list(bucket)
         expired = [snapshot for one in schedules for snapshot in one.expired(snapshots, now)]
+        if expired:
+            in_use = await RestoreRecords(parts.control).snapshots_in_use(bucket)
+            expired = [snapshot for snapshot in expired if snapshot.id not in in_use]
         if expired:
             await parts.snapshots.delete(bucket, expired[0].id)
         visit.snapshots = len(snapshots)

@@ -11,6 +11,7 @@ import pytest
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
 from objstore.jobs.job import JobState
 from objstore.jobs.pauses import pause_all
+from objstore.jobs.pitr import RestoreJob
 from objstore.jobs.snapshots import SnapshotJob
 from objstore.metadata.state_machine import snapshots as snapshot_commands
 from objstore.model.snapshots import Snapshot
@@ -344,3 +345,24 @@ def test_a_restored_backup_runs_no_schedule_until_lifecycle_jobs_are_resumed(pla
     play(before)
     anyio.run(pause)
     play(after)
+
+
+def test_a_snapshot_outlasts_the_restore_that_uses_it(play, monkeypatch):
+    monkeypatch.setattr(RestoreJob, "first_delay_s", 3600)
+
+    async def story(client):
+        await client.schedule("hourly", keep=1)
+        await client.run_job()
+        (old,) = await client.names()
+        await client.ok("PUT", "a", b"new")
+        run = await client.api("POST", "restores", snapshot=old)
+        await client.run_job(HOUR_S)
+        for name in (old, run["undo_snapshot"]):
+            assert (await client.call("DELETE", f"snapshots/{name}"))["code"] == "RestoreInProgress"
+        while await client.job("restore").work() is JobState.BUSY:
+            continue
+        assert await client.diff(old) == []
+        await client.run_job(60)
+        assert old not in await client.names()
+
+    play(story)

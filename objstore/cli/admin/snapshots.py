@@ -12,6 +12,7 @@ from urllib.parse import quote
 import click
 
 from objstore.cli.admin.commands import admin_command
+from objstore.cli.admin.pitr import restore_options, run_restore
 from objstore.cli.durations import format_duration, parse_duration
 from objstore.cli.options import json_option
 from objstore.cli.output import echo, echo_json, echo_response, format_size
@@ -114,6 +115,23 @@ async def diff(
                 echo(f"{one['change']:<8} {one['key']}")
         after = page["next"]
     echo(", ".join(f"{count:,} {change}" for change, count in counts.items()), err=True)
+
+
+@admin_command(
+    snapshot,
+    "restore",
+    "Restore a bucket or prefix to a snapshot. Keys that the snapshot lacks are deleted.\n\n"
+    "It checks quotas and free space first, copies before it deletes, and destroys no content unless you allow that. "
+    "The restore runs on the server and continues if this command is interrupted; `pitr status` and `pitr cancel` apply to it. "
+    "Exit code: 0 every key was restored; 1 otherwise.",
+    "  objstore-node snapshot restore photos monday --dry-run\n"
+    "  objstore-node snapshot restore photos monday --prefix 2026/",
+)
+@_bucket
+@click.argument("snapshot")
+@restore_options
+async def restore(client: AdminClient, /, **options: Any) -> int:
+    return await run_restore(client, **options)
 
 
 @admin_command(

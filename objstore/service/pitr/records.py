@@ -196,6 +196,16 @@ class RestoreRecords:
         items = await self._control.list(RUNNING + restore_id)
         return [(_CODEC.decode(item.value), item.revision) for item in items]
 
+    async def snapshots_in_use(self, bucket: BucketRecord) -> dict[int, str]:
+        """Return the snapshots that running restores need, each with the ID of such a restore."""
+        return {
+            snapshot: run.id
+            for run, _ in await self.running()
+            if run.bucket_id == bucket.bucket_id and run.ended is None
+            for snapshot in (run.snapshot, run.undo_snapshot)
+            if snapshot
+        }
+
     async def of_bucket(self, bucket: BucketRecord, restore_id: str = "") -> Sequence[RestoreRun]:
         """Return the restores of a bucket, or one of them, newest first."""
         runs = {run.id: run for run, _ in await self.running(restore_id)}

@@ -36,9 +36,13 @@ READING = [
     *("policy list", "reports status box", "scrub list", "scrub status", "search box"),
     *("share list", "target list", "target test hook", "user list", "watch kept", "watch box"),
     *("replication status kept", "replication verify kept", "tolerance", "tolerance 1 --dry-run"),
+    *("snapshot list box", "snapshot diff box first", "snapshot credentials box first"),
+    *("snapshot schedule list box", "snapshot restore box first --dry-run"),
+    *("ldap list", "ldap test"),
 ]
 """Every form of a command that must leave a store as it is."""
 EXIT_CODES = {
+    "ldap test": 1,
     "warehouse show": 1,
     "access explain": 1,
     "target test": 1,
@@ -53,6 +57,8 @@ CHANGING = {
     *("policy detach", "reports run", "scrub cancel", "scrub pause", "scrub resume"),
     *("scrub start", "share add", "share remove", "target add", "target remove", "target skip"),
     *("user add", "user remove", "resume", "scrub dismiss", "replication resync"),
+    *("ldap attach", "ldap detach"),
+    *("snapshot create", "snapshot delete", "snapshot schedule set", "snapshot schedule remove"),
 }
 """Commands that have no reading form."""
 LIFECYCLE = (
@@ -140,6 +146,9 @@ async def fill(directories, closed_address):
             web.clock.at = at
             await send(web, "PUT", "/box/due", body=os.urandom(200_000))
             await send(web, "PUT", "/kept/key", body=os.urandom(10))
+        await send(web, "POST", "/_/api/v1/buckets/box/snapshots", body={"name": "first"})
+        hourly = {"every_seconds": 3600, "keep": 1}
+        await send(web, "PUT", "/_/api/v1/buckets/box/snapshot-schedules/hourly", body=hourly)
         statement = {"Effect": "Allow", "Principal": {"Service": "s3.amazonaws.com"}}
         statement |= {"Action": "s3:GetObject", "Resource": "arn:aws:s3:::box/*"}
         await send(web, "PUT", "/box", (("policy", ""),), {"Statement": [statement]})
@@ -209,6 +218,38 @@ def test_a_command_runs_only_the_task_that_it_names(offline, tmp_path, closed_ad
     assert "Last report: 1 row" in offline("reports run box first --wait", data).stdout
     assert json.loads(offline("reports status box --json", data).stdout)["inventories"][1] == second
     assert "due" in offline("search box", data).stdout
+
+
+def test_snapshot_commands(offline, tmp_path) -> None:
+    data = [tmp_path / "d"]
+
+    async def write(*keys):
+        async with open_web(*data) as web:
+            for key in keys:
+                await send(web, "PUT", f"/box/{key}", body=os.urandom(10))
+
+    def run(line):
+        result = offline(f"snapshot {line}", data)
+        assert result.return_value == 0, result.output
+        return result.stdout
+
+    anyio.run(write, "a", "b")
+    assert "(one +@=) with 2 objects" in run("create box 'one +@='")
+    anyio.run(write, "a", "c%1B[2J")
+    second = json.loads(run("create box --json"))["id"]
+    assert run("diff box 'one +@='") == "changed  a\nadded    c\\x1b[2J\n"
+    assert json.loads(run(f"diff box {second} 'one +@=' --prefix c --json"))["change"] == "deleted"
+    assert "2 snapshots, 10 B retained" in run("list box")
+    assert "keeps what was replaced" in run("restore box 'one +@='")
+    assert run("diff box 'one +@='") == ""
+    assert json.loads(run(f"credentials box {second} --json"))["snapshot_id"] == second
+    assert json.loads(run(f"credentials box {second} --format credential-process"))["Version"] == 1
+    run(f"delete box {second}")
+    result = offline(f"snapshot delete box {second}", data)
+    assert (result.return_value, result.stderr[:14]) == (1, "NoSuchSnapshot")
+    assert "often: every 90m, keep 3, next" in run("schedule set box often --every 90m --keep 3")
+    run("schedule remove box often")
+    assert run("schedule list box") == "The bucket has no schedules.\n"
 
 
 def test_a_command_does_not_reset_the_store_key(offline, tmp_path, closed_address) -> None:
