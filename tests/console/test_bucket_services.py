@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import os
 import queue
+import re
 import subprocess
 import threading
 from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
+import boto3
 import pytest
 from botocore.exceptions import ClientError
 
@@ -251,6 +253,65 @@ def test_the_restore_window_undoes_changes_without_versioning(go, s3, bucket):
     choose(page, f"{bucket}/", "undo")
     restore_after_dry_run(page)
     assert contents() == {"a": b"bad", MARKUP: b"bad"}
+
+
+def test_snapshots_are_browsed_compared_restored_and_deleted(go, console, s3, bucket):
+    for key in ("dir/changed", "deleted"):
+        s3.put_object(Bucket=bucket, Key=key, Body=b"old")
+    page = go(f"settings/{bucket}?tab=snapshots")
+    page.get_by_role("button", name=text("snapshot.create")).click()
+    field(page, "name").fill("first")
+    finish(page, "create")
+    for key in ("dir/changed", MARKUP):
+        s3.put_object(Bucket=bucket, Key=key, Body=b"newer")
+    s3.delete_object(Bucket=bucket, Key="deleted")
+
+    choose(page, "first", "snapshot.browse")
+    dialog(page).get_by_role("button", name="dir/").click()
+    with page.expect_download() as download:
+        dialog(page).get_by_role("link", name="changed").click()
+    assert download.value.path().read_bytes() == b"old"
+    finish(page, "close")
+    choose(page, "first", "snapshot.compare")
+    for key, change in ((MARKUP, "added"), ("deleted", "deleted"), ("dir/changed", "changed")):
+        row = dialog(page).get_by_role("row").filter(has_text=key)
+        row.get_by_role("cell", name=text(f"snapshot-change.{change}")).wait_for()
+    finish(page, "close")
+
+    choose(page, "first", "snapshot.credentials")
+    control(dialog(page), "create").click()
+    keys = dict(re.findall(r"export (\w+)=(\S+)", dialog(page).locator("code").inner_text()))
+    names = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
+    arguments = console.client_arguments() | {name.lower(): keys[name] for name in names}
+    assert boto3.client("s3", **arguments).head_object(Bucket=bucket, Key="deleted")["ETag"]
+    finish(page, "close")
+
+    go(f"settings/{bucket}").get_by_text(text("snapshot.usage", size="6 B")).wait_for()
+    control(page, "bucket.delete").click()
+    submit(page, "type-name", bucket)
+    dialog(page).get_by_text(text("bucket.delete.snapshots")).wait_for()
+    assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 2
+    finish(page, "cancel")
+
+    control(page, "tab.snapshots").click()
+    choose(page, "first", "restore")
+    control(dialog(page), "dry-run").click()
+    dialog(page).get_by_role("rowheader", name=MARKUP).wait_for()
+    restore_after_dry_run(page)
+    assert s3.get_object(Bucket=bucket, Key="dir/changed")["Body"].read() == b"old"
+    finish(page, "close")
+    choose(page, "first", "delete")
+    finish(page, "delete")
+    control(page, "actions-for", name="first").wait_for(state="detached")
+
+    page.get_by_role("button", name=text("schedule.create")).click()
+    field(page, "name").fill("hourly")
+    finish(page, "save")
+    page.get_by_text("hourly@").first.wait_for()
+    page.get_by_role("button", name=re.compile("hourly$")).click()
+    page.get_by_role("menuitem", name=text("remove")).click()
+    finish(page, "remove")
+    page.get_by_text(text("schedule.none")).wait_for()
 
 
 def test_a_restore_destroys_content_only_after_a_second_dry_run(go, s3, bucket):

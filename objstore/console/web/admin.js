@@ -13,6 +13,7 @@ import { ask } from "./request.js";
  * @property {number | null} versions
  * @property {number | null} bytes
  * @property {number | null} upload_bytes of parts of uploads that are open
+ * @property {number | null} [snapshot_bytes] of objects that only snapshots keep
  * @property {number | null} quota_bytes
  * @property {number | null} quota_objects
  * @property {boolean} is_public

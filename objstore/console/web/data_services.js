@@ -11,7 +11,7 @@ import { ask } from "./request.js";
  * @param {{query?: Query, body?: unknown, signal?: AbortSignal}} [request]
  * @returns {Promise<any>}
  */
-const call = (method, path, { query, body, signal } = {}) =>
+export const call = (method, path, { query, body, signal } = {}) =>
   ask(method, `api/v1/${path}${query ? `?${asked(query)}` : ""}`, body, signal);
 
 /** @typedef {{name: string, kind: string, arn: string}} TargetName */
@@ -71,13 +71,13 @@ export const readReplication = (bucket, signal) => call("GET", `buckets/${bucket
 export const resync = (bucket, destination) => call("POST", `buckets/${bucket}/replication/resync`, { body: { destination } });
 
 /**
- * @typedef {{bucket: string, prefix: string, at: string} &
+ * @typedef {{bucket: string, prefix: string, at?: string, snapshot?: string | null} &
  *   Partial<Record<"dry_run" | "allow_incomplete" | "allow_data_loss" | "delete_after_failures", boolean>>} RestoreRequest
  */
 /**
  * @typedef {RestoreRequest & Record<"scanned" | "restored" | "deleted" | "unchanged" | "skipped" | "failed" | "bytes" |
  *   "customer_encrypted", number> & {id: string, exact: boolean, requester: string, error: string, started: string,
- *   state: "running" | "done" | "cancelled" | "failed", position: string,
+ *   state: "running" | "done" | "cancelled" | "failed", position: string, at: string, undo_snapshot?: string | null,
  *   changes: {key: string, action: "restore" | "delete"}[], failures: {key: string, code: string, message: string}[]}} Restore
  */
 

@@ -73,13 +73,16 @@ export function* trafficAlerts(points) {
   if (count) yield alert("warn", t("attention.server-errors", { count }), href("metrics"));
 }
 
+/** @param {BucketRow} bucket */
+export const usedBytes = (bucket) => (bucket.bytes ?? 0) + (bucket.upload_bytes ?? 0) + (bucket.snapshot_bytes ?? 0);
+
 /** @param {BucketRow[]} buckets */
 export function* bucketAlerts(buckets) {
   for (const bucket of buckets) {
     const { quota_bytes: bytesMax, quota_objects: objectsMax } = bucket;
     if (bucket.bytes === null) continue;
     const limits = [
-      bytesMax !== null && bucket.bytes + (bucket.upload_bytes ?? 0) >= NEARLY_FULL * bytesMax && formatBytes(bytesMax),
+      bytesMax !== null && usedBytes(bucket) >= NEARLY_FULL * bytesMax && formatBytes(bytesMax),
       objectsMax !== null && (bucket.versions ?? 0) >= NEARLY_FULL * objectsMax && t("objects.count", { count: objectsMax }),
     ];
     const limit = limits.find(Boolean);

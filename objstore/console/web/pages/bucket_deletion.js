@@ -6,7 +6,9 @@ import { Dialog, openDialog } from "../parts/dialog.js";
 import { Field } from "../parts/field.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
+import { isDenial } from "../request.js";
 import { abortUploads, deleteBucket } from "../s3.js";
+import { listSnapshots } from "../snapshots.js";
 import { t } from "../texts.js";
 import { useBypass } from "./bypass.js";
 
@@ -17,6 +19,19 @@ import { useBypass } from "./bypass.js";
  * @param {(isDeleted: boolean) => unknown} changed
  */
 export const openBucketDeletion = (bucket, changed) => openDialog((close) => h(Question, { bucket, changed, close }));
+
+/**
+ * The server keeps a bucket that has snapshots. Find that out before deleting its objects.
+ *
+ * @param {BucketRow} bucket
+ */
+async function requireNoSnapshots({ name, snapshot_bytes: bytes }) {
+  const hasSnapshots = await listSnapshots(name).then(
+    ({ snapshots }) => snapshots.length > 0,
+    (error) => (isDenial(error) ? Boolean(bytes) : Promise.reject(error)),
+  );
+  if (hasSnapshots) throw new Error(t("bucket.delete.snapshots"));
+}
 
 /** @param {{bucket: BucketRow, changed: (isDeleted: boolean) => unknown, close: () => void}} props */
 function Question({ bucket, changed, close }) {
@@ -30,6 +45,7 @@ function Question({ bucket, changed, close }) {
     bypass.attempt((how) => deleteSelection(name, { keys: [], folders: [""] }, { ...how, isForGood: true, onProgress: setDone }));
   const run = async () => {
     try {
+      await requireNoSnapshots(bucket);
       if (!isEmpty) await empty();
       await abortUploads(name);
       await deleteBucket(name);

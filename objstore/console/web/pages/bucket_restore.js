@@ -55,10 +55,12 @@ export function Restores({ bucket }) {
 
 /** @param {{restore: import("../data_services.js").Restore, changed: () => unknown}} props */
 function RestoreRow({ restore, changed }) {
-  const { bucket, prefix, at, started, requester, state, exact } = restore;
-  const undo = () => reportFailure(reviewRestore({ bucket, prefix, at: started, allow_incomplete: !exact }, changed));
+  const { bucket, prefix, at, started, requester, state, exact, snapshot, undo_snapshot: undoSnapshot } = restore;
+  const before = snapshot ? undoSnapshot && { snapshot: undoSnapshot } : { at: started, allow_incomplete: !exact };
+  const undo = () => reportFailure(reviewRestore({ bucket, prefix, ...before }, changed));
   const rows = [
     [t("pitr.time"), formatFullTime(new Date(at))],
+    [t("snapshot.id"), snapshot ?? ""],
     [t("pass.started"), formatFullTime(new Date(started))],
     [t("pitr.requester"), requester],
     ...restoreRows(restore),
@@ -70,7 +72,7 @@ function RestoreRow({ restore, changed }) {
       state: restoreState(restore),
       actions: [
         { text: t("details"), icon: "info", run: () => showRestore(restore, changed) },
-        state !== "running" && { text: `${t("undo")}…`, icon: "restore", run: undo },
+        state !== "running" && Boolean(before) && { text: `${t("undo")}…`, icon: "restore", run: undo },
       ],
     },
     h(Properties, { rows }),

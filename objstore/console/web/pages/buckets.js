@@ -129,7 +129,7 @@ function Table({ buckets, reload }) {
 
 /** @param {{bucket: BucketRow, spans: import("../admin.js").Growth[], reload: () => Promise<void>}} props */
 function Row({ bucket, spans, reload }) {
-  const { name, objects, bytes, quota_bytes: quota, prefixes = [] } = bucket;
+  const { name, objects, bytes, snapshot_bytes: kept, quota_bytes: quota, prefixes = [] } = bucket;
   const start = prefixHref(name, prefixes.length === 1 ? prefixes[0] : "");
   return h(
     "tr",
@@ -148,6 +148,7 @@ function Row({ bucket, spans, reload }) {
       "td",
       { class: "number" },
       bytes === null ? "" : formatBytes(bytes),
+      kept ? h("span", { class: "quiet" }, ` ${t("bucket.snapshot-bytes", { size: formatBytes(kept) })}`) : null,
       quota !== null && h("span", { class: "quiet" }, ` / ${formatBytes(quota)}`),
     ),
     spans.map(({ since }, at) =>

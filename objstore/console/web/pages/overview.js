@@ -14,7 +14,16 @@ import { useLoaded } from "../state/loading.js";
 import { useRepeated } from "../state/repeated.js";
 import { isCluster, may, useSession } from "../state/session.js";
 import { t } from "../texts.js";
-import { bucketAlerts, driveAlerts, jobAlerts, nodeAlerts, policyAlerts, scrubAlerts, trafficAlerts } from "./attention.js";
+import {
+  bucketAlerts,
+  driveAlerts,
+  jobAlerts,
+  nodeAlerts,
+  policyAlerts,
+  scrubAlerts,
+  trafficAlerts,
+  usedBytes,
+} from "./attention.js";
 import { RequestsChart, TrafficChart } from "./charts.js";
 import { offlineNodes, schemeWords } from "./drive.js";
 
@@ -124,7 +133,7 @@ function Health({ state, drives, problems, scheme, nodes }) {
 
 /** @param {BucketRow[]} buckets */
 const totalsOf = (buckets) => ({
-  stored_bytes: buckets.reduce((all, bucket) => all + (bucket.bytes ?? 0) + (bucket.upload_bytes ?? 0), 0),
+  stored_bytes: buckets.reduce((all, bucket) => all + usedBytes(bucket), 0),
   objects: buckets.reduce((all, bucket) => all + (bucket.objects ?? 0), 0),
   buckets: buckets.filter((bucket) => bucket.objects !== null).length,
 });

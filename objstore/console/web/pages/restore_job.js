@@ -40,6 +40,9 @@ export async function reviewRestore(request, changed) {
  */
 export const showRestore = (first, changed) => openDialog((close) => h(RestoreProgress, { first, changed, close }));
 
+/** @param {Restore} restore */
+const titleOf = ({ snapshot }) => t(snapshot ? "snapshot.restore" : "pitr");
+
 /** @param {Restore} first */
 function useRestore(first) {
   const loaded = useLoaded((signal) => readRestore(first, signal), [first.id]);
@@ -62,16 +65,19 @@ function Review({ request, dryRun, changed, close }) {
   const offered = isRunning ? [] : OVERRIDES.filter(([code]) => restore.failures.some((one) => one.code === code));
   /** @param {(typeof OVERRIDES)[number][1]} name */
   const repeat = (name) => (close(), reportFailure(reviewRestore({ ...request, [name]: true }, changed)));
+  const cancel = () => (void stop(), close());
   const isReady = restore.state === "done" ? restore.restored + restore.deleted > 0 : skips;
   return h(
     Dialog,
-    { title: t("pitr"), action: t("restore"), isDanger: true, isWide: true, isReady, run, close: () => (void stop(), close()) },
+    { title: titleOf(dryRun), action: t("restore"), isDanger: true, isWide: true, isReady, run, close: cancel },
     h(
       "p",
       null,
-      t("pitr.question", { name: quoted(`${request.bucket}/${request.prefix}`), time: formatFullTime(new Date(request.at)) }),
+      t("pitr.question", { name: quoted(`${request.bucket}/${request.prefix}`), time: formatFullTime(new Date(dryRun.at)) }),
     ),
-    restore.exact ? h("p", null, t("pitr.exact")) : h("p", { class: "quiet" }, t("pitr.inexact")),
+    request.snapshot
+      ? !request.allow_data_loss && h("p", null, t("snapshot.restore.undo"))
+      : h("p", { class: restore.exact ? "" : "quiet" }, t(restore.exact ? "pitr.exact" : "pitr.inexact")),
     OVERRIDES.map(([, name]) => request[name] && h("p", { class: "note bad" }, t(`pitr.warning.${name}`))),
     report,
     offered.length > 0 &&
@@ -90,7 +96,7 @@ function RestoreProgress({ first, changed, close }) {
   useEffect(() => void changed(), [isRunning]);
   return h(
     Dialog,
-    { title: t("pitr"), isWide: true, close },
+    { title: titleOf(first), isWide: true, close },
     isRunning && [
       h("p", { class: "quiet" }, t("pitr.background")),
       h(

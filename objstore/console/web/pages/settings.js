@@ -33,6 +33,8 @@ import { OpenUploads } from "./open_uploads.js";
 import { Path } from "./path.js";
 import { Replication, ReplicationStatus } from "./replication.js";
 import { Inventory, Logging } from "./reports.js";
+import { SnapshotSchedules } from "./snapshot_schedules.js";
+import { Snapshots } from "./snapshots.js";
 import { Website } from "./website.js";
 
 const GIB = 2 ** 30;
@@ -52,6 +54,10 @@ const TABS = {
   replication: [
     ["replication", Replication],
     ["replication.status", ReplicationStatus],
+  ],
+  snapshots: [
+    ["schedule.title", SnapshotSchedules],
+    ["tab.snapshots", Snapshots],
   ],
   restore: [
     ["window", RestoreWindow],
@@ -265,6 +271,7 @@ function Deletion({ row, changed }) {
       null,
       t("bucket.holds", { count: objects, size: formatBytes(row.bytes ?? 0) }),
       versions > objects && ` ${t("bucket.holds-old", { count: versions - objects })}`,
+      row.snapshot_bytes ? ` ${t("snapshot.usage", { size: formatBytes(row.snapshot_bytes) })}` : null,
     ),
     h(
       "div",

@@ -4,7 +4,10 @@ import { h } from "../preact.js";
 import { t } from "../texts.js";
 import { Name } from "./name.js";
 
-/** @param {{caption: string, first?: string, columns: string[], rows: string[][]}} props each row starts with its name */
+/**
+ * @param {{caption: string, first?: string, columns: string[], rows: import("../preact.js").ComponentChildren[][]}} props
+ *   each row starts with its name
+ */
 export const KeyTable = ({ caption, first = t("fact.key"), columns, rows }) =>
   h(
     "table",
@@ -26,7 +29,7 @@ export const KeyTable = ({ caption, first = t("fact.key"), columns, rows }) =>
         h(
           "tr",
           null,
-          h("th", { scope: "row" }, h(Name, null, key)),
+          h("th", { scope: "row" }, typeof key === "string" ? h(Name, null, key) : key),
           cells.map((cell) => h("td", null, cell)),
         ),
       ),
