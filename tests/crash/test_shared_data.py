@@ -1,4 +1,4 @@
-"""Objects that share shard files, under random copies, renames, snapshots, deletions, kills and replaced drives.
+"""Objects that share shard files, under random copies, renames, snapshots, deletions, kills and drive changes.
 
 Garbage collection, the sweep and the trash purge run without pause. Every name and snapshot must read whole, and deleting
 everything must return the space. To add a step, write a function that takes the `History`, and give it a weight in `STEPS`.
@@ -34,6 +34,7 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(0)]
 SEED = int(os.environ.get("OBJSTORE_SEED", "0"))
 STEPS_COUNT = int(os.environ.get("OBJSTORE_STEPS", "120"))
 BUCKET = "shared"
+DRIVES_MAX = 5
 KEYS = [f"key{number}" for number in range(8)]
 SIZES = (100, 150_000, 600_000)
 """Inline, replicated and erasure-coded."""
@@ -52,7 +53,7 @@ BUSY = ("--sweep-age-s", "2", "--sweep-every-s", "1", "--trash-retention-s", "0"
 
 
 class History:
-    """A store of four drives, and the parts of each object that it must have."""
+    """A store of four or five drives, and the parts of each object that it must have."""
 
     def __init__(self, server, rng):
         self.server, self.rng = server, rng
@@ -253,8 +254,18 @@ def replace_drive(history):
     verify(history)
 
 
+def add_drive(history):
+    """The rebalancer then moves and recodes shared files, while the next steps copy and rename them."""
+    server = history.server
+    if len(server.directories) < DRIVES_MAX:
+        server.stop()
+        server.directories = (*server.directories, server.directories[0].with_name("e"))
+        server.start()
+        history.connect()
+
+
 STEPS = {
-    put: 20,
+    put: 19,
     copy: 25,
     copy_parts: 10,
     rename: 25,
@@ -265,6 +276,7 @@ STEPS = {
     verify: 4,
     kill_during_rename: 2,
     replace_drive: 2,
+    add_drive: 1,
 }
 """Each step runs exactly this often in every 110."""
 
