@@ -98,4 +98,4 @@ def test_requests_and_operations(campaign, shape):
 
 def test_replication(campaign, shape):
     """It runs apart from the other subjects, because each sequence waits about a second for its replicas."""
-    run(campaign, [Replication], {"one": 4, "four": 1, "cluster": 1}[shape])
+    run(campaign, [Replication, Rename], {"one": 4, "four": 1, "cluster": 1}[shape])
