@@ -49,7 +49,7 @@ class SnapshotSchedule(msgspec.Struct, frozen=True):
     state: Literal["active", "failing", "paused"]
     """`paused` in a restored backup, until its lifecycle jobs are resumed."""
     next_run: str
-    """In the past if a snapshot is due."""
+    """The present time if a snapshot is due."""
     error: str
 
 
@@ -115,7 +115,7 @@ class SnapshotSchedulesApi:
     async def _shown(self, one: Schedule, now: Instant) -> SnapshotSchedule:
         await self._pauses.refresh()
         is_paused = "lifecycle" in self._pauses.paused
-        next_run = one.period(now) if one.is_due(now) else Instant(one.taken + one.every_ms)
+        next_run = now if one.is_due(now) else Instant(one.taken + one.every_ms)
         return SnapshotSchedule(
             one.name,
             one.every_s,

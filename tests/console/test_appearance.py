@@ -29,6 +29,7 @@ PLACES = (
     "targets",
     "settings/BUCKET?tab=changes",
     "imports",
+    "settings/BUCKET?tab=snapshots",
     "settings/BUCKET?tab=restore",
 )
 FIRST_PAGE_BYTES_MAX = 100_000

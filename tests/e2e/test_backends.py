@@ -58,6 +58,7 @@ COORDINATOR_JOBS = {
     "restore",
     "restore-window",
     "inventory",
+    "snapshots",
 }
 TAGS = {"TagSet": [{"Key": "state", "Value": "recovered"}]}
 """A bucket that is marked for deletion rejects configuration changes."""
@@ -82,7 +83,7 @@ FAULTS = """
 import asyncio, copy, os, signal
 from objstore.jobs.clock_guard import ClockGuard
 from objstore.model.trusted_time import ClockState
-from objstore.jobs import bucket_recovery, gc
+from objstore.jobs import bucket_recovery, gc, snapshots
 from objstore.model.errors import DriveUnavailable
 from objstore.iam import directory
 from objstore.service.buckets import BucketService
@@ -90,7 +91,7 @@ from objstore.service.registry import BucketRegistry
 from objstore.service.spread_deletion import SpreadDeletion
 
 bucket_recovery.ABANDONED_S = 1.0
-bucket_recovery.BucketRecovery.interval_s = 0.2
+bucket_recovery.BucketRecovery.interval_s = snapshots.SnapshotJob.interval_s = 0.2
 finish, purge = BucketRegistry._finish_removal, gc.TrashPurger.work
 
 async def crash(self, *args, is_late=False):
@@ -182,6 +183,7 @@ def test_backend(backend, workers, code):
         check_bucket_recovery(store, code, options)
         check_bucket_changes(store)
         check_spread_bucket(store)
+        check_snapshots(store)
         check_notifications(store)
         check_lifecycle(store)
         check_object_lock(store, code / "jump")
@@ -486,6 +488,36 @@ def check_restore(store):
     wait_until(lambda: store.admin(last, path)["state"] == "done", "the restore")
     keys = [one["Key"] for one in s3.list_objects_v2(**target)["Contents"]]
     assert {key: s3.get_object(**target, Key=key)["Body"].read() for key in keys} == old
+
+
+def check_snapshots(store):
+    """Any node schedules, compares and pins snapshots of a spread bucket, and the coordinator takes them."""
+    first, last, base = store.nodes[0], store.nodes[-1], "buckets/spread"
+    store.admin(
+        last, f"{base}/snapshot-schedules/s", "PUT", {"every_seconds": 366 * 86400, "keep": 1}
+    )
+    (taken,) = wait_until(
+        lambda: store.admin(first, f"{base}/snapshots")["snapshots"], "a snapshot"
+    )
+    store.admin(first, f"{base}/snapshot-schedules/s", "DELETE")
+    path, s3 = f"{base}/snapshots/{taken['id']}", scatter(store.client(last, attempts=8))
+    removed = s3.list_object_versions(Bucket="spread")["Versions"][:5]
+    for one in removed:
+        s3.delete_object(Bucket="spread", Key=one["Key"], VersionId=one["VersionId"])
+    changes = store.admin(first, f"{path}/diff")["changes"]
+    assert [(one["key"], one["change"]) for one in changes] == [
+        (one["Key"], "deleted") for one in removed
+    ]
+    keys = store.admin(first, f"{path}/credentials", "POST")
+    request = AWSRequest("GET", f"{store.url(last)}/spread/{removed[0]['Key']}")
+    secrets = keys["access_key_id"], keys["secret_access_key"], keys["session_token"]
+    S3SigV4Auth(Credentials(*secrets), "s3", "us-east-1").add_auth(request)
+    assert http_get(Request(request.url, None, dict(request.headers))) == b"data"
+    assert store.admin(last, f"{base}/snapshots")["retained_bytes"] == 20
+    store.admin(last, path, "DELETE")
+    wait_until(lambda: store.admin(first, f"{base}/snapshots")["retained_bytes"] == 0, "the space")
+    for one in removed:
+        s3.put_object(Bucket="spread", Key=one["Key"], Body=b"data")
 
 
 def check_import(store, folder):

@@ -77,6 +77,7 @@ async def prepared(web):
     window = (await root.api("PUT", "restore-window", {"bucket": "box", "seconds": 3600}))[1]
     dry_run = {"bucket": "box", "at": window["earliest"], "dry_run": True}
     restore = (await root.api("POST", "restores", dry_run))[1]
+    await root.api("POST", "buckets/box/snapshots", {"name": "victim"})
     return root, {
         **dict.fromkeys(
             ("UserName", "GroupName", "RoleName", "PolicyName", "AccountName"), "victim"
@@ -106,6 +107,7 @@ async def call_everything(root, caller, named):
     documents["restores"] = {"bucket": "box", "at": "2020-01-01T00:00:00Z"}
     documents["restore-window"] = {"bucket": "box", "seconds": 0}
     documents["inventories/run"] = {"bucket": "box", "id": "daily"}
+    documents["buckets/{bucket}/snapshot-schedules/{name}"] = {"every_seconds": 60, "keep": 1}
     for path, methods in (await root.api("GET", "openapi.json"))[1]["paths"].items():
         name = path.strip("/")
         for method in map(str.upper, methods):
@@ -116,6 +118,7 @@ async def call_everything(root, caller, named):
                     id=named["restore" if "restores" in name else "id"],
                     bucket="box",
                     name="objstore-default",
+                    snapshot="victim",
                 ),
                 document if method in {"POST", "PUT"} else None,
                 **(queries.get(name, {}) if method in {"GET", "DELETE"} else {}),

@@ -252,7 +252,7 @@ def test_the_job_frees_what_a_deletion_left_without_waiting_for_its_next_visit(p
 def test_schedules_take_one_snapshot_per_period_and_delete_only_their_own(play):
     async def story(client):
         await client.take("hourly")
-        assert (await client.schedule("hourly"))["next_run"] == "2025-06-15T15:00:00.000Z"
+        assert (await client.schedule("hourly"))["next_run"] == "2025-06-15T15:06:40.000Z"
         await client.schedule("weekly", 7 * 24 * HOUR_S, 1)
         first, second = (SnapshotJob(client.job("snapshots")._parts) for _ in range(2))
         async with anyio.create_task_group() as coordinators:

@@ -102,7 +102,8 @@ async def diff(
         """A name could pass to another snapshot between two pages."""
         return str((await client.api("GET", _path(bucket, "snapshots", name)))["id"])
 
-    path, after = _path(bucket, "snapshots", await id_of(name), "diff"), ""
+    path = _path(bucket, "snapshots", await id_of(name), "diff")
+    after: str | None = ""
     query = {"prefix": prefix} if other is None else {"prefix": prefix, "to": await id_of(other)}
     counts = Counter(added=0, changed=0, deleted=0)
     while after is not None:

@@ -29,7 +29,7 @@ def test_help_describes_each_option_and_has_valid_examples(name) -> None:
     assert examples
     for example in examples:
         words = shlex.split(example)[1:]
-        shown = COMMANDS.get(" ".join(words[:2])) or COMMANDS[words[0]]
+        shown = next(filter(None, (COMMANDS.get(" ".join(words[:count])) for count in (3, 2, 1))))
         flags = {flag for option in shown.params for flag in option.opts}
         assert {word for word in words if word.startswith("--")} <= flags, example
 
