@@ -113,6 +113,7 @@ class LdapApi:
         self, principal: AdminPrincipal, change: LdapPolicyChange
     ) -> LdapPolicyChanged:
         if bool(change.user) == bool(change.group) or not (change.attach or change.detach):
+            self._access.require(principal.to_iam(), "AttachUserPolicy")
             raise ValidationError("Name at least one policy, and either a user or a group.")
         result = await self._access.change(
             principal.to_iam(),

@@ -27,7 +27,7 @@ def ldap() -> None:
 
     \b
     Examples:
-      objstore-node ldap attach readwrite --group cn=staff,ou=groups,dc=example,dc=com
+      objstore-node ldap attach readwrite --group cn=staff,dc=example,dc=com
       objstore-node ldap test alice
     """  # noqa: D301 - click needs the backspace
 
@@ -57,7 +57,7 @@ async def check(client: AdminClient, user: str, *, is_json: bool) -> int:
     ldap,
     "attach",
     "Attach policies to an LDAP user or group.",
-    "  objstore-node ldap attach readwrite --group cn=staff,ou=groups,dc=example,dc=com\n"
+    "  objstore-node ldap attach readwrite --group cn=staff,dc=example,dc=com\n"
     "  objstore-node ldap attach consoleAdmin --user alice",
 )
 @_POLICIES
