@@ -46,12 +46,14 @@ SERVER_USES = {
     ("objstore/service/spread_deletion.py", "Command"),
 }
 SERVER_WRITERS = {
+    "objstore/testing/rehearsal/rollback.py",
     "objstore/service/delivery.py",
     "objstore/service/pitr/writer.py",
     "objstore/iceberg/files.py",
 }
 """Deliveries are authorized as a service principal. A restore aborts its own uploads after its requester has lost access.
-The Iceberg catalog writes its shared object after authorizing the caller for one table or namespace."""
+The Iceberg catalog writes its shared object after authorizing the caller for one table or namespace.
+The test kit undoes writes for the process that owns the test server."""
 
 
 def direct_writes(tree):

@@ -52,14 +52,15 @@ class FastRollback:
         self._number: int | None = None
         self._state: dict[str, tuple[BucketRecord, Usage]] = {}
         self._snapshots: dict[str, int] = {}
-        self._written: set[str] = set()
+        self._written: dict[str, set[str | None]] = {}
+        """The keys of the writes to each bucket. None stands for keys that are not in the path of their request."""
         self._discarding = asyncio.Lock()
         self.is_active = may_have_snapshots
 
     async def prepare(self, node: Node, number: int) -> None:
         """Begin to follow changes. The node has the content of the snapshot with this number."""
         parts, self.is_active = _parts(node), True
-        self._snapshots, self._written = {}, set()
+        self._snapshots, self._written = {}, {}
         try:
             for bucket, usage in (await _state(parts)).values():
                 if not usage.uploads and await _is_plain(parts, bucket):
@@ -76,7 +77,8 @@ class FastRollback:
         if self._number is None or name is None:
             await self.discard(node)
         elif name in self._snapshots and request.operation in _OBJECT_WRITES:
-            self._written.add(name)
+            key = None if request.operation == "RenameObject" else request.key
+            self._written.setdefault(name, set()).add(key)
         elif name in self._state:
             await self.discard(node)
 
@@ -104,7 +106,8 @@ class FastRollback:
         parts = _parts(node)
         try:
             while self._written:
-                if not await self._undo(parts, self._state[self._written.pop()][0]):
+                name, keys = self._written.popitem()
+                if not await self._undo(parts, self._state[name][0], keys):
                     return False
             # This finds new buckets, open uploads, and the work of background jobs.
             return await _state(parts) == self._state
@@ -112,13 +115,20 @@ class FastRollback:
             _log.info("rollback_replaces_directories", cause=repr(error))
             return False
 
-    async def _undo(self, parts: RestoreParts, bucket: BucketRecord) -> bool:
+    async def _undo(
+        self, parts: RestoreParts, bucket: BucketRecord, named: set[str | None]
+    ) -> bool:
         """The bucket gets a new snapshot, so that the next rollback does not visit the same keys again."""
         view = view_of(bucket, self._snapshots[bucket.name])
-        page = await parts.catalog.list_changed(view, prefix=b"", after=b"", limit=_KEYS_MAX)
-        if page.next_after is not None:
+        keys = [key.encode(errors="surrogateescape") for key in named if key is not None]
+        if None in named:  # This listing scans all rows of the bucket.
+            page = await parts.catalog.list_changed(
+                view, prefix=b"", after=b"", limit=_KEYS_MAX + 1
+            )
+            keys = [row[0] for row in page.rows]
+        if len(keys) > _KEYS_MAX:
             return False
-        pending = (self._undo_key(parts, view, ObjectKey(row[0])) for row in page.rows)
+        pending = (self._undo_key(parts, view, ObjectKey(key)) for key in keys)
         for error in filter(None, await asyncio.gather(*pending, return_exceptions=True)):
             raise error
         await parts.writer.snapshots.delete(bucket, view.snapshot)

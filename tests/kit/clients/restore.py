@@ -92,7 +92,7 @@ class RestoreClient:
     async def snapshot(self, name: str = "") -> str:
         value = f"true; name={name}" if name else "true"
         response = await self.ok("PUT", "", b"", {"x-tigris-snapshot": value})
-        return response.headers["x-tigris-snapshot-version"]
+        return str(response.headers["x-tigris-snapshot-version"])
 
     async def snapshots(self) -> list[str]:
         """Return the IDs of the snapshots, once the restore job has tidied up."""

@@ -72,8 +72,7 @@ def write_objects(server, s3):
     s3.copy_object(
         Bucket="plain", Key="large", CopySource="plain/large", MetadataDirective="REPLACE"
     )
-    s3.rename_object(Bucket="plain", Key="moved", RenameSource="old")
-    s3.delete_objects(Bucket="plain", Delete={"Objects": [{"Key": "new"}]})
+    s3.delete_object(Bucket="plain", Key="missing")
     with server.bucket() as name:
         server.put_object(name, "k")
 
@@ -104,8 +103,12 @@ OTHER_CHANGES = {
 def test_written_keys_are_reset_without_replacing_the_store(server, s3):
     expected = content(server)
     with catalog_file(server) as catalog:
-        for _ in range(3):
+        for turn in range(3):
             write_objects(server, s3)
+            if turn == 1:
+                s3.rename_object(Bucket="plain", Key="moved", RenameSource="old")
+            if turn == 2:
+                s3.delete_objects(Bucket="plain", Delete={"Objects": [{"Key": "old"}]})
             server.rollback()
             assert content(server) == expected
         assert os.fstat(catalog.fileno()).st_nlink == 1, server.log_tail()

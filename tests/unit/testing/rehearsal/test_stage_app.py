@@ -9,6 +9,7 @@ import pytest
 
 from objstore.config.settings import ListenSettings
 from objstore.testing.rehearsal.interventions import Intervention, Named
+from objstore.testing.rehearsal.rollback import FastRollback
 from objstore.testing.rehearsal.stage_app import Seen, StageApp
 
 SCOPE = {"method": "PUT", "query_string": b"", "headers": [(b"host", b"x")], "scheme": "http"}
@@ -45,7 +46,8 @@ def app():
         return SimpleNamespace(app=node)
 
     clock = SimpleNamespace(hear=lambda _at, is_alone: None)
-    return lambda: StageApp(opened, clock, ListenSettings())
+    rollback = FastRollback(clock, may_have_snapshots=False)
+    return lambda: StageApp(opened, clock, ListenSettings(), rollback)
 
 
 def test_a_refused_upload_is_read_to_its_end(app):
