@@ -213,7 +213,8 @@ def request_for(row, bucket="/box"):
     """Return method, path, query and headers of a request for an operation."""
     path = f"{bucket}/k" if row.scope is Scope.OBJECT else bucket
     query = [*((flag, "") for flag in row.flags), *row.values, *((n, "1") for n in row.query)]
-    return row.method, path, query, [(name, f"{bucket}/k") for name in row.headers]
+    headers = [(name, "1" if name.endswith("-version") else f"{bucket}/k") for name in row.headers]
+    return row.method, path, query, headers
 
 
 JUDGED = [
