@@ -178,7 +178,7 @@ class World:
             ]
             assert len(changed) == len(set(changed))
             assert {key for key in KEYS if live.get(key) != frozen.get(key)} <= set(changed)
-        retained = "SELECT total(size) FROM snapshot_entries WHERE retired_id!=''"
+        retained = "SELECT total(size) FROM (SELECT DISTINCT retired_id, size FROM snapshot_entries WHERE retired_id!='')"
         assert (await self.catalog.usage(BUCKET)).snapshot_bytes == self.connection.execute(
             retained
         ).get

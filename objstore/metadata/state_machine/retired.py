@@ -139,9 +139,7 @@ def _moved(row: VersionRow, version: ObjectVersion | None) -> VersionRow:
 def release_kept(
     state: CatalogState, bucket: BucketPartition, entry: SnapshotEntry, at: Instant
 ) -> None:
-    """After a snapshot entry was removed, free its version unless another entry or the restore window needs it."""
-    if state.entries_of_version(bucket, entry.key, entry.version_id, entry.retired_id):
-        return
+    """After the last snapshot entry of a version was removed, free the version unless the restore window needs it."""
     row = state.noncurrent(bucket, ObjectKey(KEPT + entry.key), VersionId(entry.retired_id))
     if row is not None:
         version = version_unless_lost(bucket, row)

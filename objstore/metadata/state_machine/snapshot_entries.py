@@ -79,13 +79,17 @@ def redirect_entries(
     """Point the entries of a version that leaves the bucket to its retired row."""
     for entry in entries:
         state.put_entry(bucket, entry._replace(retired_id=retired_id))
-        count_retained(state, bucket, entry.snapshot, entry.size)
+    count_retained(state, bucket, entries, 1)
 
 
 def count_retained(
-    state: CatalogState, bucket: BucketPartition, snapshot_id: int, size_bytes: int
+    state: CatalogState, bucket: BucketPartition, entries: list[SnapshotEntry], sign: int
 ) -> None:
-    index = snapshot_index(bucket, snapshot_id)
+    """Add or subtract the size of one retired version, given all its entries. Only the newest snapshot among them counts it."""
+    if not entries:
+        return
+    newest = max(entries, key=attrgetter("snapshot"))
+    index, size_bytes = snapshot_index(bucket, newest.snapshot), sign * newest.size
     if index is not None and size_bytes:
         row = bucket.snapshots[index]
         row = bucket.snapshots[index] = row._replace(retained_bytes=row.retained_bytes + size_bytes)

@@ -91,20 +91,28 @@ def drop_snapshot(
     entries = state.entries_of_snapshot(bucket, command.snapshot, DROPPED_ENTRIES_MAX)
     for entry in entries:
         heir = None if previous is None else _inherited(state, bucket, entry, previous)
+        count_retained(state, bucket, _keepers(state, bucket, entry), -1)
         state.remove_entry(bucket, entry)
         if heir is not None:
             state.put_entry(bucket, heir)
-        if entry.retired_id:
-            count_retained(state, bucket, entry.snapshot, -entry.size)
-            if heir is not None and heir.retired_id:
-                count_retained(state, bucket, heir.snapshot, entry.size)
-            else:
-                release_kept(state, bucket, entry, command.at)
+        if keepers := _keepers(state, bucket, entry):
+            count_retained(state, bucket, keepers, 1)
+        elif entry.retired_id:
+            release_kept(state, bucket, entry, command.at)
     if len(entries) == DROPPED_ENTRIES_MAX:
         return SnapshotDropped(is_gone=False)
     bucket.usage.snapshot_bytes -= bucket.snapshots.pop(index).retained_bytes
     state.remove_snapshot(bucket, command.snapshot)
     return SnapshotDropped(is_gone=True)
+
+
+def _keepers(
+    state: CatalogState, bucket: BucketPartition, entry: SnapshotEntry
+) -> list[SnapshotEntry]:
+    """Return all entries of the retired version to which `entry` refers. A version that became current again can have several."""
+    if not entry.retired_id:
+        return []
+    return state.entries_of_version(bucket, entry.key, entry.version_id, entry.retired_id)
 
 
 def _inherited(
