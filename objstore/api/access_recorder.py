@@ -22,6 +22,7 @@ from objstore.s3.auth_context import AuthorizationContext, FactAway
 from objstore.s3.configurations.access_logging import ACCESS_LOGGING
 from objstore.s3.copy_source import parse_source
 from objstore.s3.outputs import DeleteObjectsOutput, ObjectHead, PostObjectOutput
+from objstore.s3.rename import parse_rename
 from objstore.s3.request import S3Request
 from objstore.service.access_log import AccessLogBuffer, AccessLogTargets
 from objstore.service.objects import ObjectStream
@@ -67,6 +68,11 @@ class AccessRecorder:
             if bucket is not None and is_logged(bucket):
                 record = self._record(exchange, request, host_id, seconds)
                 await self._add(bucket, record, *_deleted_keys(record, exchange.output))
+                if exchange.operation_name == "RenameObject" and request.key is not None:
+                    key = parse_rename(bucket.name, request.key, request.headers).source
+                    await self._add(
+                        bucket, _part_of(record, f"{record.operation}_SOURCE", key, None)
+                    )
             if context is not None and context.operation.of_source is not None:
                 name, key, version_id = parse_source(request.headers.get("x-amz-copy-source", ""))
                 if (source := await self._registry.find(name)) is not None and is_logged(source):

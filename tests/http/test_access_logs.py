@@ -145,6 +145,26 @@ def test_a_configuration_is_validated_and_read_back(run):
     run(story)
 
 
+def test_a_rename_logs_both_keys_and_snapshots_have_their_own_operations(run):
+    async def story(web):
+        await web.ask("PUT", "/box/old", body=b"x")
+        assert (await enable(web)).status == 200
+        await web.ask("PUT", "/box/new", [("renameObject", "")], [("x-amz-rename-source", "old")])
+        taken = await web.ask("PUT", "/box", (), [("x-tigris-snapshot", "true")])
+        await web.ask("GET", "/", (), [("x-tigris-snapshot", "box")])
+        header = "x-tigris-snapshot-version"
+        await web.ask("DELETE", "/box", (), [(header, taken.headers[header])])
+        assert [(r.operation, r.key) for r in await records(web)][-5:] == [
+            ("REST.PUT.RENAME_OBJECT", "new"),
+            ("REST.PUT.RENAME_OBJECT_SOURCE", "old"),
+            ("REST.PUT.SNAPSHOT", "-"),
+            ("REST.GET.SNAPSHOTS", "-"),
+            ("REST.DELETE.SNAPSHOT", "-"),
+        ]
+
+    run(story)
+
+
 def test_a_user_needs_write_permission_or_a_grant_to_the_service(run):
     async def story(web):
         eve = await user_with(

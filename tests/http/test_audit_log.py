@@ -45,6 +45,18 @@ def column(lines, *names):
     return [tuple(line.get(name) for name in names) for line in lines]
 
 
+def test_a_read_of_a_snapshot_names_it(audited):
+    ids = []
+
+    async def story(web):
+        await web.ask("PUT", "/box/a", body=b"x")
+        taken = await web.ask("PUT", "/box", (), [("x-tigris-snapshot", "true")])
+        ids.append(taken.headers["x-tigris-snapshot-version"])
+        await web.ask("GET", "/box/a", (), [("x-tigris-snapshot-version", ids[0])])
+
+    assert column(audited(story), "snapshot") == [(None,), (None,), (ids[0],)]
+
+
 def test_s3_requests_have_their_principal_and_decision(audited):
     ids = []
 

@@ -105,6 +105,8 @@ class AuditLog:
         }
         if access.version_id is not None:
             line["version_id"] = access.version_id
+        if access.bucket is not None and access.bucket.snapshot:
+            line["snapshot"] = str(access.bucket.snapshot)
         return line
 
     def _decision(self, record: RequestRecord, access: Access, status: int) -> tuple[str, str]:
