@@ -190,7 +190,8 @@ def _keeps_ciphertext(
     if source.encryption is None or wanted is None:
         return source.encryption is None and wanted is None
     is_self = (request.bucket, request.key) == (request.source.bucket, request.source.key)
-    if is_self and request.source.version_id is None and not request.destination.replaces_metadata:
+    is_current = request.source.version_id is None and not request.source.snapshot
+    if is_self and is_current and not request.destination.replaces_metadata:
         return False  # This is how a client asks for a new data key.
     old, new = request.source.customer_key, wanted.customer_key
     is_same_customer = old is None or new is None or hmac.compare_digest(old.secret, new.secret)

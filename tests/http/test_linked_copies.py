@@ -155,6 +155,24 @@ def test_a_copy_onto_itself_gets_a_new_data_key_unless_it_replaces_the_metadata(
     assert (bucket.read("key"), bucket.head_object("key")["ContentType"]) == (BODY, "a/b")
 
 
+def test_an_encrypted_object_is_linked_back_from_a_snapshot(bucket):
+    bucket.put_object("key", Body=BODY, **S3_KEY)
+    before, headers, events = bucket.inodes(), {}, bucket.node.s3.meta.events
+
+    def add_headers(request, **_):
+        while headers:
+            request.headers.add_header(*headers.popitem())
+
+    events.register("before-sign.s3", add_headers)
+    headers["x-tigris-snapshot"] = "true"
+    taken = bucket.create_bucket()["ResponseMetadata"]["HTTPHeaders"]
+    bucket.delete_object("key")
+    headers["x-tigris-snapshot-version"] = taken["x-tigris-snapshot-version"]
+    bucket.copy("key", "key", **S3_KEY)
+    events.unregister("before-sign.s3", add_headers)
+    assert (bucket.read("key"), bucket.inodes() <= before) == (BODY, True)
+
+
 @pytest.mark.parametrize("encryption", [{}, S3_KEY])
 def test_a_large_multipart_copy_keeps_its_parts_and_gets_a_full_checksum(bucket, encryption):
     parts = [BODY, BODY[::-1], b"inline"]
