@@ -54,6 +54,9 @@ class AdminPrincipal:
 
     def __post_init__(self) -> None:
         audit.note_caller(self.caller)
+        if self.caller.pin is not None:
+            message = "Credentials that are pinned to a snapshot cannot use the admin API."
+            raise ConsoleError(403, "AccessDenied", message)
 
     def to_iam(self, document: Mapping[str, str] | None = None) -> IamCall:
         """Return the request as IAM sees it, with its parameters."""

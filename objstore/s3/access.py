@@ -132,11 +132,19 @@ def _require(asked: AuthorizationContext, action: str) -> None:
 def about(
     asked: AuthorizationContext, bucket: BucketRecord, version: ObjectVersion | None
 ) -> AuthorizationContext:
-    """Add the tags, ACL and owner of the addressed object, or of a missing one."""
+    """Add the tags, ACL, owner and version ID of the addressed object, or of a missing one."""
     if version is None:
-        return replace(asked, object_tags=(), object_acl="", object_owner=bucket.owner)
+        return replace(
+            asked, object_tags=(), object_acl="", object_owner=bucket.owner, object_version_id=""
+        )
     owner = owner_of(bucket, version)
-    return replace(asked, object_tags=version.tags, object_acl=version.acl, object_owner=owner)
+    return replace(
+        asked,
+        object_tags=version.tags,
+        object_acl=version.acl,
+        object_owner=owner,
+        object_version_id=version.version_id,
+    )
 
 
 def may_read_tags(
@@ -176,13 +184,26 @@ def _decision_on(asked: AuthorizationContext, action: str) -> Decision:
     question = AuthorizationRequest(
         asked.caller.principal, action, resource_of(asked), asked.lookup
     )
-    rights = rights_of(asked.caller, asked.bucket, asked.object_acl or "")
+    rights = rights_of(asked.caller, asked.bucket, _effective_acl(asked))
     if asked.bucket is not None and takes_acls(asked.bucket) and _is_on_object(asked, action):
         if asked.object_owner is None:
             raise FactAway(Fact.OBJECT_OWNER)
         if asked.object_owner != asked.bucket.owner:
             rights = _of_writer(rights, asked.object_owner)
     return decide(question, rights)
+
+
+def _effective_acl(asked: AuthorizationContext) -> str:
+    """The ACL of a deleted object cannot be revoked, so a snapshot ignores object ACLs.
+
+    The exception is the bucket's account, which has no other way to read the objects of another owner.
+    """
+    bucket = asked.bucket
+    if bucket is not None and bucket.snapshot:
+        is_own_object = asked.object_owner == bucket.owner
+        if is_own_object or asked.caller.principal.account != bucket.owner:
+            return ""
+    return asked.object_acl or ""
 
 
 def _is_on_object(asked: AuthorizationContext, action: str) -> bool:

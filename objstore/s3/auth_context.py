@@ -48,6 +48,7 @@ class Fact(Enum):
 
     OBJECT_TAGS = "tags of the object"
     OBJECT_OWNER = "whose the object is"
+    OBJECT_VERSION = "the version ID of the object in a snapshot"
     DOCUMENT = "the document of the request"
     ENCRYPTION = "the encryption that the object will get"
 
@@ -88,6 +89,8 @@ class AuthorizationContext(msgspec.Struct, frozen=True, gc=False):
     """Name of its access control list; None where nobody looked."""
     object_owner: CanonicalId | None = None
     """None where nobody looked."""
+    object_version_id: str | None = None
+    """Empty if the object is missing; None until it is looked up."""
     request_tags: Tags | None = None
     """Of the document."""
     prefix: str | None = None
@@ -199,8 +202,15 @@ def _age_ms(asked: AuthorizationContext) -> str | None:
 
 
 def _version_id(asked: AuthorizationContext) -> str | None:
-    operation = asked.operation
-    return asked.version_id if operation.version_action or operation.of_source else None
+    """A read of a snapshot selects a version without naming it, and must not bypass a Deny of that version."""
+    operation, bucket = asked.operation, asked.bucket
+    if not (operation.version_action or operation.of_source):
+        return None
+    if asked.version_id is not None or asked.key is None or bucket is None or not bucket.snapshot:
+        return asked.version_id
+    if asked.object_version_id is None:
+        raise FactAway(Fact.OBJECT_VERSION)
+    return asked.object_version_id or None
 
 
 def _if_match(asked: AuthorizationContext) -> str | None:

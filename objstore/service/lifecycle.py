@@ -109,7 +109,7 @@ class LifecycleService:
         self, call: Call, rules: KeyRules, request: Any, shown: ObjectVersion
     ) -> ObjectVersion | None:
         """Return the version that a read found, with the tags that the response hides from this caller."""
-        if request.version_id is not None:
+        if request.version_id is not None or call.bucket.snapshot:
             return None
         if rules.has_tag_filters and not shown.tags and not call.permission.may_read_tags(shown):
             return await self._current(call.bucket, request.key, shown.etag)

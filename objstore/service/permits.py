@@ -341,5 +341,5 @@ def _is_refused_read(refusal: AccessDenied | FactAway, asked: AuthorizationConte
 def _may_change(refusal: AccessDenied | FactAway, bucket: BucketRecord) -> bool:
     """Tell whether a look at the object may turn an answer."""
     if isinstance(refusal, FactAway):
-        return refusal.fact in {Fact.OBJECT_TAGS, Fact.OBJECT_OWNER}
+        return refusal.fact in {Fact.OBJECT_TAGS, Fact.OBJECT_OWNER, Fact.OBJECT_VERSION}
     return takes_acls(bucket)

@@ -194,6 +194,52 @@ def test_snapshot_shows_no_more_than_its_reader_may_read_today(play):
     play(story)
 
 
+def test_a_deny_of_one_version_applies_in_a_snapshot(play):
+    async def story(root):
+        await root.versioning("Enabled")
+        await root.ok("PUT", "open", b"old")
+        version_id = (await root.ok("PUT", "secret", b"old")).headers["x-amz-version-id"]
+        headers = {VERSION: await root.take()}
+        await root.ok("PUT", "secret", b"new")
+        condition = {"StringEquals": {"s3:VersionId": version_id}}
+        denial = statement("s3:GetObjectVersion", effect="Deny", Condition=condition)
+        user = await root.user("user", statement("s3:*"), denial)
+        assert (await user.ok("GET", "secret")).body == b"new"
+        for key, status in (("open", 200), ("secret", 403), ("missing", 404)):
+            assert (await user.s3("GET", key, b"", headers)).status == status
+            copy = {**headers, "x-amz-copy-source": f"box/{key}"}
+            assert (await user.s3("PUT", "copy", b"", copy)).status == status
+
+    play(story)
+
+
+def test_acls_open_a_snapshot_only_to_the_account_of_the_bucket(play):
+    async def story(root):
+        ann = Client(root.web.as_user("ann-key", "ann-secret-0123"))
+        await root.ok("DELETE", publicAccessBlock="")
+        rule = "<Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule>"
+        controls = f"<OwnershipControls>{rule}</OwnershipControls>".encode()
+        await root.ok("PUT", "", controls, ownershipControls="")
+        await root.ok("PUT", "", b"", {"x-amz-acl": "public-read-write"}, acl="")
+        await root.ok("PUT", "public", b"old", {"x-amz-acl": "public-read"})
+        await ann.ok("PUT", "given", b"old", {"x-amz-acl": "bucket-owner-full-control"})
+        await ann.ok("PUT", "withheld", b"old")
+        headers = {VERSION: await root.take()}
+        await root.ok("PUT", "public", b"private")
+        member = await root.user("member", statement(READS + VERSION_READS))
+        outsider = await root.user("outsider", statement("s3:ListBucket"))
+        for reader, key, status in (
+            (ann, "public", 403),
+            (outsider, "public", 403),
+            (member, "public", 200),
+            (member, "given", 200),
+            (member, "withheld", 403),
+        ):
+            assert (await reader.s3("GET", key, b"", headers)).status == status
+
+    play(story)
+
+
 def test_pinned_credentials_read_the_snapshot_and_nothing_else(play):
     async def story(root):
         await root.web.ask("PUT", "/other")
@@ -219,6 +265,8 @@ def test_pinned_credentials_read_the_snapshot_and_nothing_else(play):
             ("GET", "/box/open", {}, {VERSION: await root.take()}),
             ("DELETE", "/box", {}, {VERSION: snapshot}),
             ("GET", "/_/api/v1/restores", {"bucket": "box", "prefix": "x"}),
+            ("GET", "/_/api/v1/buckets"),
+            ("GET", "/minio/admin/v3/datausageinfo"),
         ):
             assert (await ask(*request)).status in {400, 403}, request
         assert (await Iam(root.web, ask.keys).send("ListUsers")).status == 403
@@ -266,6 +314,11 @@ def test_snapshot_outlasts_the_restore_window_and_lifecycle_expiration(play):
             "",
             f"<LifecycleConfiguration>{rule}</LifecycleConfiguration>".encode(),
             lifecycle="",
+        )
+        assert "x-amz-expiration" in (await client.ok("HEAD", "key")).headers
+        assert (
+            "x-amz-expiration"
+            not in (await client.ok("HEAD", "key", b"", {VERSION: snapshot})).headers
         )
         for _ in range(2):
             await client.advance(3 * 24 * 3600)

@@ -122,6 +122,10 @@ class MinioAdminApi:
         await self._pipeline.ensure_current()
         caller, secret = self._authenticate(scope, body)
         audit.note_caller(caller)
+        if caller.pin is not None:
+            raise AccessDenied(
+                "Credentials that are pinned to a snapshot cannot use the admin API."
+            )
         if route is None:
             raise _not_implemented(scope)
         key = None
