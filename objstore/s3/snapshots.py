@@ -30,11 +30,19 @@ __all__ = [
 ]
 
 _SNAPSHOT: Final = "x-tigris-snapshot"
+_NO_SOFT_DELETE: Final = (
+    "Soft delete is not implemented. Use versioning, snapshots or a restore window instead."
+)
+_NO_MIGRATION: Final = "Migration on demand is not implemented. Use `objstore-node import` instead."
 _UNSUPPORTED: Final = {
     "x-tigris-fork-source-bucket": "Forks of buckets are not implemented. Copy the objects of a snapshot instead.",
     "x-tigris-fork-source-bucket-snapshot": "Forks of buckets are not implemented.",
     "x-tigris-fork": "Forks of buckets are not implemented.",
     "x-tigris-rename": "Renaming by CopyObject is not implemented, and nothing was copied. Use RenameObject.",
+    "x-tigris-soft-delete": _NO_SOFT_DELETE,
+    "x-tigris-restore-type": _NO_SOFT_DELETE,
+    "x-tigris-list-source": _NO_MIGRATION,
+    "x-tigris-schedule-migration": _NO_MIGRATION,
 }
 SNAPSHOT_HEADERS: Final = frozenset({_SNAPSHOT, SNAPSHOT_VERSION, *_UNSUPPORTED})
 _CREATE: Final = re.compile(r"true(?:; *name=(.+))?", re.IGNORECASE)

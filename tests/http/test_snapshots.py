@@ -151,6 +151,9 @@ def test_bad_input_changes_nothing(play, monkeypatch):
         for method in ("PUT", "DELETE"):
             assert await code(method, "key", x_tigris_snapshot_version=first) == "InvalidArgument"
         assert await code("PUT", x_tigris_fork_source_bucket="box") == "NotImplemented"
+        # A client that purges soft-deleted objects must not list or delete the live ones.
+        for method, key in (("GET", ""), ("DELETE", "key")):
+            assert await code(method, key, x_tigris_soft_delete="true") == "NotImplemented"
         assert b"has snapshots" in (await client.s3("DELETE")).body
         assert (await client.names(), await client.contents()) == ([f"{first}; name=a", second], {})
 
