@@ -38,7 +38,7 @@ class RenameObjectInput(msgspec.Struct, frozen=True):
     key: ObjectKey
     source: ObjectKey
     other_reading: ObjectKey | None
-    """The key that the header names if its first segment is not meant as the bucket."""
+    """The key that the header names if its leading slash or bucket name is part of the key."""
     source_conditions: ReadConditions
     conditions: ReadConditions
     token: str
@@ -65,11 +65,12 @@ def parse_rename(bucket: BucketName, key: ObjectKey, headers: Headers) -> Rename
     if token is not None and not _VALID_TOKEN.fullmatch(token):
         message = "The client token must have 1 to 64 printable ASCII characters, without spaces."
         raise invalid_argument(message, name=_TOKEN, value=token)
+    is_certain = path in {source, key} or path.startswith(b"/" + own)
     return RenameObjectInput(
         bucket,
         key,
         source,
-        ObjectKey(path) if path.startswith(own) and path != key else None,
+        None if is_certain else ObjectKey(path),
         source_conditions(headers, f"{RENAME_SOURCE}-"),
         source_conditions(headers, ""),
         token or "",

@@ -42,6 +42,10 @@ _SPREAD: Final = (
     "RenameObject cannot be atomic in this bucket, because its keys are spread over {spread} catalog partitions. "
     "Use CopyObject and DeleteObject, which move no data either, or create a bucket with the tag {tag}=1."
 )
+_NO_SOURCE: Final = (
+    "The rename source does not exist in the destination's bucket. "
+    "Give it as KEY or /BUCKET/KEY, URL-encoded."
+)
 _PLAINTEXT: Final = (
     "The source is not encrypted, but new objects in this bucket must be. "
     "Use CopyObject, which encrypts it, and DeleteObject."
@@ -94,7 +98,7 @@ class RenameService:
         """Return the source, if it meets its conditions and the caller may give its attributes to the destination."""
         if request.other_reading and await self._current(call, request.other_reading):
             raise invalid_argument(
-                "The source is ambiguous, because a key starts with the name of the bucket. Use the form /BUCKET/KEY.",
+                "The source is ambiguous, because a key starts with a slash or the bucket's name. Use the form /BUCKET/KEY.",
                 name=RENAME_SOURCE,
                 value=key_text(request.other_reading),
             )
@@ -102,7 +106,7 @@ class RenameService:
         reading.to_use(source)
         deletion.to_use(source)
         if source is None:
-            raise NoSuchKey(key=key_text(request.source))
+            raise NoSuchKey(_NO_SOURCE, key=key_text(request.source))
         require_signature(call.identity, source.encryption)
         await call.permission.to_write_like(source, reading)
         _evaluate(request.source_conditions, source, call, f"{RENAME_SOURCE}-")

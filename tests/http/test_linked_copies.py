@@ -341,8 +341,9 @@ def test_a_rename_with_conditions_that_hold(bucket):
     assert [bucket.read(name) for name in bucket.names()] == [b"source"]
 
 
-def test_an_ambiguous_source_is_rejected(bucket):
-    inner = f"{bucket.name}/key"
+@pytest.mark.parametrize("pattern", ["{}/key", "/key"])
+def test_an_ambiguous_source_is_rejected(bucket, pattern):
+    inner = pattern.format(bucket.name)
     for name in ("key", inner):
         bucket.put_object(name, Body=name)
     assert code_of(bucket.rename_object, "new", RenameSource=inner) == "InvalidArgument"
