@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Awaitable, Callable, Iterable
 from functools import cached_property, partial
 from typing import Final, TypeVar
@@ -30,6 +31,10 @@ T = TypeVar("T")
 
 _GONE: Final = "gone"
 """The `cause` that the HTTP server reports in `http.disconnect` for a closed connection."""
+_OUT_OF_RANGE: Final = re.compile(
+    r"Expected `(?:int|float)` (>=|<=|that's a multiple of) (\S+) - at `\$\.(.+)`"
+)
+_BOUNDS: Final = {">=": "at least", "<=": "at most", "that's a multiple of": "a multiple of"}
 
 
 class AdminApi:
@@ -74,11 +79,17 @@ async def _serve(operation: Operation, request: Request) -> Response:
     try:
         parameters = msgspec.convert(values, operation.takes, strict=not uses_query)
     except msgspec.ValidationError as error:
-        raise ConsoleError(400, "InvalidParameter", str(error)) from error
+        raise ConsoleError(400, "InvalidParameter", _explain(error)) from error
     work = partial(operation.serve, principal, parameters)
     return JsonResponse(
         await (until_disconnect(request.receive, work) if operation.is_long else work())
     )
+
+
+def _explain(error: msgspec.ValidationError) -> str:
+    """Return a number's violated bound in plain words, because the CLI and the console show the message to users."""
+    found = _OUT_OF_RANGE.fullmatch(str(error))
+    return f"{found[3]} must be {_BOUNDS[found[1]]} {found[2]}." if found else str(error)
 
 
 async def until_disconnect(receive: Receive, work: Callable[[], Awaitable[T]]) -> T:

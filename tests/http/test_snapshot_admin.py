@@ -211,6 +211,7 @@ def test_pinned_credentials(play):
         assert await pinned.diff("one") == "AccessDenied"
         too_long = await client.call("POST", path, duration_seconds=30 * 24 * HOUR_S + 1)
         assert too_long["code"] == "InvalidParameter"
+        assert too_long["message"] == "duration_seconds must be at most 2592000."
 
         deny = {"Effect": "Deny", "Action": "sts:GetSessionToken", "Resource": "*"}
         denied = await client.user("denied", allow("s3:*"), deny)
@@ -295,6 +296,8 @@ def test_bad_schedules_change_nothing(play):
     async def story(client):
         for name, seconds, keep in (("a", 90, 1), ("a", 0, 1), ("a", 60, 0), ("a", 60, 1000)):
             assert (await client.schedule(name, seconds, keep))["code"] == "InvalidParameter"
+        uneven = await client.schedule("a", 90, 1)
+        assert uneven["message"] == "every_seconds must be a multiple of 60."
         assert (await client.schedule("a@b"))["code"] == "InvalidArgument"
         assert (await client.call("DELETE", "snapshot-schedules/a"))["code"] == "NoSuchSchedule"
         assert await client.call("GET", "snapshot-schedules") == {"schedules": []}
