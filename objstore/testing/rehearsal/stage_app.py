@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import socket
 from collections import deque
 from collections.abc import Awaitable, Callable, MutableMapping
@@ -28,6 +29,10 @@ from objstore.testing.rehearsal.stage_clock import StageClock
 __all__ = ["Seen", "StageApp", "StageConsole"]
 
 _OWN: Final = OWN_HEADER.encode()
+_GENERATED_TOKEN: Final = re.compile(
+    rb"[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[0-9a-f-]{17}", re.IGNORECASE
+)
+"""A random UUID, which SDKs send as the client token of RenameObject and never use again."""
 _SEEN_MAX: Final = 10_000
 _FLUSH_S: Final = 0.05
 """For bytes to leave before a connection is cut."""
@@ -87,6 +92,10 @@ class StageApp:
         self.has_people |= raw.method == "POST" and raw.raw_path == b"/"
         self._clock.hear(parse_basic(headers.get(b"x-amz-date", b"")), is_alone=is_own)
         try:
+            token = headers.get(b"x-amz-client-token")
+            if token and not _GENERATED_TOKEN.fullmatch(token):
+                # The fast rollback keeps used tokens, so the next test's rename would count as a retry.
+                await self._rollback.discard(node)
             if self._rollback.is_active and (not is_read or b"x-tigris-snapshot" in headers):
                 await self._rollback.note(node, self.name(raw))
             if is_own:

@@ -128,6 +128,13 @@ def test_every_other_change_is_reset_too(server, s3, change):
     assert content(server) == expected
 
 
+def test_the_client_token_of_a_rename_can_be_used_again(server, s3):
+    for _ in range(2):
+        s3.rename_object(Bucket="plain", Key="moved", RenameSource="old", ClientToken="fixed")
+        assert s3.get_object(Bucket="plain", Key="moved")["Body"].read() == b"old"
+        server.rollback()
+
+
 def test_a_test_sees_only_its_own_bucket_snapshots(server, s3):
     with RawClient.of(server) as client:
         listing = RawCall("GET", "/", headers=(("x-tigris-snapshot", "plain"),))
