@@ -70,6 +70,8 @@ class WarehouseStatus(Struct, frozen=True, kw_only=True):
 
     bucket: str
     owner_account: str
+    partitions: int
+    """With more than one, a cluster backup may hold the catalog and its files at different times."""
     uri: str
     credential_seconds: int
     clients: dict[str, str]
@@ -171,10 +173,10 @@ class WarehousesApi:
         return await self._status(files, warehouse)
 
     async def _put(self, principal: AdminPrincipal, request: NewWarehouse) -> WarehouseStatus:
-        bucket, configurations = await self._bucket(request), self._configurations
-        principal.require(_CONFIGURE, bucket)
         if await asyncio.to_thread(find_spec, "pyiceberg") is None:
             raise ConsoleError(409, "ExtraNotInstalled", INSTALL_HINT)
+        bucket, configurations = await self._bucket(request), self._configurations
+        principal.require(_CONFIGURE, bucket)
         files = self._files(principal, bucket)
         await self._require_usable(files)
         warehouse = await configurations.read(bucket, WAREHOUSE) or Warehouse()
@@ -218,6 +220,7 @@ class WarehousesApi:
         return WarehouseStatus(
             bucket=bucket.name,
             owner_account=bucket.owner_account,
+            partitions=bucket.spread,
             uri=uri,
             credential_seconds=warehouse.credential_s,
             clients=client_settings(uri, bucket.name),

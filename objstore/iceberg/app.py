@@ -136,7 +136,9 @@ class IcebergApi:
                 "To read a snapshot of a warehouse, use credentials that are pinned to it."
             )
         bucket = await parts.edge.registry.find(name)
-        warehouse = None if bucket is None else await parts.configurations.read(bucket, WAREHOUSE)
+        warehouse = None
+        if bucket is not None:
+            warehouse = await parts.configurations.read(bucket, WAREHOUSE)
         if bucket is None or warehouse is None:
             raise NoSuchWarehouse(
                 f"The bucket {name[:63]!r} is not a warehouse. `objstore-node warehouse create BUCKET` makes it one."
@@ -148,12 +150,13 @@ class IcebergApi:
 
     def _failure(self, exchange: _Exchange, name: str, raised: Exception) -> Reply:
         observer = self._parts.edge.observer
+        cause: BaseException = raised
         if isinstance(raised, ObjstoreError):
-            error, cause = translated(raised), raised
+            error = translated(raised)
         elif isinstance(raised, CatalogError):
             error, cause = raised, raised.__cause__ or ObjstoreError(raised.message)
         else:
-            error, cause = CatalogError("Internal error. See the server's log."), raised
+            error = CatalogError("Internal error. See the server's log.")
         if isinstance(cause, ObjstoreError):
             observer.request_refused(name, exchange.request_id, error.status, cause)
         elif error.status == CatalogError.status:

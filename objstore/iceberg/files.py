@@ -130,7 +130,7 @@ class BucketFiles:
         self, known_etag: str | None, bytes_max: int
     ) -> tuple[ObjectVersion, bytes | None]:
         """Return the catalog object, without its content if it still has a known ETag. Raises `NoSuchKey`."""
-        conditions = ReadConditions(if_none_match=known_etag and f'"{known_etag}"')
+        conditions = ReadConditions(if_none_match=None if known_etag is None else (known_etag,))
         request = GetObjectInput(self.bucket.name, ICEBERG_CATALOG_KEY, conditions=conditions)
         stream = await self.services.handlers["get_object"](self._own_call(), request)
         content = None if stream.head.is_not_modified else await self._content(stream, bytes_max)

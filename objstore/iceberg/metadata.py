@@ -7,7 +7,7 @@ have the effect that Iceberg's Java implementation gives them.
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache
 from typing import Any, Final, NamedTuple
@@ -91,7 +91,7 @@ def _validating(subject: str) -> Iterator[_Library]:
         place = ".".join(map(str, first["loc"]))
         raise BadRequest(f"Invalid {subject}: {first['msg']} {place}".rstrip()) from error
     except Exception as error:
-        raise BadRequest(f"Invalid {subject}: {error or type(error).__name__}") from error
+        raise BadRequest(f"Invalid {subject}: {str(error) or type(error).__name__}") from error
 
 
 @contextmanager
@@ -243,7 +243,9 @@ class _Updates:
         schemas = _Versions(base.schemas, "schema_id", ("fields", "identifier_field_ids"))
         specs = _Versions(base.partition_specs, "spec_id", ("fields",))
         orders = _Versions(base.sort_orders, "order_id", ("fields",))
-        self._by_field = {
+        self._properties = set(base.properties)
+        self._snapshots = {one.snapshot_id for one in base.snapshots}
+        self._by_field: dict[str, tuple[str, Callable[[Any], Any]]] = {
             "add-schema": ("schema_", schemas.add),
             "set-current-schema": ("schema_id", schemas.resolve),
             "remove-schemas": ("schema_ids", schemas.remove),
@@ -255,8 +257,6 @@ class _Updates:
             "remove-properties": ("removals", lambda names: _taken(self._properties, names)),
             "remove-snapshots": ("snapshot_ids", lambda ids: _taken(self._snapshots, ids)),
         }
-        self._properties = set(base.properties)
-        self._snapshots = {one.snapshot_id for one in base.snapshots}
         self._statistics = {
             "statistics": {one.snapshot_id for one in base.statistics},
             "partition_statistics": {one.snapshot_id for one in base.partition_statistics},

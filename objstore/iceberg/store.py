@@ -63,7 +63,8 @@ class CatalogStore:
         # The writers of one process take turns, because all but one would lose their race.
         lock = self._locks.setdefault(files.bucket.bucket_id, asyncio.Lock())
         try:
-            await asyncio.wait_for(lock.acquire(), QUEUE_S_MAX)
+            async with asyncio.timeout(QUEUE_S_MAX):
+                await lock.acquire()
         except TimeoutError:
             raise Contended("Too many changes of this warehouse are waiting. Try again.") from None
         try:

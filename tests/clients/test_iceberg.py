@@ -19,8 +19,9 @@ from pyiceberg.exceptions import NoSuchTableError
 from pyiceberg.types import StringType
 
 from objstore.iceberg.client_settings import client_settings
+from objstore.testing import S3Server
 from objstore.testing.ports import free_port
-from objstore.testing.warehouses import catalog_properties
+from objstore.testing.warehouses import catalog_properties, open_catalog
 from tests.kit.waiting import wait_until
 from tests.needs import CLIENTS_BIN, CLIENTS_CACHE, require
 
@@ -108,6 +109,18 @@ def test_the_guides_test(iceberg_catalog):
     scope = {}
     exec(GUIDE[6][1], scope)
     scope["test_orders"](iceberg_catalog)
+
+
+def test_the_test_kit_rolls_a_warehouse_back():
+    with S3Server(buckets="lake", syncs=False) as server, open_catalog(server, "lake") as catalog:
+        catalog.create_namespace("db")
+        create(catalog, "db.t", 1)
+        server.snapshot()
+        for _ in range(2):
+            evolve_and_append(catalog, "db.t", "s", {"n": 2, "s": "x"})
+            catalog.purge_table("db.t")
+            server.rollback()
+            assert rows(catalog, "db.t") == [[1]]
 
 
 def test_pyiceberg_with_a_staged_table_and_a_signature(iceberg_catalog, server):

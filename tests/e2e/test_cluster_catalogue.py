@@ -22,8 +22,10 @@ import anyio
 import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
+from click.testing import CliRunner
 
 from objstore.cli.admin.client import AdminClient, _over_http
+from objstore.cli.admin.warehouse import warehouse
 from objstore.cli.cluster.changes import ask_for_change
 from objstore.cli.cluster.check import check_cluster
 from objstore.cli.cluster.connection import call_node
@@ -38,6 +40,7 @@ from objstore.metadata.nodes.replication_status import (
 from objstore.model.startup import StartupError
 from objstore.service.policy_warnings import POLICY_WARNINGS
 from objstore.storage.layout import read_identity
+from objstore.testing.buckets import remove_bucket
 from objstore.testing.own_client import OwnClient
 from objstore.testing.ports import free_port
 from objstore.testing.raw_client import RawCall
@@ -460,6 +463,19 @@ def test_iceberg_appends_survive_killed_leaders(nodes, gateway, writers_count, k
             writers.wait(rows)
             nodes[number % len(nodes)].start()
     print(Counter(writers.outcomes.values()))  # noqa: T201 - shows that the faults had an effect
+
+
+def test_a_new_warehouse_has_one_partition_and_a_spread_one_gets_a_warning(gateway, monkeypatch):
+    monkeypatch.setenv("OBJSTORE_ROOT_ACCESS_KEY", gateway.access_key)
+    monkeypatch.setenv("OBJSTORE_ROOT_SECRET_KEY", gateway.secret_key)
+    gateway.client().create_bucket(Bucket="spread-lake")
+    for name, is_spread in (("new-lake", False), ("spread-lake", True)):
+        words = ["create", name, "--json", "--no-user", "--url", gateway.endpoint_url]
+        result = CliRunner().invoke(warehouse, words, standalone_mode=False)
+        assert (json.loads(result.stdout)["partitions"] > 1) == is_spread
+        assert ("Warning" in result.stderr) == is_spread
+        with OwnClient(gateway) as client:
+            remove_bucket(client, name)
 
 
 def test_every_node_shows_what_all_do_and_its_own_past(cluster):

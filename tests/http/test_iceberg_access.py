@@ -11,6 +11,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from objstore.api.minio import app as minio_app
+from objstore.config.settings import LogSettings
 from objstore.testing.raw_client import RawCall
 from tests.kit.clients.iam import HOST, ROOT, Iam, Session
 from tests.kit.clients.iceberg import (
@@ -72,6 +73,22 @@ def test_tokens_need_the_secret_and_end_with_their_key(run):
         assert await root.fails("GET", T) == UNAUTHORIZED
 
     run(story)
+
+
+def test_the_audit_log_names_callers_and_denials_without_secrets(run, tmp_path):
+    path, tokens = tmp_path / "audit.log", []
+
+    async def story(web):
+        root = await IcebergClient.of_new_warehouse(web)
+        stranger = await root.signed_in("ann-key", "ann-secret-0123")
+        await stranger.send("DELETE", "namespaces/db")
+        tokens.extend((root.token, stranger.token, ROOT[1], "ann-secret"))
+
+    run(story, log=LogSettings(audit_log=str(path)))
+    last = json.loads(path.read_text().splitlines()[-1])
+    expected = {"iceberg", "IcebergDropNamespace", "ann-key", "deny", "arn:aws:s3:::box/db/"}
+    assert expected <= set(map(str, last.values()))
+    assert not any(token in path.read_text() for token in tokens)
 
 
 def test_signatures_cover_the_body_and_the_twice_encoded_path(run):

@@ -129,16 +129,29 @@ def test_encryption_object_lock_and_quota_apply_to_the_catalogs_writes(play):
     play(story)
 
 
-def test_a_restore_takes_the_catalog_and_the_files_back_together(play):
-    async def story(client, s3):
+@pytest.fixture(params=["time", "snapshot"])
+def mark(request):
+    """A function that returns the arguments of a restore to the present state."""
+
+    async def of_time(s3):
         await s3.window(HOUR_S)
+        return {"at": s3.mark()}
+
+    async def of_snapshot(s3):
+        return {"at": "", "snapshot": await s3.snapshot()}
+
+    return of_time if request.param == "time" else of_snapshot
+
+
+def test_a_restore_takes_the_catalog_and_the_files_back_together(play, mark):
+    async def story(client, s3):
         await client.commit("db.t", appending(1))
-        at, before = s3.mark(), await s3.contents()
+        then, before = await mark(s3), await s3.contents()
         await client.commit("db.t", appending(2, 1))
         await client.create("db.later")
         await client.ok("DELETE", table_path("db.t"), purgeRequested="true")
-        assert (await s3.restore(at, prefix="db/"))["code"] == "InvalidBucketState"
-        assert counts(await s3.restore(at)) == {"restored": 3, "deleted": 1, "unchanged": 1}
+        assert (await s3.restore(**then, prefix="db/"))["code"] == "InvalidBucketState"
+        assert counts(await s3.restore(**then)).items() >= {("restored", 3), ("deleted", 1)}
         assert await s3.contents() == before
         assert await client.tables() == ["t"]
         await client.commit("db.t", appending(3, 1))
@@ -147,10 +160,9 @@ def test_a_restore_takes_the_catalog_and_the_files_back_together(play):
     play(story)
 
 
-def test_a_restore_deletes_nothing_if_a_commit_overtakes_it(play, monkeypatch):
+def test_a_restore_deletes_nothing_if_a_commit_overtakes_it(play, mark, monkeypatch):
     async def story(client, s3):
-        await s3.window(HOUR_S)
-        at = s3.mark()
+        then = await mark(s3)
         s3.mark()
         await client.create("db.later")
         copy = RestoreWriter.copy
@@ -160,7 +172,7 @@ def test_a_restore_deletes_nothing_if_a_commit_overtakes_it(play, monkeypatch):
             await copy(*arguments)
 
         monkeypatch.setattr(RestoreWriter, "copy", overtaken)
-        run = await s3.restore(at)
+        run = await s3.restore(**then)
         assert (run["skipped"], run["deleted"]) == (1, 0)
         assert await client.snapshot_ids("db.later") == []
 

@@ -24,6 +24,7 @@ from tests.model.rules.replication import Replication
 from tests.model.rules.restarts import Restarts
 from tests.model.rules.restore import Restore
 from tests.model.rules.snapshots import Snapshots
+from tests.model.rules.warehouses import Warehouses
 from tests.model.store import INLINE_BYTES, SHAPES
 
 pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(0)]
@@ -94,6 +95,12 @@ def maintain_what_only_a_snapshot_keeps(campaign):
 def test_requests_and_operations(campaign, shape):
     maintain_what_only_a_snapshot_keeps(campaign)
     run(campaign, OPERATIONS + REQUESTS, {"one": 24, "four": 4, "cluster": 2}[shape])
+
+
+@pytest.mark.parametrize("shape", ["one"])
+def test_warehouses(campaign):
+    """It runs without lifecycle rules and restores of a prefix, which a warehouse rejects."""
+    run(campaign, [Warehouses, Rename, Locks, Objects], 10)
 
 
 def test_replication(campaign, shape):

@@ -203,7 +203,7 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
         registry,
         services.configurations,
         gateway.object_services(),
-        partial(_s3_address, parts.settings),
+        partial(_reached_s3_address, parts.settings),
     ).operations()
     yield from PolicyViews(parts.control, registry, gateway.directory).operations()
     yield from _share_operations(parts, gateway)
@@ -262,6 +262,14 @@ def _s3_address(settings: Settings, scope: Scope) -> str:
     port = parse_address(settings.listen.address).port
     scheme = "https" if settings.listen.tls_cert else "http"
     return f"{scheme}://{Address(name, port)}"
+
+
+def _reached_s3_address(settings: Settings, scope: Scope) -> str:
+    """Like `_s3_address`, but a request to the S3 port keeps its port number, which a container may have mapped."""
+    url = HTTPConnection(scope).url
+    if url.port and scope["raw_path"].startswith(API_PATH) and not settings.listen.public_url:
+        return f"{url.scheme}://{url.netloc}"
+    return _s3_address(settings, scope)
 
 
 def _about(settings: Settings, scope: Scope, *, is_cluster: bool) -> dict[str, Any]:

@@ -14,10 +14,13 @@ from tests.kit.clients.iam import ROOT
 from tests.kit.clients.iceberg import IcebergClient, appending
 
 
-def test_a_warehouse_is_created_shown_and_disabled(command, name):
+def test_a_warehouse_is_created_shown_and_disabled(command, name, http_server):
     created = command(f"warehouse create {name} --client pyiceberg --credential-hours 0.5")
     (settings,) = yaml.safe_load(created.stdout)["catalog"].values()
-    assert settings["warehouse"] == name
+    assert (settings["uri"], settings["warehouse"]) == (
+        f"{http_server.endpoint_url}/_iceberg",
+        name,
+    )
     assert settings["credential"].partition(":")[0] in command(f"key list iceberg-{name}").stdout
     again = command(f"warehouse create {name}")
     assert f"key add iceberg-{name}" in again.stderr
