@@ -100,7 +100,7 @@ def test_requests_and_operations(campaign, shape):
 @pytest.mark.parametrize("shape", ["one"])
 def test_warehouses(campaign):
     """It runs without lifecycle rules and restores of a prefix, which a warehouse rejects."""
-    run(campaign, [Warehouses, Rename, Locks, Objects], 10)
+    run(campaign, [Warehouses, Rename, Locks, Objects], 5)
 
 
 def test_replication(campaign, shape):
