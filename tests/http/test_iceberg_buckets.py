@@ -186,7 +186,7 @@ def test_pinned_credentials_read_the_warehouse_as_it_was(play):
         await client.commit("db.t", appending(2, 1))
         await client.create("db.later")
         await client.ok("DELETE", table_path("db.t"), purgeRequested="true")
-        pinned = await client.signed_in(*s3.pinned(snapshot).keys)
+        pinned = await client.signed_in(*(await s3.pinned(snapshot)).keys)
         for _ in range(2):  # Both use the same cache.
             assert (await pinned.tables(), await client.tables()) == (["t"], ["later"])
         loaded = await pinned.load("db.t")

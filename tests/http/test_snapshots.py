@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import gc
 import json
 import re
 
 import pytest
 
 from objstore.metadata.state_machine import snapshots as snapshot_commands
-from objstore.model.snapshots import Pin
-from objstore.service.identities import Identities
 from tests.kit.clients.iam import Iam
 from tests.kit.clients.restore import RestoreClient
 
@@ -45,26 +42,14 @@ class Client(RestoreClient):
         )
         return Client(self.web.as_user(*keys))
 
-    def pinned(self, snapshot):
+    async def pinned(self, snapshot):
         """Return a function that sends requests with this user's credentials, pinned to a snapshot."""
-        web = self.web
-        identities, now = (
-            next(
-                i
-                for i in gc.get_objects()
-                if type(i) is Identities
-                and i.sessions
-                and i.sessions._directory.now == web.clock.now
-            ),
-            web.clock.now(),
-        )
-        caller = identities.caller_of(web.client.access_key)
-        keys, _ = identities.sessions.issue_pinned(
-            caller, Pin("box", int(snapshot)), now, now + 10**6
-        )
+        web, path = self.web, f"/_/api/v1/buckets/box/snapshots/{snapshot}/credentials"
+        issued = json.loads((await web.ask("POST", path, body=b"{}")).body)
+        keys = issued["access_key_id"], issued["secret_access_key"], issued["session_token"]
 
         async def ask(method, path, query=(), headers=(), body=b""):
-            sent = [("x-amz-security-token", keys.token), *dict(headers).items()]
+            sent = [("x-amz-security-token", keys[2]), *dict(headers).items()]
             return await web.as_user(*keys[:2]).ask(method, path, dict(query).items(), sent, body)
 
         ask.keys = keys
@@ -253,7 +238,7 @@ def test_pinned_credentials_read_the_snapshot_and_nothing_else(play):
         await root.ok("PUT", "later", b"new")
         everyone = statement("s3:*", ["arn:aws:s3:::box", "arn:aws:s3:::box/*"], Principal="*")
         await root.ok("PUT", "", policy(everyone).encode(), policy="")
-        ask = root.pinned(snapshot)
+        ask = await root.pinned(snapshot)
         assert (await ask("GET", "/box/open")).body == b"old"
         assert (await ask("GET", "/box/later")).status == 404
         assert b"later" not in (await ask("GET", "/box", {"list-type": "2"})).body
@@ -276,7 +261,8 @@ def test_pinned_credentials_read_the_snapshot_and_nothing_else(play):
         assert (await Iam(root.web, ask.keys, "sts").send("GetSessionToken")).status == 403
 
         denial = statement("s3:GetObject", "arn:aws:s3:::box/secret", "Deny")
-        limited = (await root.user("limited", denial)).pinned(snapshot)
+        lists = statement("s3:ListBucketSnapshots")
+        limited = await (await root.user("limited", denial, lists)).pinned(snapshot)
         assert [(await limited("GET", f"/box/{key}")).status for key in ("open", "secret")] == [
             200,
             403,
