@@ -14,6 +14,7 @@ from objstore.iam.directory import Directory, LoadedEntity
 from objstore.iam.errors import (
     Denied,
     LdapNotConfigured,
+    LdapUnavailable,
     LimitExceeded,
     NoSuchEntity,
     NoSuchLdapEntry,
@@ -24,7 +25,7 @@ from objstore.iam.parameters import Parameters
 from objstore.iam.permission import require_on
 from objstore.iam.records import Kind, LdapMapping
 from objstore.iam.resources import Resource
-from objstore.model.distinguished_names import is_dn, normalized_dn
+from objstore.model.distinguished_names import is_dn, normalized_dn, readable_dn
 from objstore.observability import audit
 
 if TYPE_CHECKING:
@@ -121,7 +122,7 @@ class LdapAccess:
         elif added or removed:
             new = replace(old, attached=attached)
             await self._directory.save(LDAP_ACCOUNT, Kind.LDAP_MAPPING, new, revision)
-        return old.dn, list(map(policy_name, added)), list(map(policy_name, removed))
+        return readable_dn(old.dn), list(map(policy_name, added)), list(map(policy_name, removed))
 
     def _authorize(self, call: IamCall, verb: str, word: str, arn: str) -> None:
         call = replace(call, parameters=Parameters({"PolicyArn": arn}))
@@ -148,6 +149,8 @@ class LdapAccess:
             raise ValidationError(
                 "Name the group by its DN, such as cn=staff,ou=groups,dc=example,dc=com."
             )
+        elif not must_exist:
+            dn = await self._dn_for_detaching(target)
         elif (found := await self.users.resolve(target, is_group=is_group)) is None:
             raise NoSuchLdapEntry(
                 f"The directory has no {kind} {target!r} below ldap_{kind}_base_dn."
@@ -157,3 +160,18 @@ class LdapAccess:
         name = mapping_name(dn, is_group=is_group)
         held = await self._directory.load_ldap_mapping(name)
         return held or LoadedEntity(LdapMapping(name, dn, ()), 0)
+
+    async def _dn_for_detaching(self, name: str) -> str:
+        """Return a user's DN. If the directory cannot give it, use the stored one."""
+        stored = self._directory.ldap.named(name)
+        try:
+            user = await self.users.find(name) or stored
+        except (LdapUnavailable, LdapNotConfigured):
+            if stored is None:
+                raise
+            user = stored
+        if user is None:
+            raise NoSuchLdapEntry(
+                f"The directory has no enabled user {name!r}. Give the DN that `objstore-node ldap list` shows."
+            )
+        return user.dn

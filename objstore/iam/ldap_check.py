@@ -10,6 +10,7 @@ import msgspec
 
 from objstore.iam.ldap_access import policy_name
 from objstore.iam.ldap_view import LdapView
+from objstore.model.distinguished_names import is_dn
 from objstore.outbound.errors import OutboundError
 
 if TYPE_CHECKING:
@@ -58,6 +59,8 @@ def _run(users: LdapUsers, view: LdapView, queries: LdapQueries, login: str) -> 
     yield "; ".join(filter(None, (settings.ldap_user_base_dn, settings.ldap_group_base_dn)))
     if not login:
         return
+    if is_dn(login):
+        login = queries.login_of(login) or login
     entries = queries.entries(login)
     if not entries:
         raise _failure(f"no entry matches {settings.ldap_user_filter} for {login!r}")

@@ -24,7 +24,8 @@ _NAME_CHARACTERS_MAX: Final = 256
 _FILTER_CHARACTERS: Final = frozenset("*()\\")
 _NAMING_ATTRIBUTE: Final = re.compile(r"\(\s*([A-Za-z][A-Za-z0-9-]*)\s*=\s*%s([^()*\\%]*?)\s*\)")
 """An attribute that holds the user name, and what follows the name in it, as in `(userPrincipalName=%s@example.com)`."""
-_UNIQUE_IDS: Final = ("objectguid", "entryuuid", "nsuniqueid")
+_UNIQUE_IDS: Final = ("objectguid", "nsuniqueid", "entryuuid")
+"""By preference. 389 Directory Server always has `nsUniqueId`, and can add `entryUUID` to existing entries."""
 _STATUS: Final = ("userAccountControl", "accountExpires", "nsAccountLock", "pwdAccountLockedTime")
 _ACCOUNT_DISABLED: Final = 2
 _WINDOWS_EPOCH_MS: Final = -11_644_473_600_000

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-__all__ = ["dn_key", "is_below", "is_dn", "normalized_dn"]
+__all__ = ["dn_key", "is_below", "is_dn", "normalized_dn", "readable_dn"]
 
 _CHARACTERS_MAX: Final = 2048
 _PAIR: Final = re.compile(
@@ -17,6 +17,7 @@ _PAIR: Final = re.compile(
 )
 _TOKEN: Final = re.compile(rb"\\([0-9A-Fa-f]{2})|\\(.)|( +\Z)", re.DOTALL)
 _ESCAPED: Final = re.compile(r'(\A[ #]| \Z|["+,;<>\\])|[^ -~]')
+_NON_ASCII: Final = re.compile(r"\\\\|((?:\\[89a-f][0-9a-f])+)")
 
 
 def normalized_dn(text: str) -> str:
@@ -27,6 +28,11 @@ def normalized_dn(text: str) -> str:
 def dn_key(text: str) -> str:
     """Return a text that is the same for all spellings of a DN. Raises `ValueError`."""
     return ",".join(_components(text, folds_case=True))
+
+
+def readable_dn(text: str) -> str:
+    """Return the normal form with printable non-ASCII characters unescaped, for display. Raises `ValueError`."""
+    return _NON_ASCII.sub(_printable, normalized_dn(text))
 
 
 def is_dn(text: str) -> bool:
@@ -63,6 +69,13 @@ def _components(text: str, *, folds_case: bool) -> list[str]:
 
 def _unescaped(found: re.Match[bytes]) -> bytes:
     return bytes.fromhex(found[1].decode()) if found[1] else found[2] or b""
+
+
+def _printable(found: re.Match[str]) -> str:
+    if not found[1]:
+        return found[0]
+    text = bytes.fromhex(found[1].replace("\\", "")).decode()
+    return text if text.isprintable() else found[0]
 
 
 def _escaped(found: re.Match[str]) -> str:

@@ -18,6 +18,8 @@ TIMEOUT_S: Final = 5
 """For connecting, and for each read from the server."""
 _SEARCH_TIMEOUT_S: Final = 30
 """Active Directory can take many seconds to resolve nested groups."""
+_LDAPS_PORTS: Final = (636, 3269)
+_SIZE_LIMIT_EXCEEDED: Final = 4
 _NO_SUCH_OBJECT: Final = 32
 _REJECTIONS: Final = frozenset({19, 32, 48, 49, 50, 53})
 """The result codes with which servers reject a wrong password, or a locked or disabled account."""
@@ -69,6 +71,8 @@ class LdapConnection:
         self.server = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         self._host, self._tls, self._context = host, tls, context
         self._tls_problem = ""
+        is_mismatched = tls != "ldaps" and port in _LDAPS_PORTS
+        self._advice = f"; port {port} is usually for LDAPS, so check ldap_tls" * is_mismatched
         wrapper = ldap3.Tls()
         wrapper.wrap_socket = self._wrap  # ldap3 takes no context, and matches host names itself.
         server = ldap3.Server(
@@ -143,6 +147,8 @@ class LdapConnection:
         result = self._connection.result
         detail = f" ({result['message'][:200]!a})" if result["message"] else ""
         cause = f"{self.server} rejected {operation}: {result['description']}{detail}"
+        if result["result"] == _SIZE_LIMIT_EXCEEDED:
+            cause += "; narrow the filter, or raise the server's size limit for the lookup account"
         return OutboundError(cause, retryable=result["result"] in _TEMPORARY)
 
     def _wrap(self, connection: Any, **_: object) -> None:
@@ -167,5 +173,8 @@ class LdapConnection:
         except OutboundError:
             raise
         except Exception as error:  # ldap3 raises errors of any type for a malformed response
-            cause = self._tls_problem or f"the connection to {self.server} failed: {error}"
+            cause = (
+                self._tls_problem
+                or f"the connection to {self.server} failed: {error}{self._advice}"
+            )
             raise OutboundError(cause, retryable=True) from error

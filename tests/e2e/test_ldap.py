@@ -268,6 +268,9 @@ def test_minio_and_objstore_decide_alike(minio, tmp_path):
             ("carol", "get", "by-group"),
         } <= found
         assert found.isdisjoint({("bob-key", "put", "shared"), ("erin",), ("twin",), ("wildcard",)})
+        # mc signs the values of a repeated parameter without sorting them.
+        words = ["idp", "ldap", "policy", "entities", "ALIAS", "--user", "carol", "--user", "bob"]
+        assert len(mc(new, tmp_path, words)[0]["result"]["userMappings"]) == 2
         code, output = command(new, "ldap", "test", "erin")
         assert (code, "FAILED resolve policies" in output) == (1, True), output
         wait_until(lambda: "ldap-user/alice" in audit.read_text(), "the audit log")

@@ -45,7 +45,7 @@ from objstore.importer.iam_export import read_export
 from objstore.importer.listing import parse_page
 from objstore.importer.records import ItemError
 from objstore.model.checksum import ChecksumAlgorithm
-from objstore.model.distinguished_names import dn_key, normalized_dn
+from objstore.model.distinguished_names import dn_key, normalized_dn, readable_dn
 from objstore.model.encryption import (
     CHUNK_BYTES,
     TAG_BYTES,
@@ -686,6 +686,8 @@ def fuzz_distinguished_name(data: bytes) -> None:
     assert normal.isascii()
     assert normal.isprintable()
     assert normalized_dn(normal) == normal
+    assert readable_dn(normal).isprintable()
+    assert normalized_dn(readable_dn(normal)) == normal
     assert dn_key(normal) == key == key.lower()
 
 

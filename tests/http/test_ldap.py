@@ -182,6 +182,25 @@ def test_removal_takes_effect_and_an_outage_does_not(story, slapd):
         assert listed == {user_dn("alice"): {"serviceAccounts": None, "stsKeys": None}}
 
 
+def test_a_user_is_detached_by_name_during_an_outage_and_after_its_removal(story, slapd):
+    @story
+    async def _(root):
+        dn = user_dn("jürgen")
+        await root.map("readonly", "writeonly", user="jürgen")
+        await root.sign_in("jürgen")
+        assert (await root.steps(dn))[-1]["is_ok"]
+        entities = await root("idp/ldap/policy-entities", policy="readonly")
+        assert entities["policyMappings"][0]["users"] == [dn]
+        slapd.stop()
+        changed = await root.api("POST", "ldap/policies", user="jürgen", detach=["readonly"])
+        assert (changed["dn"], changed["detached"]) == (dn, ["readonly"])
+        assert await root.map("readonly", user="bob", verb="detach") == "LdapUnavailable"
+        slapd.start()
+        slapd.delete(dn)
+        assert (await root.map("writeonly", user="jürgen", verb="detach"))["policiesDetached"]
+        assert await root.map("readonly", user="nobody", verb="detach") == "XMinioAdminNoSuchUser"
+
+
 def test_wrong_settings_remove_no_user_and_no_settings_grant_nothing(story):
     @story
     async def _(root):

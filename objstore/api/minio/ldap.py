@@ -11,7 +11,7 @@ from objstore.config.minio.ldap import LDAP_TEXTS
 from objstore.iam.ldap_access import policy_name
 from objstore.iam.ldap_view import mapping_name
 from objstore.iam.records import Kind, LdapMapping
-from objstore.model.distinguished_names import is_dn
+from objstore.model.distinguished_names import is_dn, readable_dn
 from objstore.s3.dates import iso_date
 
 __all__ = ["ROUTES"]
@@ -40,7 +40,11 @@ def _names(mapping: LdapMapping) -> list[str]:
 
 
 def _of_groups(mappings: Iterable[LdapMapping]) -> list[dict[str, Any]]:
-    return [{"group": one.dn, "policies": _names(one)} for one in mappings if one.kind == "group"]
+    return [
+        {"group": readable_dn(one.dn), "policies": _names(one)}
+        for one in mappings
+        if one.kind == "group"
+    ]
 
 
 async def _of_user(request: AdminRequest, name: str) -> list[dict[str, Any]]:
@@ -52,7 +56,7 @@ async def _of_user(request: AdminRequest, name: str) -> list[dict[str, Any]]:
     dn, groups = (name, ()) if user is None else (user.dn, user.groups)
     mappings = view.mappings_of(dn, groups)
     own = [name for one in mappings if one.kind == "user" for name in _names(one)]
-    entry = {"user": dn, "policies": own, "memberOfMappings": _of_groups(mappings)}
+    entry = {"user": readable_dn(dn), "policies": own, "memberOfMappings": _of_groups(mappings)}
     return [entry] if mappings else []
 
 
@@ -60,8 +64,8 @@ def _of_policy(name: str, mappings: Sequence[LdapMapping]) -> dict[str, Any]:
     holders = [one for one in mappings if name in _names(one)]
     return {
         "policy": name,
-        "users": [one.dn for one in holders if one.kind == "user"] or None,
-        "groups": [one.dn for one in holders if one.kind == "group"] or None,
+        "users": [readable_dn(one.dn) for one in holders if one.kind == "user"] or None,
+        "groups": [readable_dn(one.dn) for one in holders if one.kind == "group"] or None,
     }
 
 

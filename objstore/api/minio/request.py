@@ -161,7 +161,8 @@ class AdminRequest:
         """Return a user or group that must exist."""
         held = await self.find(kind, name)
         if held is None:
-            raise not_found(kind, name)
+            is_ldap = await self.is_ldap_dn(kind, name)
+            raise not_found(kind, f"{name}. For an LDAP DN, use `mc idp ldap`" if is_ldap else name)
         return held
 
     async def entities(self, kind: Kind) -> list[Entity]:

@@ -179,18 +179,17 @@ def _matches_otherwise(
     codings = [headers.get(b"accept-encoding", b"")]
     if b"accept-encoding" in claim.signed.names:
         codings += _CODINGS
-    if b"&events=" in parts.query:
-        # `mc watch` repeats this parameter, and sorts by name only.
+    claims = [claim]
+    if b"&events=" in parts.query or parts.raw_path.startswith(b"/minio/admin/"):
+        # `mc watch` and MinIO's admin clients repeat parameters, and sort them by name only.
         query = b"&".join(map(b"=".join, sorted(query_pairs(parts.query), key=itemgetter(0))))
-        unsorted = msgspec.structs.replace(claim, canonical_query=query)
-        if _matches_a_path(parts, [parts.raw_path], claim.signed.lines(headers), unsorted, key):
-            return True
+        claims.append(msgspec.structs.replace(claim, canonical_query=query))
     # Some clients leave `=`, `:`, `@` and their like unescaped and sign what they send (2.2.3).
     paths = dict.fromkeys((canonical_path(parts.raw_path), parts.raw_path))
     for host, coding in product(dict.fromkeys(hosts), dict.fromkeys(codings)):
         written = {**headers, b"host": host, b"accept-encoding": coding}
         lines = claim.signed.lines(written)
-        if _matches_a_path(parts, paths, lines, claim, key):
+        if any(_matches_a_path(parts, paths, lines, one, key) for one in claims):
             return True
     return False
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.model.distinguished_names import dn_key, is_below, is_dn, normalized_dn
+from objstore.model.distinguished_names import dn_key, is_below, is_dn, normalized_dn, readable_dn
 
 
 @pytest.mark.parametrize(
@@ -18,6 +18,11 @@ from objstore.model.distinguished_names import dn_key, is_below, is_dn, normaliz
 )
 def test_normal_form(text, normal):
     assert normalized_dn(text) == normal
+
+
+def test_the_readable_form_escapes_only_syntax_and_unprintable_characters():
+    for text in (r"cn=Иванов\, Иван,dc=x", r"cn=a\\c3\\bc\\ü", r"cn=a\1bb\e2\80\aec"):
+        assert readable_dn(normalized_dn(text)) == text
 
 
 def test_only_spellings_of_one_name_are_equal():
