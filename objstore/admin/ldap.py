@@ -14,6 +14,7 @@ from objstore.iam.errors import ValidationError
 from objstore.iam.ldap_access import LdapAccess, policy_name
 from objstore.iam.ldap_check import LdapStep, check_server
 from objstore.iam.ldap_view import LdapView
+from objstore.model.distinguished_names import readable_dn
 
 __all__ = ["LdapApi"]
 
@@ -106,7 +107,10 @@ class LdapApi:
     async def _list(self, principal: AdminPrincipal, _: Nothing) -> LdapPolicyList:
         mappings = self._access.mappings(principal.to_iam())
         return LdapPolicyList(
-            [LdapPolicies(m.kind, m.dn, sorted(map(policy_name, m.attached))) for m in mappings]
+            [
+                LdapPolicies(m.kind, readable_dn(m.dn), sorted(map(policy_name, m.attached)))
+                for m in mappings
+            ]
         )
 
     async def _change(

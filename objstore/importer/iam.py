@@ -248,9 +248,16 @@ class IamImport:
         if not (present and all(matches.values()) and present.get("accountStatus") == "on"):
             await self._admin.delete(kind, name)  # An update could not change its owner.
             creation = msgspec.to_builtins(state[0]) | {"accessKey": name, "targetUser": user}
-            await self._admin.put(
-                "add-service-account", creation | ({"policy": policy} if policy else {})
-            )
+            try:
+                await self._admin.put(
+                    "add-service-account", creation | ({"policy": policy} if policy else {})
+                )
+            except OutboundError as error:
+                if error.code != "XMinioAdminNoSuchUser" or account.parent in self._export.users:
+                    raise
+                cause = f"its LDAP user {user} is missing, is disabled or has no policy"
+                self._warn(kind, name, f"it is skipped because {cause}")
+                return
             self._warn(kind, name, *(warnings_for(account.limit) if account.limit else ()))
         self._record(kind, name, _digest(state))
 

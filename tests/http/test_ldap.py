@@ -191,10 +191,13 @@ def test_a_user_is_detached_by_name_during_an_outage_and_after_its_removal(story
         assert (await root.steps(dn))[-1]["is_ok"]
         entities = await root("idp/ldap/policy-entities", policy="readonly")
         assert entities["policyMappings"][0]["users"] == [dn]
+        assert (await root.api("GET", "ldap/policies"))["attachments"][-1]["dn"] == dn
         slapd.stop()
         changed = await root.api("POST", "ldap/policies", user="jürgen", detach=["readonly"])
         assert (changed["dn"], changed["detached"]) == (dn, ["readonly"])
         assert await root.map("readonly", user="bob", verb="detach") == "LdapUnavailable"
+        path = "/minio/admin/v3/idp/ldap/policy-entities"
+        assert (await root.web.ask("GET", path, [("user", "bob")])).status == 500  # mc retries 503.
         slapd.start()
         slapd.delete(dn)
         assert (await root.map("writeonly", user="jürgen", verb="detach"))["policiesDetached"]

@@ -33,6 +33,7 @@ from objstore.iam.errors import (
     Denied,
     InvalidSecretKey,
     LdapNotConfigured,
+    LdapUnavailable,
     MalformedPolicyDocument,
     NoLdapPolicy,
     NoSuchLdapEntry,
@@ -181,6 +182,9 @@ class MinioAdminApi:
         if isinstance(error, Denied):
             # `mc admin accesskey ls` falls back to the caller's own keys only after exactly this message.
             status, code, message = 403, "AccessDenied", "Access Denied."
+        elif isinstance(error, LdapUnavailable):
+            # `mc` would retry a 503 for more than a minute before it shows the message.
+            status, code, message = 500, error.code, error.message
         elif isinstance(error, AdminError | QueryRefusal):
             status, code, message = error.status, _CODES.get(type(error), error.code), error.message
         else:

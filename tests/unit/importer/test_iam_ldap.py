@@ -35,7 +35,7 @@ def test_attachments_follow_the_export_and_a_lost_deny_blocks_its_group(
         "stsuser_mappings": {user_dn(name): {"policy": "all"} for name in ("dave", "gone")},
         "svcaccts": {
             name: {"parent": user_dn(name), "secretKey": "key-secret"}
-            for name in ("alice", "bob", "dave")
+            for name in ("alice", "bob", "dave", "gone")
         },
     }
     (tmp_path / "empty").mkdir()
@@ -60,4 +60,5 @@ def test_attachments_follow_the_export_and_a_lost_deny_blocks_its_group(
     export["stsuser_mappings"] = {}
     outcome = run()
     assert outcome.code == 0, outcome.output
+    assert "service account gone: it is skipped" in outcome.output
     assert list(filter(may_list, export["svcaccts"])) == ["alice", "bob"]
