@@ -331,16 +331,8 @@ def test_commands_console_and_import_of_a_standalone_server(slapd, minio, tmp_pa
             assert decisions(imported.endpoint_url) == found
             assert decisions(minio.endpoint_url) ^ found == DIFFERENCES
 
-        _, output = command(
-            new,
-            "access",
-            "explain",
-            "--user",
-            "ldap:bob",
-            "--action",
-            "s3:PutObject",
-            "data/shared/k",
-        )
+        explain = ["access", "explain", "--user", "ldap:bob", "--action", "s3:PutObject"]
+        _, output = command(new, *explain, "data/shared/k")
         assert f"no-writes of the LDAP group {group_dn('contractors')}" in output
         bob = client(new.endpoint_url, sign_in(new.endpoint_url, "bob", password_of("bob")))
         mc(new, tmp_path, ["idp", "ldap", "accesskey", "sts-revoke", "ALIAS", "bob", "--all"])
