@@ -89,7 +89,7 @@ class NodeApp:
         """Return the application and the scope for a path-style request that may not be for S3."""
         if raw_path == b"/_" or raw_path.startswith(b"/_/"):
             return self._endpoints, scope
-        if raw_path.startswith(b"/_iceberg/"):
+        if raw_path == b"/_iceberg" or raw_path.startswith(b"/_iceberg/"):
             return self.iceberg, scope
         if raw_path == b"/" and is_query_request(scope):
             return self._queries, scope

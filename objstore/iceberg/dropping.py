@@ -8,18 +8,24 @@ from __future__ import annotations
 
 from typing import Final
 
-from objstore.iceberg.errors import CatalogError, translated
+import msgspec
+
+from objstore.iceberg.errors import BadRequest, CatalogError, Forbidden, NotFound, translated
 from objstore.iceberg.files import BucketFiles
 from objstore.iceberg.names import TableName
-from objstore.iceberg.state import CatalogState
+from objstore.iceberg.state import CatalogState, Table
 from objstore.iceberg.store import CatalogStore
-from objstore.iceberg.tables import existing, same_table
+from objstore.iceberg.tables import existing, read_metadata, same_table
 from objstore.model.errors import ObjstoreError
 from objstore.tasks import gather
 
 __all__ = ["drop_table"]
 
 _CONCURRENT_DELETES: Final = 64
+
+
+class _Properties(msgspec.Struct):
+    properties: dict[str, object] = {}
 
 
 async def drop_table(
@@ -53,6 +59,11 @@ async def _drop(
     await files.require("DeleteObject", seen.metadata)
     for location in seen.locations if purges else ():
         await files.require("ListObjectsV2", f"{location}/")
+    if purges and await _is_gc_disabled(files, seen):
+        raise BadRequest(
+            f"The table {name} has gc.enabled=false, so other tables may use its files. "
+            "Drop it without a purge, or remove the property first."
+        )
 
     def change(state: CatalogState) -> CatalogState:
         table = same_table(state, name, seen)
@@ -60,6 +71,15 @@ async def _drop(
 
     before = await store.change(files, change)
     return list(before.table(name).locations) if purges else []
+
+
+async def _is_gc_disabled(files: BucketFiles, table: Table) -> bool:
+    """A table whose metadata file is lost, damaged or not readable by the caller can still be purged."""
+    try:
+        found = msgspec.json.decode(await read_metadata(files, table.metadata), type=_Properties)
+    except (NotFound, BadRequest, Forbidden, msgspec.DecodeError, UnicodeError, RecursionError):
+        return False
+    return str(found.properties.get("gc.enabled", "true")).lower() != "true"
 
 
 async def _purge(store: CatalogStore, files: BucketFiles, location: str) -> None:

@@ -19,6 +19,7 @@ __all__ = [
     "NamespaceNotEmpty",
     "NoSuchNamespace",
     "NoSuchTable",
+    "NoSuchView",
     "NoSuchWarehouse",
     "NotAuthorized",
     "NotFound",
@@ -84,6 +85,12 @@ class NoSuchTable(NotFound):
     """The table does not exist."""
 
     type = "NoSuchTableException"
+
+
+class NoSuchView(NotFound):
+    """The catalog has no views."""
+
+    type = "NoSuchViewException"
 
 
 class MethodNotAllowed(CatalogError):

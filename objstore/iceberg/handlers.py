@@ -71,7 +71,7 @@ class Handlers:
 
     async def list_namespaces(self, request: Request) -> Json:
         text = request.query.get("parent")
-        parent = checked_namespace(tuple(text.split(SEPARATOR))) if text else ()
+        parent = await self._namespaces.resolve_parent(request.files, text) if text else ()
         children = await self._namespaces.children(request.files, parent)
         names, token = _page([levels[-1] for levels in children], request.query)
         return {"namespaces": [(*parent, name) for name in names], "next-page-token": token}

@@ -58,6 +58,8 @@ def checked_name(name: str) -> str:
         raise BadRequest(
             f"Invalid name {name[:100]!r}: use 1 to {NAME_BYTES_MAX} bytes without control characters."
         )
+    if name in {".", ".."}:
+        raise BadRequest(f"Invalid name {name!r}: HTTP clients remove it from a URL's path.")
     return name
 
 
@@ -97,7 +99,10 @@ def key_of(bucket: str, uri: str) -> str:
 def location_of(bucket: str, uri: str) -> str:
     key = key_of(bucket, uri)
     if len(key.encode()) > LOCATION_BYTES_MAX:
-        raise BadRequest(f"The location is longer than {LOCATION_BYTES_MAX} bytes.")
+        raise BadRequest(
+            f"The location is longer than {LOCATION_BYTES_MAX} bytes. "
+            "Choose a shorter one. By default it contains the names of the namespace and the table."
+        )
     return key
 
 

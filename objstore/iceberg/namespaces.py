@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from urllib.parse import unquote
 
 from objstore.iceberg.documents import Json, UpdateProperties
 from objstore.iceberg.errors import UnprocessableEntity
 from objstore.iceberg.files import BucketFiles
-from objstore.iceberg.names import Namespace, folder_of
+from objstore.iceberg.names import SEPARATOR, Namespace, checked_namespace, folder_of
 from objstore.iceberg.state import CatalogState
 from objstore.iceberg.store import CatalogStore
 
@@ -19,6 +20,21 @@ class Namespaces:
 
     def __init__(self, store: CatalogStore) -> None:
         self._store = store
+
+    async def resolve_parent(self, files: BucketFiles, text: str) -> Namespace:
+        """Return the namespace that the query parameter `parent` names.
+
+        PyIceberg percent-encodes it twice. It is decoded again only if the caller can see no namespace with the literal name.
+        """
+        literal = tuple(text.split(SEPARATOR))
+        if "%" in text:
+            state = await self._store.read(files)
+            for levels in (literal, tuple(unquote(text).split(SEPARATOR))):
+                if SEPARATOR.join(levels) in state.namespaces and any(
+                    files.may_list(folder_of(one)) for one in (levels, *state.children(levels))
+                ):
+                    return levels
+        return checked_namespace(literal)
 
     async def children(self, files: BucketFiles, parent: Namespace) -> list[Namespace]:
         """Return the child namespaces that the caller may read."""

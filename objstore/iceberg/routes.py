@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 from urllib.parse import unquote_to_bytes
 
-from objstore.iceberg.errors import BadRequest, MethodNotAllowed, NotFound, Unsupported
+from objstore.iceberg.errors import BadRequest, MethodNotAllowed, NoSuchView, NotFound, Unsupported
 from objstore.iceberg.names import SEPARATOR, Namespace, TableName, checked_name, checked_namespace
 
 __all__ = ["ENDPOINTS", "ROOT", "Route", "Target", "resolve"]
@@ -84,6 +84,9 @@ def resolve(method: str, raw_path: bytes) -> Target:
             allowed.append(route.method)
     if allowed:
         raise MethodNotAllowed(f"This path takes {', '.join(allowed)}.")
+    if method in {"GET", "HEAD"} and segments[-4::2] == ["namespaces", "views"]:
+        # PyIceberg's view_exists() ignores the advertised endpoints, and fails on 406.
+        raise NoSuchView("View does not exist: this catalog has no views.")
     if not _OMITTED.isdisjoint(segments):
         raise Unsupported("This catalog has no views, functions, scan planning or remote signing.")
     raise NotFound(

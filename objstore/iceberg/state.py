@@ -164,8 +164,12 @@ class CatalogState(Struct, frozen=True):
         """Otherwise the credentials or the purge of one table would reach the files of another."""
         for used in self._locations(owner):
             if is_within(location, used) or is_within(used, location):
+                # The caller may have no permission to list the folders below its location.
+                shared = uri_of(self.bucket, min(location, used, key=len))
+                user = "an unfinished purge" if used in self.purging else "another table"
                 raise BadRequest(
-                    f"The location {uri_of(self.bucket, location)} overlaps that of another table, or of an unfinished purge."
+                    f"The location {uri_of(self.bucket, location)} overlaps that of {user} in {shared}. "
+                    "Each table needs a folder of its own."
                 )
 
     def validate(self) -> None:

@@ -33,7 +33,7 @@ from objstore.iceberg.state import CatalogState, Table
 from objstore.iceberg.store import CatalogStore, Contended
 from objstore.model.errors import NoSuchKey, ObjstoreError
 
-__all__ = ["LoadedTable", "Tables", "existing", "same_table"]
+__all__ = ["LoadedTable", "Tables", "existing", "read_metadata", "same_table"]
 
 COMMIT_ATTEMPTS_MAX: Final = 10
 _VERSION: Final = re.compile(r"/v?([0-9]{1,9})[-.][^/]*\Z")
@@ -88,7 +88,7 @@ class Tables:
         while True:
             table = await existing(files, state, name)
             try:
-                return LoadedTable(table, await _read_metadata(files, table.metadata))
+                return LoadedTable(table, await read_metadata(files, table.metadata))
             except NotFound:
                 # A purge or a later commit may have deleted the file.
                 state = await self._store.read(files)
@@ -126,7 +126,7 @@ class Tables:
         else:
             await files.require("DeleteObject", replaced.metadata)
         key = key_of(files.bucket.name, request.metadata_location)
-        document = await _read_metadata(files, key)
+        document = await read_metadata(files, key)
         found = await asyncio.to_thread(metadata.parse_table, document)
         table = Table(key, _locations(files, None, found))
         if not is_within(key, table.locations[0]):
@@ -190,7 +190,7 @@ class Tables:
             await files.require("PutObject", before.metadata)
             uri = files.uri(before.metadata)
             try:
-                current = await _read_metadata(files, before.metadata)
+                current = await read_metadata(files, before.metadata)
             except NotFound:
                 if (await self._store.read(files)).find(name) != before:
                     raise _PointerMoved from None
@@ -243,7 +243,7 @@ def same_table(state: CatalogState, name: TableName, authorized: Table) -> Table
     return table
 
 
-async def _read_metadata(files: BucketFiles, key: str) -> bytes:
+async def read_metadata(files: BucketFiles, key: str) -> bytes:
     """Return a metadata file. A client can overwrite it, so it is checked before it becomes part of a response."""
     try:
         document = metadata.decompressed(await files.read(key, metadata.METADATA_BYTES_MAX))

@@ -125,6 +125,7 @@ def test_the_test_kit_rolls_a_warehouse_back():
 
 def test_pyiceberg_with_a_staged_table_and_a_signature(iceberg_catalog, server):
     iceberg_catalog.create_namespace("a b")
+    assert iceberg_catalog.list_namespaces("a b") == []
     data = pyarrow.table({"n": [1]})
     with iceberg_catalog.create_table_transaction("a b.t", data.schema) as transaction:
         transaction.append(data)

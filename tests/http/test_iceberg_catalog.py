@@ -74,6 +74,37 @@ def test_namespaces(play):
     play(story)
 
 
+def test_a_parent_that_is_encoded_twice_is_found_unless_the_literal_name_exists(play):
+    async def story(client, _):
+        for name in ("a b", "表" * 85, "x%41", "xA"):
+            await client.ok("POST", "namespaces", {"namespace": [name, "child"]})
+        for parent, name in (
+            ("a%20b", "a b"),
+            ("%E8%A1%A8" * 85, "表" * 85),
+            ("x%41", "x%41"),
+            ("x%2541", "x%41"),
+        ):
+            listed = await client.ok("GET", "namespaces", parent=parent)
+            assert listed["namespaces"] == [[name, "child"]]
+        assert await client.fails("GET", "namespaces", parent="%FF") == (404, "NoSuchNamespace")
+
+    play(story)
+
+
+def test_a_purge_respects_gc_enabled_and_needs_no_metadata_file(play):
+    async def story(client, s3):
+        created = await client.create("db.t", properties={"gc.enabled": "False"})
+        before = await s3.contents()
+        assert await client.fails("DELETE", T, purgeRequested="true") == BAD
+        assert await s3.contents() == before
+        key = created["metadata-location"].removeprefix("s3://box/")
+        await s3.ok("PUT", key, b"damaged")
+        await client.ok("DELETE", T, purgeRequested="true")
+        assert key not in await s3.contents()
+
+    play(story)
+
+
 def test_tables_are_renamed_registered_and_purged(play):
     async def story(client, s3):
         location = (await client.create("db.t"))["metadata"]["location"]
@@ -257,7 +288,7 @@ def test_bad_input_changes_nothing(play, monkeypatch):
         requests = [
             *((TABLES, new | {"location": one}) for one in (*locations, location, f"{location}/x")),
             *((T, updating("set-location", location=one)) for one in locations),
-            *((TABLES, new | {"name": one}) for one in ("", "a\x1fb", "x" * 256, 1)),
+            *((TABLES, new | {"name": one}) for one in ("", ".", "..", "a\x1fb", "x" * 256, 1)),
             (TABLES, new | {"schema": nested(40)}),
             (TABLES, new | {"schema": {"type": "struct", "fields": [{"id": 1}]}}),
             (TABLES, new | {"partition-spec": spec}),
@@ -271,7 +302,7 @@ def test_bad_input_changes_nothing(play, monkeypatch):
             (T, updating("assign-uuid", uuid="0" * 32)),
             (T, {"requirements": [{"type": "assert-magic"}], "updates": []}),
             ("transactions/commit", {"table-changes": [appending(1)]}),
-            ("namespaces", {"namespace": []}),
+            *(("namespaces", {"namespace": one}) for one in ([], ["."], ["db", ".."])),
             ("namespaces", {"namespace": ["n" * 250] * 3}),
             ("namespaces", {"namespace": ["n"], "properties": {"p": "x" * 20_000}}),
             *(
@@ -292,6 +323,8 @@ def test_bad_input_changes_nothing(play, monkeypatch):
         assert await client.fails("GET", "/config", warehouse="no") == (404, "NoSuchWarehouse")
         assert await client.fails("PUT", T) == (405, "MethodNotAllowed")
         assert await client.fails("GET", "namespaces/db/views") == (406, "UnsupportedOperation")
+        assert await client.fails("GET", "namespaces/db/views/v") == (404, "NoSuchView")
+        assert error_of(await client.web.ask("GET", "/_iceberg")) == (404, "NotFound")
         assert await client.fails("GET", "/nothing") == (404, "NotFound")
         for limit, value in (("TABLES_MAX", 2), ("NAMESPACES_MAX", 1), ("STATE_BYTES_MAX", 400)):
             with monkeypatch.context() as patch:
