@@ -6,6 +6,7 @@ the same request continues a purge that was interrupted.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 import msgspec
@@ -32,6 +33,7 @@ async def drop_table(
     store: CatalogStore, files: BucketFiles, name: TableName, *, purges: bool
 ) -> None:
     """Drop a table. If it is already dropped, continue its purge, or abandon it if `purges` is false."""
+    files = replace(files, is_dropping=True)
     state = await store.read(files)
     if state.find(name) is None and (locations := state.purges_of(name)):
         for location in locations:

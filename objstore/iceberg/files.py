@@ -69,6 +69,8 @@ class BucketFiles:
     caller: Caller
     scope: MutableMapping[str, Any]
     request_id: str = ""
+    is_dropping: bool = False
+    """Quotas do not apply to the catalog object then, so that a client can drop tables to free space."""
 
     def __post_init__(self) -> None:
         pin = self.caller.pin
@@ -139,7 +141,10 @@ class BucketFiles:
     async def write_catalog(self, data: bytes, etag: str | None) -> str:
         """Replace the catalog object if it has this ETag, or create it. Return the new ETag."""
         conditions = Conditions(if_none_match=etag is None, if_match=etag)
-        return await self._put(self._own_call(), ICEBERG_CATALOG_KEY, data, conditions)
+        call = self._own_call()
+        if self.is_dropping:
+            call = replace(call, bucket=replace(self.bucket, quota=None), holds_quota=True)
+        return await self._put(call, ICEBERG_CATALOG_KEY, data, conditions)
 
     async def _put(self, call: Call, key: ObjectKey, data: bytes, conditions: Conditions) -> str:
         body = StoredSource(one_piece(data), len(data), self.services.hash_pool)

@@ -106,6 +106,7 @@ class Tables:
         created = await asyncio.to_thread(metadata.new_table, request, location)
         change = _Change(name, None, _next_version(files, None, created))
         if request.stage_create:
+            await _require_new_locations(files, change)
             await files.require("PutObject", change.after.table.metadata)
             state.with_table(name, change.after.table)
             return change.after
@@ -197,9 +198,17 @@ class Tables:
                 raise
         location = _new_location(files, name)
         result = await asyncio.to_thread(metadata.apply_commit, request, current, uri, location)
-        if result is not None:
-            return _Change(name, before, _next_version(files, before, result), result.obsolete)
-        return _Change(name, before, LoadedTable(state.table(name), current or b""))
+        if result is None:
+            return _Change(name, before, LoadedTable(state.table(name), current or b""))
+        after = _next_version(files, before, result)
+        is_moved = before is not None and after.table.locations[0] not in before.locations
+        if is_moved and not any(one.get("action") == "set-location" for one in request.updates):
+            # The client that overwrote the file would move the table with this caller's permissions.
+            raise BadRequest(
+                f"{uri} was overwritten, and names a location that is not the table's: {result.location}. "
+                "Restore the file, or set the table's location."
+            )
+        return _Change(name, before, after, result.obsolete)
 
     async def _publish(
         self, files: BucketFiles, seen: CatalogState, changes: Sequence[_Change]
@@ -213,6 +222,8 @@ class Tables:
                 state = state.with_table(one.name, one.after.table)
             return state
 
+        for one in changes:
+            await _require_new_locations(files, one)
         change(seen)  # Reject an overlapping location before anything is written to it.
         written: list[str] = []
         try:
@@ -253,6 +264,13 @@ async def read_metadata(files: BucketFiles, key: str) -> bytes:
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
         raise BadRequest(f"{files.uri(key)} is not Iceberg table metadata: {error}") from error
     return document
+
+
+async def _require_new_locations(files: BucketFiles, change: _Change) -> None:
+    """Writing the metadata file does not authorize the location, because `write.metadata.path` can put the file elsewhere."""
+    for location in change.after.table.locations:
+        if change.before is None or location not in change.before.locations:
+            await files.require("PutObject", f"{location}/")
 
 
 def _new_location(files: BucketFiles, name: TableName) -> str:

@@ -37,7 +37,7 @@ from objstore.model.errors import (
 )
 from objstore.model.instant import Clock
 from objstore.model.objects import BucketRecord, ObjectVersion
-from objstore.model.warehouse import is_reserved
+from objstore.model.warehouse import ICEBERG_CATALOG_KEY
 from objstore.observability.metrics import Gauge
 from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.errors import error_code
@@ -311,14 +311,12 @@ class RestoreJob(Job):
             plan.position = history.key
             if isinstance(outcome, _Copy):
                 self._parts.capacity.add(plan.demand, **outcome._asdict())
-            elif plan.phase is Phase.COPY and needs_deletion(history):
+            elif plan.phase is Phase.COPY and _is_deleted_last(history):
                 plan.deletions += 1
             elif plan.phase is Phase.COPY:
                 plan.has_failed_copy |= self._record(run, history.key, outcome)
                 # The newer files of a warehouse must stay if its catalog still refers to them.
-                is_kept = isinstance(outcome, Exception) and is_reserved(
-                    restorer.bucket, history.key
-                )
+                is_kept = isinstance(outcome, Exception) and history.key == ICEBERG_CATALOG_KEY
                 plan.has_failed_copy |= is_kept
                 run.progress.has_unknown_history |= history.is_damaged
             elif plan.phase is Phase.DELETE and history.key in outcomes:
@@ -381,12 +379,17 @@ async def _measure(restorer: KeyRestorer, history: KeyHistory) -> _Copy | None:
     return _Copy(change.source, replaced, is_linked, is_kept)
 
 
+def _is_deleted_last(history: KeyHistory) -> bool:
+    """The copy pass deletes the catalog object of a warehouse, because its outcome decides whether the files may be deleted."""
+    return needs_deletion(history) and history.key != ICEBERG_CATALOG_KEY
+
+
 def _needs_work(run: RestoreRun, plan: Plan, history: KeyHistory) -> bool:
     if plan.phase is not Phase.DELETE:
         # A key that was written since a snapshot can have its old date and ETag, but other attributes.
-        return not ((is_untouched(history) and not run.snapshot) or needs_deletion(history))
+        return not ((is_untouched(history) and not run.snapshot) or _is_deleted_last(history))
     # Without a window, a restored key looks new once its source version is gone. `_end_pass` counts the keys that were new.
-    return needs_deletion(history) and (
+    return _is_deleted_last(history) and (
         run.is_exact or bool(run.snapshot) or not is_overwritten(history)
     )
 

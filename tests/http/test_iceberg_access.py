@@ -190,6 +190,31 @@ def test_vended_credentials_keep_every_limit_of_the_caller(run, monkeypatch):
     run(story)
 
 
+def test_a_table_gains_no_location_that_its_writer_may_not_write(run):
+    """Otherwise a purge by an administrator would delete the objects in that location."""
+
+    async def story(web):
+        root = await IcebergClient.of_new_warehouse(web)
+        keys = await user(web, "una", ("Allow", "s3:*Object", "/db/t/*"))
+        client, properties = await root.signed_in(*keys), {"write.metadata.path": "s3://box/db/t/a"}
+        new = {"name": "t", "schema": SCHEMA, "location": "s3://box/db", "properties": properties}
+        for body in (new, new | {"stage-create": True}):
+            assert await client.fails("POST", "namespaces/db/tables", body) == FORBIDDEN
+        loaded = await client.create("db.t", location="s3://box/db/t/a", properties=properties)
+        moving = updating("set-location", location="s3://box/private")
+        assert await client.fails("POST", T, moving) == FORBIDDEN
+        forged = json.dumps(loaded["metadata"] | {"location": "s3://box/private"}).encode()
+        path = loaded["metadata-location"].removeprefix("s3:/")
+        assert (await web.as_user(*keys).ask("PUT", path, body=forged)).status == 200
+        assert await root.fails("POST", T, appending(1)) == (400, "BadRequest")
+        await root.commit("db.t", updating("set-location", location="s3://box/db/t/a"))
+        await web.ask("PUT", "/box/private/x")
+        await root.ok("DELETE", T, purgeRequested="true")
+        assert (await web.ask("HEAD", "/box/private/x")).status == 200
+
+    run(story)
+
+
 def test_a_namespace_has_the_permissions_of_its_folder(run):
     async def story(web):
         root = await IcebergClient.of_new_warehouse(web)

@@ -9,7 +9,7 @@ from hashlib import md5
 import pytest
 
 from objstore.service.pitr.writer import RestoreWriter
-from tests.http.test_snapshots import VERSION, Client
+from tests.http.test_snapshots import VERSION, Client, statement
 from tests.kit.clients.iam import ROOT
 from tests.kit.clients.iceberg import (
     CATALOG_KEY,
@@ -125,6 +125,9 @@ def test_encryption_object_lock_and_quota_apply_to_the_catalogs_writes(play):
         assert (await send_xml(s3, "PUT", "quota", quota)).status == 200
         assert await client.fails("POST", table_path("db.t"), appending(3, 2)) == (403, "Forbidden")
         assert await client.snapshot_ids("db.t") == [1, 2]
+        assert await client.fails("POST", "namespaces", {"namespace": ["n"]}) == (403, "Forbidden")
+        await client.ok("DELETE", table_path("db.t"), purgeRequested="true")
+        assert list(await s3.contents()) == [CATALOG_KEY]
 
     play(story)
 
@@ -177,6 +180,24 @@ def test_a_restore_deletes_nothing_if_a_commit_overtakes_it(play, mark, monkeypa
         assert await client.snapshot_ids("db.later") == []
 
     play(story)
+
+
+def test_a_restore_to_before_the_catalog_deletes_files_only_after_it(run, mark):
+    async def story(web):
+        s3 = Client(web)
+        then = await mark(s3)
+        s3.mark()
+        client = await IcebergClient.of_new_warehouse(web)
+        await client.create("db.t", location="s3://box/-sorts-first")
+        denial = statement("s3:DeleteObject", f"arn:aws:s3:::box/{CATALOG_KEY}", "Deny")
+        limited = await s3.user("una", statement("s3:*"), denial)
+        assert counts(await limited.restore(**then)) == {"failed": 2}
+        assert await client.snapshot_ids("db.t") == []
+        assert counts(await s3.restore(**then, dry_run=True)) == {"deleted": 2}
+        assert counts(await s3.restore(**then)) == {"deleted": 2}
+        assert await s3.contents() == {}
+
+    run(story)
 
 
 def test_pinned_credentials_read_the_warehouse_as_it_was(play):
