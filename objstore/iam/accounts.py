@@ -10,7 +10,7 @@ from functools import wraps
 from typing import Final
 
 from objstore.iam.call import Answer, Handler, IamCall, page_of
-from objstore.iam.directory import Directory, LoadedEntity
+from objstore.iam.directory import Directory
 from objstore.iam.errors import (
     DeleteConflict,
     Denied,
@@ -19,6 +19,7 @@ from objstore.iam.errors import (
     NoSuchEntity,
     ValidationError,
 )
+from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import AccessKey, Account, Kind, account_id_of, account_named
 from objstore.iam.users import KEYS_MAX, named_key, new_key
 from objstore.model.names import CanonicalId

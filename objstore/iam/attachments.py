@@ -5,10 +5,11 @@ from __future__ import annotations
 from typing import Final
 
 from objstore.iam.call import Answer, Handler, IamCall, attachable, encoded, page_of
-from objstore.iam.directory import Directory, LoadedEntity
+from objstore.iam.directory import Directory
 from objstore.iam.documents import identity_policy_text
 from objstore.iam.errors import LimitExceeded, NoSuchEntity
 from objstore.iam.lookup import load_entity
+from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Entity, Kind
 
 __all__ = ["ATTACHED_MAX", "AttachmentActions"]

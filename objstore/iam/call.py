@@ -9,9 +9,10 @@ from urllib.parse import quote
 from msgspec import Struct, field
 
 from objstore.iam.builtin_policies import READY_MADE
-from objstore.iam.directory import Directory, LoadedEntity
+from objstore.iam.directory import Directory
 from objstore.iam.errors import NoSuchEntity
 from objstore.iam.parameters import Parameters
+from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Entity, Kind
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, CanonicalId

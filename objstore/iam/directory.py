@@ -1,7 +1,7 @@
 """The IAM directory: an in-memory view of access keys and permissions, kept up to date from the control store.
 
 Requests are served from memory. Every process watches the control store. A change returns when every serving process has applied
-it (`PropagatingStore`). Actions that change IAM records read and write the control store itself (`load`, `save`), never this
+it (`PropagatingStore`). Actions that change IAM records read and write the control store itself (`record_store.py`), never this
 cache.
 """
 
@@ -11,34 +11,23 @@ import json
 import random
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
-from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
 
-from objstore.cluster.control.store import VALUE_BYTES_MAX, Change, ControlStore, Item
+from objstore.cluster.control.store import Change, ControlStore
 from objstore.cluster.control.view import ControlView, Write
-from objstore.cluster.feature_level import FeatureGate
 from objstore.iam.builtin_policies import READY_MADE
-from objstore.iam.errors import ConcurrentModification, LimitExceeded
 from objstore.iam.ldap_view import LDAP_ACCOUNT, LDAP_NAME_PREFIX, LdapView
+from objstore.iam.record_store import CODECS, Record, RecordStore
 from objstore.iam.records import (
-    ACCOUNTS,
-    ENTITIES,
-    LDAP_IDENTITIES,
-    LDAP_MAPPINGS,
-    POLICIES,
     PREFIX,
-    PROVIDERS,
-    SERVICE_ACCOUNTS,
-    SHARES,
     AccessKey,
     Account,
     Entity,
     Kind,
-    LdapIdentity,
-    LdapMapping,
     ManagedPolicy,
     Provider,
     ServiceAccount,
@@ -53,7 +42,6 @@ from objstore.model.errors import CorruptRecord
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity, Quota
-from objstore.model.versioned import RecordCodec
 from objstore.policy.caller import (
     Caller,
     Temporary,
@@ -65,43 +53,15 @@ from objstore.policy.caller import (
 from objstore.policy.document import compile_identity_policy
 from objstore.policy.statement import Policy
 
-__all__ = ["Directory", "LoadedEntity", "PolicyUses", "Role", "compiled_policy", "link_caller"]
+__all__ = ["Directory", "PolicyUses", "Role", "compiled_policy", "link_caller"]
 
-Record: TypeAlias = (
-    Entity
-    | ManagedPolicy
-    | Provider
-    | Account
-    | Share
-    | ServiceAccount
-    | LdapIdentity
-    | LdapMapping
-)
 _KeyRecord: TypeAlias = Entity | Account | Share | ServiceAccount
-Thing = TypeVar("Thing", bound=Record)
 
 
 _ARN_PARTS: Final = 6
 _FINGERPRINT_DIGITS: Final = 16
 _NEVER: Final = Instant(253_402_300_799_000)
 """The end of the year 9999."""
-_CODECS: Final[Mapping[Kind, RecordCodec[Any]]] = {
-    **dict.fromkeys((Kind.USER, Kind.GROUP, Kind.ROLE), ENTITIES),
-    Kind.POLICY: POLICIES,
-    Kind.PROVIDER: PROVIDERS,
-    Kind.ACCOUNT: ACCOUNTS,
-    Kind.SHARE: SHARES,
-    Kind.SERVICE_ACCOUNT: SERVICE_ACCOUNTS,
-    Kind.LDAP_IDENTITY: LDAP_IDENTITIES,
-    Kind.LDAP_MAPPING: LDAP_MAPPINGS,
-}
-
-
-class LoadedEntity(NamedTuple, Generic[Thing]):
-    """An IAM record as read from the control store, with its revision."""
-
-    record: Thing
-    revision: int
 
 
 class _Holder(NamedTuple):
@@ -131,13 +91,14 @@ class PolicyUses(NamedTuple):
     boundaries: Counter[str]
 
 
-class Directory:
+class Directory(RecordStore):
     """Users, groups and policies of all accounts."""
 
     def __init__(self, control: ControlStore, sealer: Sealer, *, jitter: random.Random) -> None:
-        self._control = control
         self.sealer = sealer
-        self._view = ControlView(control, PREFIX, jitter=jitter, on_change=self._apply)
+        super().__init__(
+            control, ControlView(control, PREFIX, jitter=jitter, on_change=self._apply)
+        )
         self._accounts: dict[AccountId, CanonicalId] = {}
         self._names: dict[str, str] = {}
         self._records: dict[str, Record] = {}
@@ -413,7 +374,7 @@ class Directory:
             self._names.pop(account, None)
         if change.value is None:
             return
-        record: Record = _CODECS[kind].decode(change.value)
+        record: Record = CODECS[kind].decode(change.value)
         self._records[change.key] = record
         self.ldap.add(record)
         if isinstance(record, Entity):
@@ -513,121 +474,9 @@ class Directory:
                 if text is not None:
                     yield arn, text
 
-    # --- reads and writes of the control store
-
-    async def load(
-        self, account: CanonicalId, kind: Kind, name: str
-    ) -> LoadedEntity[Entity] | None:
-        """Read a user, group or role."""
-        return await self._load(ENTITIES, item_key(account, kind, name))
-
-    async def load_policy(
-        self, account: CanonicalId, name: str
-    ) -> LoadedEntity[ManagedPolicy] | None:
-        return await self._load(POLICIES, item_key(account, Kind.POLICY, name))
-
-    async def load_account(self, name: str) -> LoadedEntity[Account] | None:
-        return await self._load(ACCOUNTS, item_key(account_named(name), Kind.ACCOUNT, name))
-
-    async def load_provider(self, account: CanonicalId, name: str) -> LoadedEntity[Provider] | None:
-        return await self._load(PROVIDERS, item_key(account, Kind.PROVIDER, name))
-
-    async def load_share(self, account: CanonicalId, name: str) -> LoadedEntity[Share] | None:
-        return await self._load(SHARES, item_key(account, Kind.SHARE, name))
-
-    async def load_service_account(
-        self, account: CanonicalId, access_key: str
-    ) -> LoadedEntity[ServiceAccount] | None:
-        """Read a service account, ignoring the case of its access key."""
-        return await self._load(
-            SERVICE_ACCOUNTS, item_key(account, Kind.SERVICE_ACCOUNT, access_key)
-        )
-
-    async def load_ldap_identity(self, name: str) -> LoadedEntity[LdapIdentity] | None:
-        return await self._load(LDAP_IDENTITIES, item_key(LDAP_ACCOUNT, Kind.LDAP_IDENTITY, name))
-
-    async def load_ldap_mapping(self, name: str) -> LoadedEntity[LdapMapping] | None:
-        return await self._load(LDAP_MAPPINGS, item_key(LDAP_ACCOUNT, Kind.LDAP_MAPPING, name))
-
-    async def list_ldap_identities(self) -> Sequence[LoadedEntity[LdapIdentity]]:
-        items = await self._items(LDAP_ACCOUNT, Kind.LDAP_IDENTITY)
-        return [LoadedEntity(LDAP_IDENTITIES.decode(one.value), one.revision) for one in items]
-
-    async def _load(self, codec: RecordCodec[Thing], key: str) -> LoadedEntity[Thing] | None:
-        item = await self._control.get(key)
-        return None if item is None else LoadedEntity(codec.decode(item.value), item.revision)
-
-    async def list_service_accounts(
-        self, account: CanonicalId
-    ) -> Sequence[LoadedEntity[ServiceAccount]]:
-        items = await self._items(account, Kind.SERVICE_ACCOUNT)
-        return [LoadedEntity(SERVICE_ACCOUNTS.decode(one.value), one.revision) for one in items]
-
-    async def remove_service_accounts(self, account: CanonicalId, owner_id: str) -> None:
-        """Remove the service accounts of a user, or of the account itself if `owner_id` is empty."""
-        for record, revision in await self.list_service_accounts(account):
-            if record.owner_id == owner_id:
-                await self.remove(account, Kind.SERVICE_ACCOUNT, record.name, revision)
-
-    async def list(self, account: CanonicalId, kind: Kind) -> Sequence[Entity]:
-        """Return all users, groups or roles of an account, in order of name."""
-        return [ENTITIES.decode(item.value) for item in await self._items(account, kind)]
-
-    async def list_policies(self, account: CanonicalId) -> Sequence[ManagedPolicy]:
-        return [POLICIES.decode(item.value) for item in await self._items(account, Kind.POLICY)]
-
-    async def list_providers(self, account: CanonicalId) -> Sequence[Provider]:
-        return [PROVIDERS.decode(item.value) for item in await self._items(account, Kind.PROVIDER)]
-
-    async def save(self, account: CanonicalId, kind: Kind, record: Record, revision: int) -> None:
-        """Write a record if it still has this revision, which is 0 for a new one. Raises `ConcurrentModification`."""
-        key = item_key(account, kind, record.name)
-        value = _CODECS[kind].encode(record)
-        if len(value) > VALUE_BYTES_MAX:
-            raise LimitExceeded(f"The {kind.value} {record.name} would exceed 1 MiB of storage.")
-        await FeatureGate(self._control).admit(record)
-        written = await self._control.put(key, value, expected_revision=revision)
-        if written is None:
-            raise _changed(record.name)
-        self._view.learn(Change(key, value, written))
-
-    async def update(
-        self, account: CanonicalId, kind: Kind, held: LoadedEntity[Thing], **changes: object
-    ) -> Thing:
-        """Change fields of a loaded record and return the result. Raises `ConcurrentModification`."""
-        changed = msgspec.structs.replace(held.record, **changes)
-        await self.save(account, kind, changed, held.revision)
-        return changed
-
-    async def remove(self, account: CanonicalId, kind: Kind, name: str, revision: int) -> None:
-        """Remove a record if it still has this revision. Raises `ConcurrentModification`."""
-        key = item_key(account, kind, name)
-        if not await self._control.delete(key, expected_revision=revision):
-            raise _changed(name)
-        self._view.learn(Change(key, None, revision + 1))
-
-    async def rename(
-        self, account: CanonicalId, kind: Kind, held: LoadedEntity[Entity], changed: Entity
-    ) -> None:
-        """Write a record under its new name, then remove the old one."""
-        if item_key(account, kind, held.record.name) == item_key(account, kind, changed.name):
-            await self.save(account, kind, changed, held.revision)
-            return
-        await self.save(account, kind, changed, 0)
-        await self.remove(account, kind, held.record.name, held.revision)
-
-    async def _items(self, account: CanonicalId, kind: Kind) -> Iterable[Item]:
-        return await self._control.list(item_key(account, kind))
-
 
 _NOTHING = '{"Statement":{"Effect":"Deny","Action":"*","Resource":"*"}}'
 """Stands in for a permissions boundary that was deleted."""
-
-
-def _changed(name: str) -> ConcurrentModification:
-    return ConcurrentModification(
-        f"The request was rejected because multiple requests to change {name} were submitted simultaneously."
-    )
 
 
 def link_caller(owner: Caller, share: Share) -> Caller:

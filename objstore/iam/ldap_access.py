@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from objstore.iam.attachments import ATTACHED_MAX
 from objstore.iam.builtin_policies import READY_MADE, READY_MADE_ARN
 from objstore.iam.call import IamCall
-from objstore.iam.directory import Directory, LoadedEntity
+from objstore.iam.directory import Directory
 from objstore.iam.errors import (
     Denied,
     LdapNotConfigured,
@@ -23,6 +23,7 @@ from objstore.iam.errors import (
 from objstore.iam.ldap_view import LDAP_ACCOUNT, mapping_name
 from objstore.iam.parameters import Parameters
 from objstore.iam.permission import require_on
+from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Kind, LdapMapping
 from objstore.iam.resources import Resource
 from objstore.model.distinguished_names import is_dn, normalized_dn, readable_dn

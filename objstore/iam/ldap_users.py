@@ -12,7 +12,7 @@ import structlog
 from msgspec.structs import replace
 
 from objstore.config.settings import LdapSettings
-from objstore.iam.directory import Directory, LoadedEntity
+from objstore.iam.directory import Directory
 from objstore.iam.errors import (
     ConcurrentModification,
     InvalidLdapCredentials,
@@ -23,6 +23,7 @@ from objstore.iam.errors import (
 from objstore.iam.ldap_queries import DirectoryUser, LdapQueries, LdapServers, folded, is_user_name
 from objstore.iam.ldap_throttle import SignInThrottle
 from objstore.iam.ldap_view import LDAP_ACCOUNT, LDAP_ID_PREFIX
+from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Kind, LdapIdentity
 from objstore.iam.users import new_id
 from objstore.machine import ThreadPool

@@ -7,7 +7,7 @@ from typing import Final
 
 from objstore.iam.call import Answer, Handler, IamCall, tag_elements
 from objstore.iam.claims import is_reserved_issuer
-from objstore.iam.directory import Directory, LoadedEntity
+from objstore.iam.directory import Directory
 from objstore.iam.errors import (
     Denied,
     EntityAlreadyExists,
@@ -17,6 +17,7 @@ from objstore.iam.errors import (
     ValidationError,
 )
 from objstore.iam.issuer_keys import issuer_name
+from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Kind, Provider, provider_arn
 from objstore.iam.tagging import TagActions
 from objstore.iam.users import new_id

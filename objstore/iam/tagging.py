@@ -6,9 +6,10 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeAlias
 
 from objstore.iam.call import Answer, Handler, IamCall, page_of, tag_elements
-from objstore.iam.directory import Directory, LoadedEntity
+from objstore.iam.directory import Directory
 from objstore.iam.errors import LimitExceeded
 from objstore.iam.parameters import TAGS_MAX
+from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Kind
 
 __all__ = ["Find", "TagActions"]

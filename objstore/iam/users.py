@@ -11,7 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from objstore.iam.call import Answer, IamCall, attachable, entities_of, entity_element, page_of
-from objstore.iam.directory import Directory, LoadedEntity
+from objstore.iam.directory import Directory
 from objstore.iam.errors import (
     DeleteConflict,
     EntityAlreadyExists,
@@ -21,6 +21,7 @@ from objstore.iam.errors import (
     ValidationError,
 )
 from objstore.iam.lookup import find_user, load_entity
+from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import AccessKey, Account, Entity, Kind
 from objstore.model.instant import Instant
 from objstore.s3.dates import iso_date

@@ -9,7 +9,7 @@ from typing import get_args
 import msgspec
 import pytest
 
-from objstore.iam.directory import Record as IamRecord
+from objstore.iam.record_store import Record as IamRecord
 from objstore.metadata.state_machine.commands import (
     AnyCommand,
     Command,

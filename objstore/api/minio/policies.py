@@ -12,7 +12,6 @@ import structlog
 from objstore.api.minio.request import AdminError, AdminRequest, Route, not_found
 from objstore.iam.attachments import ATTACHED_MAX
 from objstore.iam.builtin_policies import READY_MADE, READY_MADE_ARN
-from objstore.iam.directory import LoadedEntity
 from objstore.iam.errors import (
     ConcurrentModification,
     EntityAlreadyExists,
@@ -21,6 +20,7 @@ from objstore.iam.errors import (
     ValidationError,
 )
 from objstore.iam.managed import VERSIONS_MAX, managed_policy_text
+from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Entity, Kind, ManagedPolicy
 from objstore.policy.minio import buckets_without_allow, from_minio, lost_permissions
 from objstore.s3.dates import iso_date

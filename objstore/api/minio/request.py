@@ -10,12 +10,13 @@ import msgspec
 
 from objstore.encryption.key_service import KeyService
 from objstore.iam.call import Answer, Handler, IamCall
-from objstore.iam.directory import Directory, LoadedEntity
+from objstore.iam.directory import Directory
 from objstore.iam.errors import Denied, ValidationError
 from objstore.iam.ldap_access import LdapAccess
 from objstore.iam.lookup import own_user_name, resolve_entity
 from objstore.iam.parameters import Parameters
 from objstore.iam.permission import require
+from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Entity, Kind
 from objstore.metadata.catalog import Catalog
 from objstore.model.distinguished_names import is_dn

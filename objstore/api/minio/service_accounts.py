@@ -12,13 +12,13 @@ import msgspec
 from msgspec.structs import replace
 
 from objstore.api.minio.request import AdminError, AdminRequest, Route, is_enabled, not_found
-from objstore.iam.directory import LoadedEntity
 from objstore.iam.errors import Denied, EntityAlreadyExists, LimitExceeded, ValidationError
 from objstore.iam.ldap_view import LDAP_ID_PREFIX
 from objstore.iam.lookup import own_user_name
 from objstore.iam.managed import managed_policy_text
 from objstore.iam.owner_guard import protect_owner
 from objstore.iam.permission import require_on
+from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Kind, LdapIdentity, ServiceAccount
 from objstore.iam.resources import Resource
 from objstore.iam.users import chosen_key, new_id, new_secret, with_secret, with_status

@@ -4,9 +4,10 @@ import anyio
 import pytest
 
 from objstore.iam.call import IamCall
-from objstore.iam.directory import Directory, LoadedEntity
+from objstore.iam.directory import Directory
 from objstore.iam.errors import LimitExceeded
 from objstore.iam.parameters import Parameters
+from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Entity, Kind, account_id_of
 from objstore.iam.tagging import TagActions
 from objstore.model.instant import Instant
