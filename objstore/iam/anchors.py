@@ -39,10 +39,16 @@ def _ldap_generation(directory: Directory, identity_id: str) -> str | None:
     return None if user is None else str(user.generation)
 
 
+def _ldap_departures(directory: Directory, identity_id: str) -> str | None:
+    user = directory.ldap.active(identity_id)
+    return None if user is None else str(user.departures)
+
+
 _VERSIONS: Final[Mapping[str, Callable[[Directory, str], str | None]]] = {
     "key": Directory.fingerprint,
     "client": _client_version,
     "ldap": _ldap_generation,
+    "ldap-groups": _ldap_departures,
     "role": _role_id,
     "policy": _policy_id,
 }

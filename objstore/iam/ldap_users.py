@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import base64
+import hashlib
+import secrets
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -25,10 +28,9 @@ from objstore.iam.ldap_throttle import SignInThrottle
 from objstore.iam.ldap_view import LDAP_ACCOUNT, LDAP_ID_PREFIX
 from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Kind, LdapIdentity
-from objstore.iam.users import new_id
 from objstore.machine import ThreadPool
 from objstore.model.distinguished_names import dn_key, is_dn
-from objstore.model.instant import Clock
+from objstore.model.instant import Clock, Instant
 from objstore.outbound.errors import OutboundError
 
 __all__ = ["LdapUsers"]
@@ -40,6 +42,7 @@ _WAITING_MAX: Final = 256
 _WAIT_S: Final = 30
 _REFRESH_BATCH: Final = 50
 _ATTEMPTS: Final = 8
+_ID_LETTERS: Final = 17
 _WRONG: Final = "Incorrect LDAP user name or password."
 _UNAVAILABLE: Final = "The LDAP directory is unavailable. An administrator can find the cause with `objstore-node ldap test`."
 _log = structlog.get_logger("objstore.ldap")
@@ -170,6 +173,9 @@ class LdapUsers:
                 f"No policy is attached to {found.dn} or to any of its groups. "
                 "An administrator can attach one with `objstore-node ldap attach`."
             )
+        known = self._directory.ldap.with_dn(found.dn)
+        if known is not None and _is_same_entry(known, found) and _updated(known, found) == known:
+            return known  # There is nothing to store, so this works while etcd is down.
         for _ in range(_ATTEMPTS - 1):
             with suppress(ConcurrentModification):
                 return await self._store(await self._load(found.dn), found)
@@ -179,14 +185,14 @@ class LdapUsers:
         self, held: LoadedEntity[LdapIdentity] | None, found: DirectoryUser
     ) -> LdapIdentity:
         """Write the record if it has changed. A new entry under an old DN gets a new ID, and none of the old credentials."""
-        record = LdapIdentity(dn_key(found.dn), new_id(LDAP_ID_PREFIX), self._clock.now(), *found)
         old = None if held is None else held.record
-        if old is not None and old.unique_id and found.unique_id not in ("", old.unique_id):
-            await self._directory.remove_service_accounts(LDAP_ACCOUNT, old.identity_id)
-            _log.info("ldap_user_replaced", dn=found.dn)
-        elif old is not None:
-            known = found._replace(unique_id=found.unique_id or old.unique_id)
-            record = replace(old, **known._asdict(), is_active=True)
+        if old is not None and _is_same_entry(old, found):
+            record = _updated(old, found)
+        else:
+            record = _new_identity(found, self._clock.now())
+            if old is not None:
+                await self._directory.remove_service_accounts(LDAP_ACCOUNT, old.identity_id)
+                _log.info("ldap_user_replaced", dn=found.dn)
         # If a parallel sign-in's write has not reached this process, writing again waits until all processes have it.
         if record != old or record != self._directory.ldap.identities.get(record.identity_id):
             revision = 0 if held is None else held.revision
@@ -203,6 +209,28 @@ class LdapUsers:
             _log.warning("ldap_user_deactivated", dn=user.dn)
         elif not directory.has_service_accounts(user.identity_id):
             await directory.remove(LDAP_ACCOUNT, Kind.LDAP_IDENTITY, user.name, held.revision)
+
+
+def _new_identity(found: DirectoryUser, now: Instant) -> LdapIdentity:
+    """Return a new record. An entry that returns gets its former ID, so the configurations that it saved work again.
+
+    Its former sessions stay invalid, because the generation starts at a random number.
+    """
+    name = dn_key(found.dn)
+    digest = hashlib.sha256(f"{found.unique_id or secrets.token_hex()} {name}".encode()).digest()
+    identity_id = LDAP_ID_PREFIX + base64.b32encode(digest).decode()[:_ID_LETTERS]
+    return LdapIdentity(name, identity_id, now, *found, generation=secrets.randbits(48))
+
+
+def _is_same_entry(old: LdapIdentity, found: DirectoryUser) -> bool:
+    """Without unique IDs, an entry that was missing or disabled in between may belong to another person."""
+    return old.unique_id == found.unique_id if old.unique_id and found.unique_id else old.is_active
+
+
+def _updated(old: LdapIdentity, found: DirectoryUser) -> LdapIdentity:
+    known = found._replace(unique_id=found.unique_id or old.unique_id)
+    departures = old.departures + (not set(old.groups) <= set(found.groups))
+    return replace(old, **known._asdict(), is_active=True, departures=departures)
 
 
 def _find_all(

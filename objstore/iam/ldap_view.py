@@ -56,6 +56,7 @@ class LdapView:
         """Without LDAP settings no removal would be noticed, so no LDAP user has access."""
         self.identities: dict[str, LdapIdentity] = {}
         """By ID."""
+        self._by_name: dict[str, LdapIdentity] = {}
         self.mappings: dict[str, LdapMapping] = {}
         """By name."""
         self._callers: dict[str, Caller] = {}
@@ -65,12 +66,13 @@ class LdapView:
         self._callers.clear()
         if isinstance(before, LdapIdentity):
             self.identities.pop(before.identity_id, None)
+            self._by_name.pop(before.name, None)
         if isinstance(before, LdapMapping):
             self.mappings.pop(before.name, None)
 
     def add(self, after: object) -> None:
         if isinstance(after, LdapIdentity):
-            self.identities[after.identity_id] = after
+            self.identities[after.identity_id] = self._by_name[after.name] = after
         if isinstance(after, LdapMapping):
             self.mappings[after.name] = after
 
@@ -87,6 +89,9 @@ class LdapView:
     def of_caller(self, caller: Caller) -> LdapIdentity | None:
         """Return the LDAP user behind a session or an access key."""
         return self.identities.get(caller.facts.get("aws:userid", ("",))[0])
+
+    def with_dn(self, dn: str) -> LdapIdentity | None:
+        return self._by_name.get(dn_key(dn))
 
     def named(self, name: str) -> LdapIdentity | None:
         """Return the user with a user name or a DN, preferring an active one."""

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
+
+from msgspec.structs import replace
 
 from objstore.iam.call import IamCall
 from objstore.iam.directory import Directory
@@ -14,6 +17,7 @@ from objstore.iam.resources import ANY_RESOURCE, RESOLVERS, Resource
 from objstore.model.instant import MS_PER_SECOND
 from objstore.model.objects import Tags
 from objstore.observability import audit
+from objstore.policy.caller import Caller
 from objstore.policy.condition_keys import is_carried_by
 from objstore.policy.decision import decide
 from objstore.policy.statement import AuthorizationRequest
@@ -52,6 +56,11 @@ def require_on(call: IamCall, action: str, resource: Resource) -> None:
     """Raise `Denied` unless the caller may perform an action on one resource of its account."""
     caller = call.caller
     decision = decide(question_of(call, action, resource), caller.rights(call.account))
+    if decision.is_allowed and _is_local_namesake(caller, resource):
+        # A grant on `user/${aws:username}` means the caller's own user, and this is another one.
+        facts = {key: values for key, values in caller.facts.items() if key != "aws:username"}
+        nameless = replace(call, caller=dataclasses.replace(caller, facts=facts))
+        decision = decide(question_of(nameless, action, resource), caller.rights(call.account))
     is_allowed = decision.is_allowed or (call.is_self_service and decision.statement is None)
     deciding = decision if decision.is_allowed == is_allowed else None
     audit.note_access(action, resource.arn, is_allowed=is_allowed, decision=deciding)
@@ -60,6 +69,12 @@ def require_on(call: IamCall, action: str, resource: Resource) -> None:
             f"User: {caller.arn} is not authorized to perform: {action} on resource: {resource.shown} because no "
             f"identity-based policy allows the {action} action"
         )
+
+
+def _is_local_namesake(caller: Caller, resource: Resource) -> bool:
+    """Return whether the caller is an LDAP user, and the resource is a local user with the same name."""
+    names = map(str.lower, caller.facts.get("ldap:username", ()))
+    return ":user/" in resource.arn and resource.arn.rpartition("/")[2].lower() in names
 
 
 def question_of(call: IamCall, action: str, resource: Resource) -> AuthorizationRequest:

@@ -225,6 +225,8 @@ class LdapIdentity(msgspec.Struct, frozen=True, array_like=True):
     is_active: bool = True
     generation: int = 0
     """Sessions are anchored to this count, so they do not return with a user who is enabled again."""
+    departures: int = 0
+    """How often the user has left a group. The sessions of roles that it assumes are anchored to this count."""
 
 
 class LdapMapping(msgspec.Struct, frozen=True, array_like=True):

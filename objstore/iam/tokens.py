@@ -95,6 +95,9 @@ class TokenActions:
         if tags and not _trusts_caller(call, role, "sts:TagSession"):
             raise _denied(call, "sts:TagSession", arn)
         session = _tagged(call, self._role_session(call, role, name), tags)
+        if (user := self._directory.ldap.of_caller(call.caller)) is not None:
+            # A group may have allowed this, and a role's permissions do not follow the user's groups.
+            session = self._anchored(session, "ldap-groups", user.identity_id)
         return self._role_credentials(session)
 
     async def assume_role_with_web_identity(self, call: IamCall) -> Answer:

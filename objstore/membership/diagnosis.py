@@ -65,6 +65,7 @@ _EFFECTS: Final = {
     "default_storage_class": "the redundancy of an object depends on the node that receives it",
     "region": "the region of a new bucket depends on the node that creates it",
     "auto_encryption": "all upgraded nodes encrypt new objects",
+    "ldap_servers": "some nodes reject LDAP users, and while one of them is the coordinator, removed users keep their access",
     "audit_log": "the audit log lacks the requests of some nodes",
 }
 

@@ -121,6 +121,9 @@ async def _ldap_owner(request: AdminRequest, name: str | None, action: str) -> _
         if found is not None and action != "CreateAccessKey":
             return _Owner(found.dn, LDAP_ID_PREFIX)  # It has no record, and so no keys.
         user = None if found is None else await ldap.users.admit(found)
+        if own is not None and user is not None and user.identity_id == own.identity_id:
+            # The directory accepts more spellings of a name than the view does.
+            ldap.require_on_keys(request.call, action, is_own=True)
     if user is None:
         raise not_found(Kind.USER, name or "")
     return _Owner(user.dn, user.identity_id)
