@@ -112,7 +112,7 @@ async def create(
 
 
 async def _new_user(client: AdminClient, status: Any) -> dict[str, str] | None:
-    """Return None if the user already has a key, or if the bucket belongs to another account."""
+    """Return None if the user exists, or if the bucket belongs to another account."""
     from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - `--help` does not need it
 
     identity = await client("sts", "GetCallerIdentity")
@@ -124,7 +124,14 @@ async def _new_user(client: AdminClient, status: Any) -> dict[str, str] | None:
     except RequestError as error:
         if error.code != "EntityAlreadyExists":
             raise
-        echo(f"The user {name} exists. `objstore-node key add {name}` adds a key.", err=True)
+        advice = f"`objstore-node key add {name}` adds a key."
+        policies = await client("iam", "ListUserPolicies", UserName=name)
+        if "iceberg" not in [one.text for one in policies.iterfind(".//member")]:
+            advice = (
+                "It lacks the policy of this command, so an earlier run may have been interrupted. "
+                f"If it is unused, run `objstore-node user remove {name}` and repeat this command."
+            )
+        echo(f"The user {name} exists. {advice}", err=True)
         return None
     statements = [
         {"Effect": "Allow", "Action": ["s3:ListBucket", "s3:GetBucketLocation"], "Resource": arn},

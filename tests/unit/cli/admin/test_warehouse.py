@@ -15,6 +15,9 @@ from tests.kit.clients.iceberg import IcebergClient, appending
 
 
 def test_a_warehouse_is_created_shown_and_disabled(command, name, http_server):
+    http_server.client("iam").create_user(UserName=f"iceberg-{name}")  # An interrupted run.
+    assert f"user remove iceberg-{name}" in command(f"warehouse create {name}").stderr
+    command(f"user remove iceberg-{name}")
     created = command(f"warehouse create {name} --client pyiceberg --credential-hours 0.5")
     (settings,) = yaml.safe_load(created.stdout)["catalog"].values()
     assert (settings["uri"], settings["warehouse"]) == (
