@@ -23,6 +23,7 @@ __all__ = [
     "copy_source",
     "parse_source",
     "parse_source_range",
+    "selected_snapshot",
     "source_conditions",
 ]
 
@@ -39,10 +40,21 @@ def copy_source(headers: Headers) -> CopySource:
     bucket, key, version_id = parse_source(headers.get(_HEADER, ""))
     conditions = source_conditions(headers, f"{_HEADER}-")
     owner = headers.get("x-amz-source-expected-bucket-owner")
-    # The pipeline has rejected a malformed ID (`objstore.s3.snapshots`).
-    snapshot = parse_snapshot_id(headers.get(SNAPSHOT_VERSION, "")) or 0
+    snapshot = selected_snapshot(headers.get(SNAPSHOT_VERSION))
     customer_key = source_customer_key(headers)
     return CopySource(bucket, key, version_id, conditions, owner, customer_key, snapshot)
+
+
+def selected_snapshot(text: str | None) -> int:
+    """Parse the value of `SNAPSHOT_VERSION`, or return 0 for None. Raises `InvalidArgument`."""
+    snapshot_id = 0 if text is None else parse_snapshot_id(text)
+    if snapshot_id is None:
+        raise InvalidArgument(
+            f"{SNAPSHOT_VERSION} must be the ID of a snapshot, as its creation or listing gives it.",
+            argument_name=SNAPSHOT_VERSION,
+            argument_value=(text or "")[:200],
+        )
+    return snapshot_id
 
 
 def source_conditions(headers: Headers, prefix: str) -> ReadConditions:

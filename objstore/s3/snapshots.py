@@ -13,8 +13,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from objstore.model.errors import AccessDenied, InvalidArgument, NotImplementedByStore
-from objstore.model.snapshots import Pin, Snapshot, parse_snapshot_id
-from objstore.s3.copy_source import SNAPSHOT_VERSION
+from objstore.model.snapshots import Pin, Snapshot
+from objstore.s3.copy_source import SNAPSHOT_VERSION, selected_snapshot
 from objstore.s3.dates import iso_date
 from objstore.s3.encode.documents import xml_reply
 from objstore.s3.operation import Access, BodyKind, Operation, Scope, row
@@ -68,16 +68,8 @@ def _encode_list(snapshots: Sequence[Snapshot], _request: S3Request) -> Reply:
     return xml_reply("ListAllMyBucketsResult", f"<Buckets>{rows}</Buckets>")
 
 
-def _requested(request: S3Request) -> int:
-    """Return the ID of the snapshot that a request names, or 0. Raises `InvalidArgument`."""
-    text = request.headers.get(SNAPSHOT_VERSION, request.query.get(SNAPSHOT_VERSION))
-    snapshot_id = 0 if text is None else parse_snapshot_id(text)
-    if snapshot_id is None:
-        message = (
-            f"{SNAPSHOT_VERSION} must be the ID of a snapshot, as its creation or listing gives it."
-        )
-        raise _invalid(message, SNAPSHOT_VERSION, text or "")
-    return snapshot_id
+def _requested(request: S3Request) -> str | None:
+    return request.headers.get(SNAPSHOT_VERSION, request.query.get(SNAPSHOT_VERSION))
 
 
 _CREATE_SNAPSHOT: Final = replace(
@@ -115,7 +107,7 @@ _DELETE_SNAPSHOT: Final = replace(
         success_status=204,
         handler="delete_bucket_snapshot",
     ),
-    decode=lambda request, _: _requested(request),
+    decode=lambda request, _: selected_snapshot(_requested(request)),
     encode=lambda *_: Reply(204, []),
 )
 SNAPSHOT_OPERATIONS: Final = (_CREATE_SNAPSHOT, _LIST_SNAPSHOTS, _DELETE_SNAPSHOT)
@@ -137,9 +129,9 @@ def with_snapshot_headers(request: S3Request, operation: Operation) -> tuple[S3R
     is_read = operation.method in {"GET", "HEAD"} and operation.scope is not Scope.SERVICE
     is_copy = operation.of_source is not None and SNAPSHOT_VERSION in headers
     is_accepted = is_read or is_copy or name == _DELETE_SNAPSHOT.name
-    if (snapshot_id := _requested(request)) and not is_accepted:
+    if (text := _requested(request)) is not None and not is_accepted:
         message = f"A snapshot cannot be changed, so {name} does not accept {SNAPSHOT_VERSION}."
-        raise _invalid(message, SNAPSHOT_VERSION, str(snapshot_id))
+        raise _invalid(message, SNAPSHOT_VERSION, text)
     return request, operation
 
 
@@ -147,7 +139,7 @@ def snapshot_to_read(request: S3Request, bucket: str, pin: Pin | None) -> int:
     """Return the ID of the snapshot in which a request sees its own bucket, or 0 for the live bucket."""
     if request.method not in {"GET", "HEAD"}:
         return 0  # A copy applies the header to its source.
-    named = _requested(request)
+    named = selected_snapshot(_requested(request))
     if pin is None or pin.bucket != bucket:
         return named
     if named not in {0, pin.snapshot}:

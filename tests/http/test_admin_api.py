@@ -94,13 +94,14 @@ def test_who_may_nothing_gets_nothing_and_is_told_what_is_missing(run):
         for path, methods in document["paths"].items():
             for method in methods:
                 is_own = (path, method) in {("/shares", "get"), ("/shares/{id}", "delete")}
-                is_filtered = path in {"/may", "/buckets", "/policy-warnings"}
+                is_filtered = path in {"/may", "/buckets", "/policy-warnings", "/warehouses"}
                 # test_authorization_matrix.py calls these with a real restore.
                 is_filtered |= path.startswith("/restore")
                 if is_own or is_filtered or path.startswith("/sts/"):
                     continue  # about himself, and what is his
                 of_bucket = {"/search", "/explain", "/bucket-access", "/access-log", "/inventories"}
                 query = {"bucket": "box"} if path in of_bucket else {}
+                query = {"namespace": "a", "name": "b"} if path.endswith("/table") else query
                 name = path.strip("/").replace("{bucket}", "box")
                 body = asked if path == "/shares" and method == "post" else {}
                 body = {"bucket": "box"} if path == "/lifecycle-preview" else body

@@ -19,7 +19,14 @@ ELSEWHERE = policy(allow("*", [f"{S3}other", f"{S3}other/*"]))
 SIZE = 4321
 ABOUT_THE_CALLER = {
     "GET restores",
-    *("GET buckets", "POST may", "GET shares", "DELETE shares/{id}", "GET policy-warnings"),
+    *(
+        "GET buckets",
+        "GET warehouses",
+        "POST may",
+        "GET shares",
+        "DELETE shares/{id}",
+        "GET policy-warnings",
+    ),
     *("POST sts/GetCallerIdentity", "POST sts/GetSessionToken"),
 }
 """Anyone may call these; they only show what the caller may see."""
@@ -104,6 +111,7 @@ async def call_everything(root, caller, named):
     queries = {"explain": target, "search": {"bucket": "box"}, "bucket-access": {"bucket": "box"}}
     queries |= {name: {"bucket": "box"} for name in ("access-log", "inventories")}
     queries |= {name: {"bucket": "box"} for name in ("restores", "restores/{id}", "restore-window")}
+    queries["warehouses/{bucket}/table"] = {"namespace": "a", "name": "b"}
     documents["restores"] = {"bucket": "box", "at": "2020-01-01T00:00:00Z"}
     documents["restore-window"] = {"bucket": "box", "seconds": 0}
     documents["inventories/run"] = {"bucket": "box", "id": "daily"}

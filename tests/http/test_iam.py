@@ -213,8 +213,7 @@ def request_for(row, bucket="/box"):
     """Return method, path, query and headers of a request for an operation."""
     path = f"{bucket}/k" if row.scope is Scope.OBJECT else bucket
     query = [*((flag, "") for flag in row.flags), *row.values, *((n, "1") for n in row.query)]
-    headers = [(name, "1" if name.endswith("-version") else f"{bucket}/k") for name in row.headers]
-    return row.method, path, query, headers
+    return row.method, path, query, [(name, f"{bucket}/k") for name in row.headers]
 
 
 JUDGED = [

@@ -135,6 +135,10 @@ def test_bad_input_changes_nothing(play, monkeypatch):
         assert await code("GET", "key", x_tigris_snapshot_version=first) == "NoSuchKey"
         for method in ("PUT", "DELETE"):
             assert await code(method, "key", x_tigris_snapshot_version=first) == "InvalidArgument"
+        assert (
+            await code("PUT", "key", x_amz_copy_source="box/a", x_tigris_snapshot_version="a")
+            == "InvalidArgument"
+        )
         assert await code("PUT", x_tigris_fork_source_bucket="box") == "NotImplemented"
         # A client that purges soft-deleted objects must not list or delete the live ones.
         for method, key in (("GET", ""), ("DELETE", "key")):

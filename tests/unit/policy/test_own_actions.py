@@ -14,4 +14,5 @@ def test_declared_objstore_policy_actions_equal_those_used_in_the_source():
         for action in re.findall(r'"(objstore:\w+)"', path.read_text())
     }
     used.remove("objstore:createshare")  # only a name in the audit log
+    used.remove("objstore:partitions")  # a bucket tag
     assert used == {action for action in SERVED_ACTIONS if action.startswith("objstore:")}

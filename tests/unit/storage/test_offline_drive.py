@@ -14,6 +14,7 @@ from objstore.storage.offline_drive import OfflineDrive
 
 ARGUMENTS = {
     "write": ([],),
+    "link": ([],),
     "stat": (None,),
     "verify": (None,),
     "delete": ([],),

@@ -28,6 +28,7 @@ def shell_of_a_developer(monkeypatch, tmp_path, closed_address):
 def test_fixtures_are_what_the_plugin_offers():
     """Their names are in other people's tests."""
     assert pytest_plugin.__all__ == [
+        "iceberg_catalog",
         "objstore_bucket",
         "objstore_server",
         "s3_bucket",

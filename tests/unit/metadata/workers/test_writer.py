@@ -11,6 +11,7 @@ import pytest
 from objstore.metadata.state_machine.commands import (
     AnyCommand,
     Command,
+    CopyVersion,
     Done,
     OpenShard,
     PutVersion,
@@ -56,6 +57,7 @@ def test_worker_can_send_every_command_type_to_the_main_process() -> None:
     assert set(typing.get_args(AnyCommand)) == {
         *Command.__subclasses__(),
         *PutVersion.__subclasses__(),
+        *CopyVersion.__subclasses__(),
     }
 
 
