@@ -34,7 +34,7 @@ from objstore.metadata.sqlite.reference_walk import (
     garbage_extent,
     read_references,
 )
-from objstore.metadata.sqlite.snapshot_reads import Selection, SnapshotCursor
+from objstore.metadata.sqlite.snapshot_reads import Cut, Selection, SnapshotCursor
 from objstore.metadata.sqlite.snapshot_rows import ENTRIES, SNAPSHOTS
 from objstore.metadata.state_machine.commands import Garbage
 from objstore.metadata.state_machine.records import (
@@ -212,18 +212,18 @@ class CatalogReader:
 
     def cuts(
         self, bucket_id: BucketId, partitions: Sequence[PartitionId], snapshot: int
-    ) -> list[tuple[int, int]]:
-        """Return the number of each bucket partition, and its cut for a snapshot. Raises `NoSuchSnapshot`."""
+    ) -> list[Cut]:
+        """Return the cut of a snapshot in each bucket partition. Raises `NoSuchSnapshot`."""
         found = {}
         if self._supports_snapshots():
             query, terms = (
                 (sql.READ_CUT, partitions) if len(partitions) == 1 else (sql.READ_CUTS, ())
             )
             rows: list[Any] = self._execute(query, (bucket_id, snapshot, *terms)).fetchall()
-            for partition, number, record in rows:
+            for partition, number, versioning, record in rows:
                 row = SNAPSHOTS.codec.decode(record)
                 if row.state == SnapshotState.READY:
-                    found[partition] = number, row.cut
+                    found[partition] = Cut(number, row.cut, is_versioned=bool(versioning))
         if not found.keys() >= set(partitions):
             raise NoSuchSnapshot(snapshot=str(snapshot))
         return [found[partition] for partition in partitions]
@@ -244,7 +244,7 @@ class CatalogReader:
         """Return the bucket's versioning state, and the object that a key held in a snapshot."""
         self._execute("SAVEPOINT in_snapshot")
         try:
-            ((number, cut),) = self.cuts(bucket_id, [partition], snapshot)
+            ((number, cut, _),) = self.cuts(bucket_id, [partition], snapshot)
             entries = ENTRIES.select(
                 self._connection, snapshot_rows.NEXT_ENTRY, number, key, snapshot
             )

@@ -11,14 +11,14 @@ from collections.abc import Sequence
 from enum import Enum
 from functools import cache
 from itertools import chain
-from typing import Final
+from typing import Final, NamedTuple
 
 import apsw
 
 from objstore.metadata.listing import Position, Row
 from objstore.metadata.sqlite.statements import LIST_COLUMNS
 
-__all__ = ["Selection", "SnapshotCursor"]
+__all__ = ["Cut", "Selection", "SnapshotCursor"]
 
 _REACH_MIN: Final = 32
 # Parameters: ?1 first key, ?2 snapshot ID, ?3 upper bound, ?4 limit, then the number and the cut of each bucket partition.
@@ -29,6 +29,14 @@ _KEY_AHEAD: Final = "coalesce((SELECT key FROM {} WHERE shard=?1 AND key>?2 AND 
 _HORIZON: Final = (
     f"SELECT min({_KEY_AHEAD.format('objects')}, {_KEY_AHEAD.format('snapshot_entries')})"
 )
+
+
+class Cut(NamedTuple):
+    """The cut of a snapshot in one bucket partition."""
+
+    number: int
+    sequence: int
+    is_versioned: bool
 
 
 class Selection(Enum):
@@ -47,34 +55,39 @@ class SnapshotCursor:
         self,
         connection: apsw.Connection,
         snapshot: int,
-        cuts: Sequence[tuple[int, int]],
+        cuts: Sequence[Cut],
         selection: Selection,
     ) -> None:
-        """`cuts` has the number and the cut of each bucket partition."""
         self.cuts = cuts
         self._execute = connection.execute
         self._snapshot = snapshot
-        self._statement = _listing(len(cuts), selection)
+        # Only in a versioned bucket can an old version become current again, so that a key has two rows below the cut.
+        has_overlaps = selection is Selection.CHANGES or any(cut.is_versioned for cut in cuts)
+        self._statement = _listing(len(cuts), selection, has_overlaps=has_overlaps)
+        self._partitions = tuple(chain.from_iterable(cut[:2] for cut in cuts))
 
     def scan(self, start: Position, upper: bytes, limit: int) -> Sequence[Row]:
         # A snapshot has one version of a key, so continuing after a row means continuing after its key.
         key = start.key if start.sub is None else start.key + b"\x00"
-        terms = (key, self._snapshot, upper, limit, *chain.from_iterable(self.cuts))
+        terms = (key, self._snapshot, upper, limit, *self._partitions)
         return self._execute(self._statement, terms).fetchall()
 
     def horizon(self, key: bytes, upper: bytes, rows: int) -> bytes:
         """Keys are hashed to partitions, so one partition stands for all."""
-        terms = (self.cuts[0][0], key, upper, _REACH_MIN + rows // len(self.cuts))
+        terms = (self.cuts[0].number, key, upper, _REACH_MIN + rows // len(self.cuts))
         found: bytes = self._execute(_HORIZON, terms).get
         return found
 
 
 @cache
-def _listing(count: int, selection: Selection) -> str:
+def _listing(count: int, selection: Selection, *, has_overlaps: bool) -> str:
     columns, of_objects, of_entries = selection.value
     tables = (
-        ("objects", f"{of_objects} AND {_UNCHANGED}"),
-        ("snapshot_entries", f"snapshot>=?2 AND {of_entries} AND {_FIRST}"),
+        ("objects", f"{of_objects} AND {_UNCHANGED if has_overlaps else 'TRUE'}"),
+        (
+            "snapshot_entries",
+            f"snapshot>=?2 AND {of_entries} AND {_FIRST if has_overlaps else 'TRUE'}",
+        ),
     )
     terms = (
         f"SELECT {columns} FROM {table} t WHERE shard=?{number} AND key>=?1 AND key<?3 "

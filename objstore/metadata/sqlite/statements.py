@@ -258,7 +258,7 @@ READ_BUCKETS: Final = (
 )
 READ_BUCKET_NUMBERS: Final = "SELECT partition, number FROM shards WHERE bucket_id=? AND is_open"
 READ_CUTS: Final = (
-    "SELECT s.partition, s.number, n.record FROM shards s CROSS JOIN snapshots n ON n.shard=s.number AND n.id=?2 "
+    "SELECT s.partition, s.number, s.versioning, n.record FROM shards s CROSS JOIN snapshots n ON n.shard=s.number AND n.id=?2 "
     "WHERE s.bucket_id=?1"
 )
 READ_CUT: Final = f"{READ_CUTS} AND s.partition=?3"
