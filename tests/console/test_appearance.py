@@ -28,8 +28,9 @@ PLACES = (
     "metrics",
     "targets",
     "settings/BUCKET?tab=changes",
-    "imports",
+    "tables",
     "settings/BUCKET?tab=snapshots",
+    "imports",
     "settings/BUCKET?tab=restore",
 )
 FIRST_PAGE_BYTES_MAX = 100_000
