@@ -91,6 +91,8 @@ def filled_server(count: int, *, syncs: bool) -> Iterator[S3Server]:
 
 def create(options: argparse.Namespace) -> None:
     with filled_server(options.objects, syncs=True) as server, RawClient.of(server) as client:
+        # The first write after the fill and the start is slow whatever it is, so it is timed separately.
+        print(f"first PUT: {timed_ms(partial(send, client, 'PUT', 'warm', body=b'x')):.1f} ms")
         times = [timed_ms(partial(take_snapshot, client)) for _ in range(ROUNDS)]
         report(f"create, one directory, {options.objects:,} objects", times)
 
