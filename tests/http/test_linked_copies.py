@@ -27,7 +27,7 @@ from tests.http.conftest import open_web
 from tests.http.test_space_on_disk import parts_of
 from tests.kit.clients.in_process import InProcess, in_process
 from tests.kit.machines.corruptions import flip, shard_files
-from tests.kit.machines.files import read_if_present
+from tests.kit.machines.files import read_if_present, stat_present
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
 
@@ -75,7 +75,7 @@ class Bucket:
         )
 
     def inodes(self):
-        return {path.stat().st_ino for path in shard_files(self.directories)}
+        return {one.st_ino for one in stat_present(shard_files(self.directories)).values()}
 
     def collect_garbage(self):
         async def work():
@@ -257,7 +257,8 @@ def test_the_scrub_repairs_damage_under_every_name(bucket):
     damaged = min(set(shard_files(bucket.directories)) - before)
     intact = damaged.read_bytes()
     bucket.copy("copy", "source")
-    names = [path for path in shard_files(bucket.directories) if path.samefile(damaged)]
+    files = stat_present(shard_files(bucket.directories))
+    names = [path for path, one in files.items() if one.st_ino == files[damaged].st_ino]
     flip(damaged, 5000)
     web = bucket.node.web
     web.clock = type("Now", (), {"at": property(lambda _: SystemClock().now())})()

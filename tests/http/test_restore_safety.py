@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from base64 import b64encode
 from hashlib import md5
 from random import Random
@@ -24,6 +23,7 @@ from tests.http.conftest import Clock
 from tests.kit.clients.iam import Iam
 from tests.kit.clients.restore import HOUR_S, RestoreClient, counts
 from tests.kit.machines.corruptions import catalog_rows, damage_row, damage_shard, shard_files
+from tests.kit.machines.files import stat_present
 from tests.kit.s3_twin.arena import quick_directory
 
 LARGE = Random(1).randbytes(200_000)
@@ -271,7 +271,9 @@ def test_a_restore_by_links_needs_no_free_space(play, folder, monkeypatch):
 
     def usage_of(_root, _reserve):
         used = sum(
-            {one.st_ino: one.st_size for one in map(os.stat, shard_files([folder]))}.values()
+            {
+                one.st_ino: one.st_size for one in stat_present(shard_files([folder])).values()
+            }.values()
         )
         return DriveUsage(size * 10 // 9, size * 10 // 9 - used, 0, 0, 0, 0)
 
