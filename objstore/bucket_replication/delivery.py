@@ -57,6 +57,7 @@ class Delivery(ChangeHandler):
         self._wake = wake
         self._progress = progress = progress_of(cursor.state)
         progress.unfinished = {number for number in progress.unfinished if number > cursor.position}
+        progress.read_through = max(progress.read_through, cursor.position)
         self._started: tuple[Sender, KeyQueues] | None = None
         self._queued_changes: list[Work] = []
         self._queued_scan: deque[tuple[Work, _ScanPosition]] = deque()
@@ -82,6 +83,7 @@ class Delivery(ChangeHandler):
         progress, end = self._progress, gap.after + gap.lost
         self._start_scan(Scan.MISSED)
         progress.unfinished = {number for number in progress.unfinished if number > end}
+        progress.read_through = max(progress.read_through, end)
         tracked_after = gap.log.tracked_after
         untracked = (end if tracked_after is None else min(end, tracked_after)) - gap.after
         rules = () if replication is None else replication.rules

@@ -179,6 +179,9 @@ class Sender:
         scan, origin = work.scan, version.origin or NO_ORIGIN
         if not scan:
             return work.change is None or self.destination in origin.destinations
+        is_unread = origin.change > self.progress.read_through and not origin.is_replica
+        if is_unread and self.destination in origin.destinations:
+            return False  # The log will name it, and plain S3 would then store it a second time.
         if self.destination in (origin.destinations if scan & Scan.MISSED else origin.failed):
             return True
         rule = self.replication.rule_for(self.destination, version)

@@ -190,7 +190,7 @@ class Progress(Struct, array_like=True):
     lost_deletes: int = 0
     """An upper bound of the version deletions that will never be sent. Without tombstones, every change in a gap may be one."""
     read_through: int = 0
-    """The last change that was read. The cursor stays behind it while an earlier change is unfinished."""
+    """The last change that was read or lost. The cursor stays behind it while an earlier change is unfinished."""
     unfinished: set[int] = set()
     """The numbers of those changes."""
     paused_revision: int = 0

@@ -97,6 +97,28 @@ def test_each_difference_at_a_site_is_found_and_has_a_remedy(sites):
     assert found_in(sites.a, bucket) == {}
 
 
+def test_a_write_during_a_scan_reaches_a_plain_store_once(sites, plain):
+    store, bucket = plain
+    one, uploads = sites.one, []
+
+    def write_during_upload(method, key):
+        """The second upload and the scan share a round, so the scan finds a version that the log has not yet named."""
+        if method == "PUT":
+            uploads.append(key)
+            if uploads == ["a"]:
+                one.put_object(Bucket=bucket, Key="b", Body=b"2")
+                admin(sites.a, f"buckets/{bucket}/replication/resync", {})
+            elif uploads == ["a", "b"]:
+                one.put_object(Bucket=bucket, Key="c", Body=b"3")
+        return 0
+
+    store.error = write_during_upload
+    one.put_object(Bucket=bucket, Key="a", Body=b"1")
+    wait_until(lambda: "c" in store.objects, "the last upload")
+    wait_for_delivery(sites.a, bucket)
+    assert uploads == ["a", "b", "c"]
+
+
 def test_verification_spans_pages_and_ranges(sites):
     one, two = sites.one, sites.two
     bucket = new_bucket(one, two)
