@@ -50,7 +50,6 @@ PACKAGES = {
     "runc": "/usr/sbin/runc",
     "mmdebstrap": "mmdebstrap",
     "bubblewrap": "bwrap",
-    "systemd-container": "systemd-nspawn",
     "nats-server": "/usr/sbin/nats-server",
     "redis-server": "redis-server",
     "mosquitto": "/usr/sbin/mosquitto",
