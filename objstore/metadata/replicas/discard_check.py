@@ -7,7 +7,7 @@ would leave a single copy of them.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from functools import partial
 from time import monotonic
 from typing import Final, NamedTuple
@@ -80,7 +80,7 @@ async def _others_hold_everything(host: ReplicaHost, replica: ReplicaId) -> bool
 
 
 async def read_progress(
-    host: ReplicaHost, partitions: Iterable[PartitionId]
+    host: ReplicaHost, partitions: Collection[PartitionId]
 ) -> dict[PartitionId, ReplicaProgress] | None:
     """Return the replication progress of partitions from their leaders, or None if a leader is missing or does not respond."""
     found: dict[PartitionId, ReplicaProgress] = {}
