@@ -56,6 +56,11 @@ class SavedControl(msgspec.Struct, frozen=True, array_like=True):
     def content(self) -> dict[str, bytes]:
         return {item.key: item.value for item in self.items}
 
+    @property
+    def position(self) -> tuple[int, int]:
+        """The number of recoveries, then the revision. It orders backups, because a recovery starts the revisions again."""
+        return int(self.content.get(RECOVERIES_KEY, b"0")), self.revision
+
 
 _CODEC = RecordCodec(SavedControl, version=1)
 

@@ -11,6 +11,7 @@ import apsw
 import msgspec
 
 from objstore.cli.cluster.connection import Given, dial_node
+from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.replica import ControlReplica
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
@@ -83,6 +84,7 @@ def _check_replaceable(path: Path, saved: SavedControl) -> None:
         reader = ControlReader(path)
         try:
             revision, cluster = reader.revision(), reader.get(CLUSTER_KEY)
+            recoveries = reader.get(RECOVERIES_KEY)
         finally:
             reader.close()
     except apsw.BusyError as error:
@@ -98,9 +100,13 @@ def _check_replaceable(path: Path, saved: SavedControl) -> None:
             f"{path.parent} belongs to cluster {cluster.value.decode()}, but the backup is from cluster {saved.cluster}",
             next_step="pass the first data directory of a node of the backup's cluster",
         )
-    if cluster is not None and revision >= saved.revision:
+    own = 0 if recoveries is None else int(recoveries.value), revision
+    if cluster is not None and own >= saved.position:
+        reason = f"revision {revision}; the backup has {saved.revision}"
+        if own[0] > saved.position[0]:
+            reason = "the backup predates the last `cluster recover`"
         raise StartupError(
-            f"this node's mirror is at least as recent as the backup (revision {revision}; the backup has {saved.revision})",
+            f"this node's mirror is at least as recent as the backup ({reason})",
             next_step="start the node and run `objstore-node cluster recover`, which uses that mirror",
         )
 

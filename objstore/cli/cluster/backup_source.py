@@ -13,7 +13,6 @@ import msgspec
 from objstore import __version__
 from objstore.cli.cluster.connection import Given, call_node
 from objstore.clock import SystemClock
-from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.store import Item
 from objstore.cluster.feature_level import LEVEL_KEY, check_level
 from objstore.cluster.peers.credentials import credentials_of
@@ -145,7 +144,7 @@ class RemoteCluster:
             silent = len(self._peers.others) - len(mirrors)
             if mirrors and (not silent or attempt >= _ETCD_ATTEMPTS):
                 warning = f"etcd and {silent} of the nodes did not respond: recent changes to buckets and users may be missing"
-                return max(mirrors, key=_position), warning if silent else ""
+                return max(mirrors, key=lambda one: one.position), warning if silent else ""
             await self._pause()
         raise self._unavailable("no node exports the control store", errors)
 
@@ -194,8 +193,3 @@ class RemoteCluster:
     async def _dial(self) -> None:
         await self._stack.enter_async_context(self._peers)
         await self._peers.first_contact(_FIRST_CONTACT_S)
-
-
-def _position(saved: SavedControl) -> tuple[int, int]:
-    """Return the sort key of a mirror. Revisions start again when etcd is rebuilt."""
-    return int(saved.content.get(RECOVERIES_KEY, b"0")), saved.revision

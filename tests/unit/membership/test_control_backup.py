@@ -75,3 +75,17 @@ def test_a_copy_is_made_from_a_backup_where_none_knows_more(tmp_path):
     file.write_bytes(b"something else")
     with pytest.raises(StartupError, match="not a control store backup"):
         restore_copy(file, directory)
+
+
+def test_a_restore_ranks_recoveries_above_revisions(tmp_path):
+    """Revisions start again when `cluster recover` rebuilds etcd."""
+    before, after = tmp_path / "before", tmp_path / "after"
+    before.write_bytes(encode_saved("c1", 900, Instant(5), ITEMS))
+    after.write_bytes(encode_saved("c1", 7, Instant(6), [*ITEMS, Item(RECOVERIES_KEY, b"1", 1)]))
+    restore_copy(before, tmp_path)
+    restore_copy(after, tmp_path)
+    with pytest.raises(StartupError, match="at least as recent as the backup"):
+        restore_copy(before, tmp_path)
+    reader = ControlReader(tmp_path / "cluster" / "control.sqlite")
+    assert (reader.revision(), reader.get(RESTORED_KEY).value) == (7, b"6")
+    reader.close()
