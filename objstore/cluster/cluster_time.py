@@ -1,8 +1,8 @@
-"""Cluster time: a node whose system clock disagrees with the majority of the nodes uses their time instead.
+"""Cluster time: a node whose system clock disagrees with the majority of the nodes uses the majority's time instead.
 
 Every part of a cluster node reads a `CorrectedClock`. Timestamps, data IDs, signatures, sessions and the age limits of all jobs
-therefore stay right when one system clock is wrong. If the majority of the system clocks jumps, all nodes follow. Trusted time
-(`objstore.model.trusted_time`) protects data against that case.
+therefore stay right when one system clock is wrong. If the majority of the system clocks jumps, all nodes follow the jump. Data
+is then protected by `objstore.model.trusted_time`, a separate estimate of the time that ignores jumps.
 """
 
 from __future__ import annotations
@@ -27,15 +27,15 @@ from objstore.tasks import gather, until_tick
 __all__ = ["CLOCK_WORD", "ClusterTime", "CorrectedClock", "MachineClock"]
 
 CLOCK_WORD: Final = 2
-"""Index of the shared memory word with `CorrectedClock.base_ms` of the main process; 0 if that has no such clock."""
+"""Index of the shared memory word that gives workers the cluster time, as `CorrectedClock.base_ms`. The word is 0 if unused."""
 _TOLERANCE_MS: Final = 10_000
-"""A system clock that is closer to the cluster time is used as it is."""
+"""A node uses its system clock uncorrected while that clock differs from the cluster time by less than this."""
 _START_TOLERANCE_MS: Final = 60_000
-"""The spread of clocks with which a cluster can still start. Release 0.1.0 accepted the same."""
+"""A cluster can start if most responding nodes' clocks differ from the median by less than this. Same limit as release 0.1.0."""
 _CALL_S: Final = 2.0
 _COMPARE_S: Final = 5.0
 _CHECK_S: Final = 1.0
-"""How soon a jump of the local clock leads to a comparison."""
+"""Interval between checks for a jump of the local system clock. A jump triggers a comparison with the other nodes' clocks."""
 _UNCONFIRMED_S: Final = 0.2
 _REMEDY: Final = "synchronize it with NTP (`timedatectl set-ntp true`)"
 
@@ -44,7 +44,7 @@ _log = structlog.get_logger("objstore.clock")
 
 @runtime_checkable
 class MachineClock(Clock, BootClock, Protocol):
-    """The clocks of a real machine."""
+    """A machine's uncorrected clocks: the system (wall) clock, the monotonic clock and the time since boot."""
 
 
 class CorrectedClock:
@@ -54,7 +54,7 @@ class CorrectedClock:
         self.system = system
         self.monotonic_s, self.uptime = system.monotonic_s, system.uptime
         self.base_ms = system.now() - self.boot_ms()
-        """The cluster time minus the boot clock, as of the last comparison. A jump of the system clock does not move it."""
+        """The cluster time minus the time since boot, as of the last comparison with peers. A system clock jump has no effect."""
         self._publish: Callable[[int], None] = lambda _base_ms: None
 
     def set_base(self, base_ms: int) -> None:
@@ -62,12 +62,12 @@ class CorrectedClock:
         self._publish(max(base_ms, 1))
 
     def publish_to(self, publish: Callable[[int], None]) -> None:
-        """Pass `base_ms` on to the workers, now and after each comparison."""
+        """Call `publish` with the clock offset `base_ms`, now and whenever it is set, so that workers can use the same time."""
         self._publish = publish
         self.set_base(self.base_ms)
 
     def boot_ms(self) -> int:
-        """Unlike the monotonic clock, the boot clock keeps counting while the machine is suspended."""
+        """Return the time since boot. Unlike the monotonic clock, it includes the time that the machine was suspended."""
         return self.uptime().elapsed_ms
 
     def now(self) -> Instant:
@@ -76,7 +76,7 @@ class CorrectedClock:
         return system if abs(system - agreed) < _TOLERANCE_MS else Instant(agreed)
 
     def error_ms(self) -> int:
-        """Return how far the system clock is ahead, or 0 while it is used as it is."""
+        """Return how far the system clock is ahead of the cluster time (negative if behind), or 0 if it is within tolerance."""
         error_ms = self.system.now() - self.base_ms - self.boot_ms()
         return 0 if abs(error_ms) < _TOLERANCE_MS else error_ms
 
@@ -94,7 +94,7 @@ class _Reading(NamedTuple):
     system: int
     corrected: int
     is_confirmed: bool
-    """Whether other nodes have agreed on the corrected time since the node started."""
+    """Whether the node's last comparison of clocks with its peers established the cluster time, so that `corrected` is valid."""
 
     def minus(self, boot_ms: int) -> _Reading:
         return _Reading(self.system - boot_ms, self.corrected - boot_ms, self.is_confirmed)
@@ -104,7 +104,7 @@ _READ: Final = Method[None, _Reading]("clock.cluster", _CALL_S)
 
 
 def _agree(own: _Reading, others: Sequence[_Reading], nodes_count: int) -> int | None:
-    """Return the cluster time, or None if a starting node cannot determine it yet."""
+    """Derive the cluster time from this node's clocks (`own`) and its peers'. Return None if a starting node cannot tell yet."""
     systems = [reading.system for reading in (own, *others)]
     median = median_low(systems)
 
@@ -117,12 +117,12 @@ def _agree(own: _Reading, others: Sequence[_Reading], nodes_count: int) -> int |
         return own.corrected
     if confirmed := [reading.corrected for reading in others if reading.is_confirmed]:
         return median_low(confirmed)
-    # At a cold start, the majority of those that respond decides.
+    # At a cold start, the majority of the responding nodes decides.
     return median if others and 2 * count_within(_START_TOLERANCE_MS) > len(systems) else None
 
 
 class ClusterTime:
-    """Keeps the clock of a main process at the time of the majority."""
+    """Compares this node's clock with its peers' clocks, and corrects it to the majority's time. Runs in the main process."""
 
     def __init__(self, clock: CorrectedClock, peers: Sequence[RemoteNode]) -> None:
         self._clock = clock
@@ -137,19 +137,23 @@ class ClusterTime:
         router.register(_READ, read)
 
     def notice(self) -> str:
-        """Return a text for the operator while the system clock is wrong."""
+        """Return a warning for the operator if the system clock is wrong, or else an empty string."""
         if not (error_ms := self._clock.error_ms()):
             return ""
         return f"the system clock is {_distance(error_ms)} the time of the cluster, which this node uses instead: {_REMEDY}"
 
     async def start(self, report_wait: Callable[[str], None]) -> None:
-        """Take the time of the cluster. Wait while a peer contradicts this node and no majority decides between them."""
+        """Adopt the cluster time at startup.
+
+        If a peer's clock disagrees with this node's and no majority agrees with either, wait, and pass the reason to
+        `report_wait`.
+        """
         while cause := await self.compare():
             report_wait(cause)
             await asyncio.sleep(_UNCONFIRMED_S)
 
     async def run(self) -> None:
-        """Repeat the comparison until cancelled."""
+        """Periodically compare this node's clock with its peers' clocks, and correct it. Runs until cancelled."""
         due_s = 0.0
         while True:
             await asyncio.sleep(until_tick(_CHECK_S) if self._is_confirmed else _UNCONFIRMED_S)
@@ -159,7 +163,7 @@ class ClusterTime:
                 await self.compare()
 
     async def compare(self) -> str:
-        """Set the clock from the peers that respond. Return the conflict that prevents this, or an empty string."""
+        """Correct the clock from the responding peers. Return a message, normally empty, if clocks conflict with no majority."""
         clock, peers = self._clock, [peer for peer in self._peers if peer.is_connected]
         readings = zip(peers, await gather(map(self._read, peers)), strict=True)
         others = {peer.address: reading for peer, reading in readings if reading is not None}
@@ -180,7 +184,7 @@ class ClusterTime:
         return _Reading(self._clock.system.now(), self._clock.now(), self._is_confirmed)
 
     async def _read(self, peer: RemoteNode) -> _Reading | None:
-        """Return the clocks of a peer relative to the local boot clock, or None if it does not respond in time."""
+        """Return a peer's clock readings, each minus this machine's time since boot. Return None if the peer is slow or fails."""
         asked_ms = self._clock.boot_ms()
         try:
             reading = await _read_clocks(peer)
@@ -211,5 +215,5 @@ async def _read_clocks(peer: RemoteNode) -> _Reading:
 
 
 def _distance(ahead_ms: int) -> str:
-    """Round to 10 seconds, so that measurement error rarely changes the text."""
+    """Format a clock offset, such as "30 s ahead of". It is rounded to 10 seconds, so that jitter rarely changes the text."""
     return f"{round(abs(ahead_ms), -4) // MS_PER_SECOND:,} s {'ahead of' if ahead_ms > 0 else 'behind'}"

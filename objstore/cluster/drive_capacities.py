@@ -1,6 +1,6 @@
-"""Drive capacities in the control store: one item `capacities/<slot>` for each drive, from which ring weights are derived.
+"""Drive capacities in the control store, from which ring weights are derived. The keys are `capacities/<name in the ring>`.
 
-They are separate from the drive records, because older releases rewrite those and would drop a new field.
+Capacities are not a field of the drive records, because older releases rewrite those records and would drop a new field.
 """
 
 from __future__ import annotations

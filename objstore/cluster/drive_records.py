@@ -44,9 +44,9 @@ class DriveRecord(msgspec.Struct, frozen=True):
 
 
 class Runs(msgspec.Struct, frozen=True):
-    """The sequence number of the latest server start and, for each drive, the number of the last start that used the drive.
+    """The sequence number of the latest server start and, for each drive, that of the last start which used the drive.
 
-    Each drive also stores its own number. If that is lower than the one recorded here, the drive is an outdated copy.
+    Each drive also stores that sequence number itself. If the drive has a lower one than this record, it is an outdated copy.
     """
 
     last: int = 0

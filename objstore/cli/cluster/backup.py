@@ -34,7 +34,10 @@ __all__ = [
 def save_control(
     given: Given, environ: Mapping[str, str], config: Path | None, file: Path
 ) -> tuple[SavedControl, bool]:
-    """Write the control store to a file. Return it, and whether it came from a node's mirror. Raises `StartupError`."""
+    """Download the control store from a node and write it to `file`. Raises `StartupError`.
+
+    Return the backup, and whether it was read from the node's local mirror of etcd instead of from etcd itself.
+    """
     data, is_own = dial_node(given, environ, config, lambda node: fetch_saved(node, is_own=False))
     try:
         replace_file(file.absolute(), data)
@@ -47,7 +50,7 @@ def save_control(
 
 
 def restore_copy(file: Path, directory: Path) -> SavedControl:
-    """Restore the mirror of a stopped node from a backup. Raises `StartupError`."""
+    """Restore a stopped node's local mirror of etcd, in its data `directory`, from the backup `file`. Raises `StartupError`."""
     try:
         saved = decode_saved(file.read_bytes())
     except OSError as error:
@@ -71,7 +74,10 @@ def restore_copy(file: Path, directory: Path) -> SavedControl:
 
 
 def _check_replaceable(path: Path, saved: SavedControl) -> None:
-    """Fail if the existing mirror is in use, belongs to another cluster, or is at least as recent as the backup."""
+    """Raise `StartupError` if the etcd mirror at `path` is in use, is of another cluster, or is not older than the backup.
+
+    A damaged mirror file is renamed, so that the backup can take its place.
+    """
     if not path.exists():
         return
     try:
@@ -120,7 +126,7 @@ async def _write(path: Path, items: Mapping[str, Item], revision: int) -> None:
 
 
 def json_of(saved: SavedControl, *, is_own: bool) -> str:
-    """Describe a backup, without its content."""
+    """Return a backup's metadata as JSON. `is_own` means that the data is that of a node's local mirror, not of etcd itself."""
     about = {
         "cluster": saved.cluster,
         "revision": saved.revision,
@@ -131,5 +137,5 @@ def json_of(saved: SavedControl, *, is_own: bool) -> str:
 
 
 def time_of(at: int) -> str:
-    """Format a Unix time in milliseconds."""
+    """Format `at`, in milliseconds since the Unix epoch, as a UTC date and time."""
     return datetime.fromtimestamp(at / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")

@@ -1,4 +1,4 @@
-"""The network side of `objstore-node backup` for a cluster: a client of all nodes that is not a member itself."""
+"""The RPC client through which `objstore-node backup` reads a cluster. It connects to all nodes without joining the cluster."""
 
 from __future__ import annotations
 
@@ -42,14 +42,14 @@ __all__ = ["RemoteCluster", "find_cluster"]
 ATTEMPTS: Final = 120
 RETRY_S: Final = 0.5
 _ETCD_ATTEMPTS: Final = 5
-"""Before mirrors are accepted that may be behind: etcd is also unavailable while it elects a leader."""
+"""How many times to retry etcd before the backup accepts a node's possibly stale mirror. etcd may only be electing a leader."""
 _FIRST_CONTACT_S: Final = 3.0
 _SLICE: Final = msgspec.msgpack.Decoder(Slice)
 _UNAVAILABLE_STEP: Final = "run `objstore-node cluster status`, start or upgrade the nodes that it lists, and back up again"
 
 
 def find_cluster(given: Given, environ: Mapping[str, str], config: Path | None) -> RemoteCluster:
-    """Ask the node with these settings for the addresses of all nodes. Raises `StartupError`."""
+    """Ask the configured node for the addresses of all nodes, and return a client for them. Raises `StartupError`."""
     flags = {name: text for name, text in given.items() if text}
     wanted = ("peer_address", "cluster_secret_file")
     settings = load_settings(flags=flags, environ=environ, config_file=config, only=wanted).cluster
@@ -66,7 +66,7 @@ def find_cluster(given: Given, environ: Mapping[str, str], config: Path | None) 
 
 
 class RemoteCluster:
-    """`ClusterSource` over RPC."""
+    """An RPC client that reads a running cluster's control store, catalog and drives for a backup (a `ClusterSource`)."""
 
     def __init__(self, addresses: Sequence[str], secrets: Sequence[ClusterSecret]) -> None:
         self.address = addresses[0]
@@ -89,7 +89,11 @@ class RemoteCluster:
         return ControlExport(saved.cluster, content, keys, warning)
 
     async def snapshot(self, partition: PartitionId) -> AsyncIterator[Sequence[Slice] | None]:
-        """Try each node in turn: all but the leader reject the first request at once."""
+        """Yield a snapshot of a catalog partition in pages. None marks the start of an attempt, and voids the earlier pages.
+
+        Only the partition's leader serves the snapshot. All nodes are tried in turn, because the others reject the request at
+        once.
+        """
         errors: dict[str, ObjstoreError] = {}
         damage: CorruptRecord | None = None
         for _ in range(ATTEMPTS):
@@ -127,7 +131,10 @@ class RemoteCluster:
             yield drives
 
     async def _export(self) -> tuple[SavedControl, str]:
-        """Return the content of etcd. While etcd is down, return the newest mirror, with a warning unless all nodes responded."""
+        """Return the content of etcd, and a warning or an empty string.
+
+        While etcd is down, use the newest of the nodes' local mirrors of etcd. The warning is set if some nodes sent no mirror.
+        """
         errors: dict[str, ObjstoreError] = {}
         for attempt in range(ATTEMPTS):
             errors.clear()
@@ -170,7 +177,7 @@ class RemoteCluster:
         await self._add_new_nodes()
 
     async def _add_new_nodes(self) -> None:
-        """Connect again if a node has joined the cluster, because it may lead partitions or hold data by now."""
+        """If a new node has joined the cluster, reconnect to include it, because it may already lead partitions or hold data."""
         known = [peer.address for peer in self._peers.others]
         node_ids = {peer.node_id for peer in self._peers.others}
         responses, _ = await VIEWS.broadcast(self._reachable(), None)

@@ -18,21 +18,24 @@ from objstore.model.plural import counted
 __all__ = ["ask_for_change", "plan_lines"]
 
 _ESTIMATE_S_MIN: Final = 120
-"""The estimate ignores the fixed costs of a rebalance, so a smaller one means little."""
+"""A rebalance estimated to be shorter than this is shown as "a few minutes at most", because estimates ignore fixed costs."""
 
 
 def ask_for_change(
     given: Given, environ: Mapping[str, str], config: Path | None, request: Mapping[str, str | int]
 ) -> tuple[str, Outlook]:
-    """Return the response as JSON and as a value. Raises `StartupError`."""
+    """Send a change request, such as add or drain, to a node. Return the rebalance plan as JSON and as an object.
+
+    Raises `StartupError`.
+    """
     outlook = call_node(given, environ, config, CHANGE, msgspec.convert(request, ChangeRequest))
     return msgspec.json.format(msgspec.json.encode(outlook), indent=2).decode(), outlook
 
 
 def plan_lines(outlook: Outlook, *, is_proposal: bool = False) -> Iterator[str]:
-    """Yield the redundancy, each node's share of the data, and the state of the rebalance.
+    """Yield the output lines for a rebalance plan: the redundancy, each node's share of the data, and the rebalance's progress.
 
-    `is_proposal` means that the change was only planned, so the state of the rebalance does not describe it.
+    `is_proposal` marks a dry run. The progress is then omitted, because it does not refer to the proposed change.
     """
     yield f"{outlook.scheme}"
     width = max((len(node.address) for node in outlook.nodes), default=0)

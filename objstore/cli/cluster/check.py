@@ -21,7 +21,7 @@ __all__ = ["check_cluster", "json_of"]
 
 
 def check_cluster(given: Given, environ: Mapping[str, str], config: Path | None) -> StoreCheck:
-    """Check the store of the node with these settings. Raises `StartupError`."""
+    """Verify the metadata and object data of the whole cluster, through the configured node. Raises `StartupError`."""
     return dial_node(given, environ, config, _check)
 
 

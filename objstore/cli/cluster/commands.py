@@ -299,7 +299,7 @@ def check(config: Path | None, *, is_json: bool, **given: str | None) -> int:
 def _change(
     config: Path | None, given: Mapping[str, str | None], *, is_json: bool, **request: str | int
 ) -> int:
-    """Request a change or a dry run, and print the resulting plan."""
+    """Send a change request (add, drain, remove, throttle) or its dry run, print the rebalance plan, and return the exit code."""
     from objstore.cli.cluster.changes import ask_for_change, plan_lines  # noqa: PLC0415
 
     try:

@@ -42,7 +42,7 @@ def call_node(
     method: Method[Request, T],
     request: Request,
 ) -> T:
-    """Call a method on the node with these settings. Raises `StartupError`."""
+    """Call an RPC on the node named by the command-line options (`given`), environment or config file. Raises `StartupError`."""
     return dial_node(given, environ, config, lambda node: method.call(node, request))
 
 
@@ -52,7 +52,10 @@ def dial_node(
     config: Path | None,
     session: Callable[[Client], Awaitable[T]],
 ) -> T:
-    """Connect to the node with these settings, and return the result of `session`. Raises `StartupError`."""
+    """Connect to a node, run `session` on the connection, and return its result. Raises `StartupError`.
+
+    The node's address and the secret file come from the command-line options (`given`), the environment or the config file.
+    """
     wanted = ("peer_address", "cluster_secret_file")
     flags = {name: text for name, text in given.items() if text}
     settings = load_settings(flags=flags, environ=environ, config_file=config, only=wanted)
@@ -86,7 +89,10 @@ async def _run_session(
 
 
 def _failure(address: str, error: OSError | ObjstoreError) -> StartupError:
-    """Explain an error that occurred after connecting. Handlers raise `InvalidArgument` only before they change anything."""
+    """Convert an RPC error into a CLI error that tells the operator whether the command may have taken effect.
+
+    `InvalidArgument` means that it did not, because RPC handlers raise that error only before they change anything.
+    """
     if isinstance(error, InvalidArgument):
         return StartupError(str(error), next_step="`objstore-node cluster status` lists all nodes")
     if isinstance(error, ObjstoreError) and is_unknown_method(error):

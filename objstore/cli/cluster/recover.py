@@ -29,7 +29,7 @@ _OLDER_RELEASE: Final = (
 async def run_recovery(
     node: Client, command: RecoverCommand, show: Callable[[str], None]
 ) -> RecoveryReport:
-    """Show the plan and its possible losses, then carry it out unless this is a dry run."""
+    """Show the recovery plan and the data that may be lost. Then run the recovery, unless this is a dry run."""
     try:
         plan = await _plan(node, command)
     except Unavailable as error:
@@ -54,7 +54,7 @@ async def run_recovery(
 
 
 async def _plan(node: Client, command: RecoverCommand) -> RecoveryReport:
-    """Request a dry run. A node that has just started does not know the RPC for a few seconds."""
+    """Request a dry run of the recovery. Retry for a few seconds if the RPC is unknown, because the node may be starting."""
     request = RecoverCommand(command.without, is_dry_run=True)
     for _ in range(_STARTING_TRIES):
         try:

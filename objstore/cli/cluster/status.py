@@ -55,7 +55,7 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def loss(self) -> str:
-        """The unrecoverable objects, or an empty string if there are none."""
+        """A message that says how many objects are unrecoverable, or an empty string if there are none."""
         if self.healing is None:
             return next((problem.text for problem in self.problems if problem.name == "scrub"), "")
         count = self.healing.unrecoverable
@@ -106,7 +106,7 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def ask_for_status(given: Given, environ: Mapping[str, str], config: Path | None) -> ClusterStatus:
-    """Query the node with these settings. Raises `StartupError`."""
+    """Fetch the cluster's status from the configured node. Raises `StartupError`."""
     return dial_node(given, environ, config, query_status)
 
 
@@ -138,7 +138,7 @@ def _start(
 
 
 async def _call(node: Client, method: Method[None, T]) -> T | None:
-    """Return None if the node does not offer the method or fails."""
+    """Call an RPC and return its result, or None if the node does not support the RPC or the call fails."""
     try:
         return await method.call(node, None)
     except ObjstoreError:

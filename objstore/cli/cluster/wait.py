@@ -21,13 +21,13 @@ __all__ = ["DataLoss", "wait_until_settled"]
 
 _POLL_S: Final = 1.0
 _PAIR: Final = 2
-"""Two data nodes need each other for large writes, so that is nothing to wait for."""
+"""With this many data nodes, losing one always stops large writes. So `cluster wait` skips its check of write availability."""
 _OBSTACLES: Final = frozenset({"catalogue", "etcd", "rebalance"})
-"""The problems that keep a rebalance from finishing."""
+"""The names of the problems in `cluster status` that can keep a rebalance from finishing."""
 
 
 class DataLoss(str):
-    """The reason why a cluster does not become healthy: objects are unrecoverable. Waiting does not change that."""
+    """A message that reports unrecoverable objects. Its type tells `cluster wait` to stop, because waiting cannot help."""
 
     __slots__ = ()
 
@@ -39,9 +39,10 @@ def wait_until_settled(
     timeout_s: float | None,
     report: Callable[[str], None],
 ) -> str:
-    """Return an empty string once the cluster is settled, or the reason why it is not after the timeout or a `DataLoss`.
+    """Poll a node until the cluster is ready, balanced and fault tolerant. Then return an empty string.
 
-    `report` receives each new reason. Raises `StartupError` for wrong settings.
+    On a timeout, return the reason why the cluster is not in that state. If objects are unrecoverable, return a `DataLoss`.
+    While waiting, call `report` with each new reason. Raises `StartupError` if the settings are invalid.
     """
     started_s, reported = time.monotonic(), ""
     while True:

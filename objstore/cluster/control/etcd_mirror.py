@@ -64,7 +64,7 @@ RETRY_MIN_S: Final = 0.1
 RETRY_MAX_S: Final = 5.0
 CONNECT_WAIT_S: Final = 6.0
 CATCH_UP_S: Final = 15.0
-"""How long to wait for a committed etcd write to reach the mirror. It leaves time for the watch to leave a hung server."""
+"""How long to wait for a committed etcd write to reach the mirror. It is long enough for the watch to abandon a hung server."""
 
 _CHANGING: Final = 0
 
@@ -94,7 +94,11 @@ class ControlSource(Protocol):
         while_held: Precondition | None = None,
         stamp: Stamp | None = None,
     ) -> int | None:
-        """Write an item to etcd and return the new revision, or None if `expected_revision` or `while_held` does not match."""
+        """Write an item to etcd and return the new revision, or None if a condition failed.
+
+        `expected_revision` is a condition on this item. `while_held` is a condition on the revision of another item, such as a
+        lock.
+        """
         ...
 
     async def remove(
@@ -133,9 +137,9 @@ class EtcdMirror:
         self._reader = ControlReader(path)
         self._writing = asyncio.Lock()
         self._applied = 0
-        """The mirror has all of etcd's changes up to this revision, which can be higher than the last one stored in its file."""
+        """The etcd revision up to which the mirror is complete. It can exceed the last revision recorded in the mirror's file."""
         self._last_write = 0
-        """The revision of the last known write. The position can be higher, because other programs may share etcd."""
+        """The revision of the cluster's last known write. etcd's own can be higher, because other programs may share etcd."""
         self._session = ""
         self._link = Link.DETACHED
         self._position = Position()
@@ -191,7 +195,7 @@ class EtcdMirror:
 
     @property
     def newest(self) -> Position:
-        """The position that another mirror must reach to have every change of this one."""
+        """The position (etcd revision) that another node's mirror must reach to include every change in this mirror."""
         return self._position._replace(revision=min(self._position.revision, self._last_write))
 
     async def reach(self, position: Position) -> None:
@@ -203,7 +207,7 @@ class EtcdMirror:
 
     @property
     def is_behind(self) -> bool:
-        """Whether the mirror is known to lack changes, so that the node must not serve requests."""
+        """Whether the mirror is known to lack changes. If so, the node must not serve requests."""
         return self._is_behind
 
     @is_behind.setter
@@ -280,7 +284,7 @@ class EtcdMirror:
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
     ) -> int | None:
-        """Write an item to etcd. The write fails if the item named by `while_held` no longer has the given revision."""
+        """Write an item to etcd. With `while_held`, write only if the item that it names, such as a lock, has that revision."""
         item = await self._call(EtcdCall("put", key, value, expected_revision, while_held))
         return None if item is None else item.revision
 
@@ -325,7 +329,10 @@ class EtcdMirror:
         return item
 
     async def execute(self, call: EtcdCall) -> Item | None:
-        """Run a get, put or delete directly on etcd. A write returns its key and revision, or None if a condition failed."""
+        """Run a get, put or delete directly on etcd.
+
+        A put or delete returns an `Item` with the key and the new revision but no value, or None if a condition failed.
+        """
         if self._link is Link.DIVERGED:
             raise public_error(ROLLED_BACK)
         if self._link is Link.DETACHED:
@@ -370,7 +377,7 @@ class EtcdMirror:
             self.is_etcd_full = True
             if call.operation == "put" or stamp is None:
                 raise
-        # A full etcd still accepts a delete that writes nothing else, and a revocation matters more than its stamp.
+        # A full etcd still accepts a delete that writes nothing else, so omit the rollback markers: a revocation matters more.
         return await self._source.remove(
             key, expected_revision=expected, while_held=held, stamp=Stamp(stamp.after, {})
         )
@@ -428,8 +435,8 @@ class EtcdMirror:
     def shares_history(self, cursor: Cursor) -> bool:
         """Return whether a peer's etcd mirror holds the same state as this one, or an earlier state of the same history.
 
-        `cursor` is the peer's position. Both mirrors must have seen the same number of etcd recoveries and repairs, which
-        renumber revisions, and this mirror must have the peer's newest write.
+        `cursor` is the peer's position. This mirror must have the peer's newest write. Both mirrors must also have seen equally
+        many disaster recoveries and rollback repairs of etcd, because those events renumber revisions.
         """
         own, other = self.position, Position.of(cursor.position)
         return (
@@ -518,10 +525,10 @@ class EtcdMirror:
                     await self._retry_now.wait()
 
     async def _connect(self) -> bool:
-        """Connect to etcd and copy its items into the mirror. Return False without copying if etcd lacks a mirrored change."""
+        """Connect to etcd, copy its items into the mirror and return True. If etcd was rolled back, only return False."""
         self._retry_now.clear()
         try:
-            await self._source.get(CLUSTER_KEY)  # An unreachable etcd must not hold the lock.
+            await self._source.get(CLUSTER_KEY)  # Fail before locking if etcd is unreachable.
             async with self._writing:
                 known = self._readable_snapshot()
                 found = Snapshot.of(*await self._source.snapshot())
@@ -597,7 +604,7 @@ class EtcdMirror:
     def _is_fatal(self, error: Unavailable) -> bool:
         """Return whether the node must stop, because the mirror's drive has failed or etcd belongs to another cluster.
 
-        A full drive is not fatal: the next connection to etcd rewrites the whole mirror.
+        Running out of disk space is not fatal, because the next connection to etcd rewrites the whole mirror.
         """
         has_failed = self._replica.failure is not None and not self._replica.is_full
         return has_failed or isinstance(error, OtherCluster)

@@ -1,4 +1,7 @@
-"""The check of a node's serving lease, which each process makes before a request. `ServingLeases` renews the lease."""
+"""The serving lease: a node's short-lived permission to serve requests, granted once its copy of etcd is confirmed current.
+
+Each process checks the lease before a request. `ServingLeases` renews it.
+"""
 
 from __future__ import annotations
 
@@ -11,14 +14,17 @@ from objstore.cluster.control.problems import NO_LEASE, public_error
 __all__ = ["LEASE_WORD", "Lease"]
 
 LEASE_WORD: Final = 1
-"""Index of the shared memory word with the end of the lease, in milliseconds of the monotonic clock."""
+"""Index of the shared memory word that holds the expiry time of the node's serving lease, in ms of the monotonic clock."""
 WAIT_S: Final = 10.0
-"""How long a request waits for a renewal. A paused process or a brief network fault thus causes a delay and no error."""
+"""How long a request waits for an expired lease to be renewed, so that a brief pause or network fault causes no error."""
 _POLL_S: Final = 0.02
 
 
 class Lease:
-    """A lease whose end only moves forward. Both callbacks return seconds of the same monotonic clock."""
+    """A lease whose expiry time never decreases. `read_end_s` returns that time and `now_s` the current one, on the same clock.
+
+    The clock is monotonic, and counts seconds.
+    """
 
     def __init__(self, read_end_s: Callable[[], float], now_s: Callable[[], float]) -> None:
         self._read_end_s = read_end_s
@@ -32,7 +38,7 @@ class Lease:
         return now_s < self._end_s
 
     async def wait(self, check: Callable[[], None]) -> None:
-        """Wait until the lease is held, or raise `Unavailable`. `check` can raise to end the wait early."""
+        """Wait until the lease is valid, or raise `Unavailable` after `WAIT_S`. `check` can raise to end the wait early."""
         deadline_s = self._now_s() + WAIT_S
         while not self.is_held():
             if self._now_s() >= deadline_s:

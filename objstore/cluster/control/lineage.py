@@ -48,13 +48,13 @@ SESSIONS: Final = STAMPS + "session/"
 _TOMBSTONES: Final = STAMPS + "deleted/"
 _TOMBSTONE_PREFIXES: Final = ("iam/", "buckets/")
 _TOMBSTONE_SLOTS: Final = 4096
-"""Size of the fixed hash table of etcd keys that record deletes. A collision overwrites the older entry, so it never grows."""
+"""The number of etcd keys that record deletes, as slots of a hash table. Collisions overwrite, so the table's size is bounded."""
 SESSIONS_KEPT: Final = 512
 _PRUNED_PER_WRITE: Final = 4
 
 
 class Repair(msgspec.Struct, frozen=True, array_like=True):
-    """A record that writes lost in an etcd rollback were restored from a node's local mirror of etcd.
+    """The record of a repair, in which a node's local mirror of etcd was used to restore the writes that an etcd rollback lost.
 
     The revisions in the record are numbered as they were in that mirror.
     """
@@ -128,8 +128,9 @@ def newest_write(sessions: Mapping[str, int]) -> Precondition | None:
 def has_write(sessions: Mapping[str, int], write: Precondition | None) -> bool:
     """Return whether a copy of the control store (etcd or a mirror of it) includes a given write.
 
-    `sessions` describes the copy: for each connection of a node to etcd, it has the revision of the last write. Only recent
-    connections are kept there, so a write that is old enough to have been pruned counts as included.
+    `sessions` comes from the copy, and maps each connection of a node to etcd to the revision of its last write. `write` is such
+    a (connection, revision) pair. Old connections are pruned, so a write that is old enough to have been pruned counts as
+    included.
     """
     if write is None:
         return True
@@ -179,7 +180,7 @@ def find_fork(mirror: Snapshot, etcd: Snapshot) -> Fork:
 
 
 def repair_item(mirror: Snapshot, fork: Fork) -> tuple[str, bytes]:
-    """Return the etcd key and value that record a repair, in which writes lost in a rollback are restored from a mirror.
+    """Return the etcd key and value which record that the writes lost in an etcd rollback were restored from `mirror`.
 
     The key is derived from the mirror's contents, so nodes with identical mirrors produce the same record.
     """
@@ -200,8 +201,8 @@ def _last_shared_revision(mirror: Snapshot, etcd: Snapshot) -> int:
 def _items_follow(state: Snapshot, other: Snapshot) -> bool:
     """Return whether the etcd snapshot `state` can be a later state of the snapshot `other`, judging by their items.
 
-    Its revision must be at least that of `other`. Each of its items that was last written at or before `other`'s revision must
-    be identical in both.
+    That requires `state.revision >= other.revision`. Also, each item of `state` that was last written at or before
+    `other.revision` must be identical in `other`.
     """
     return (
         state.revision >= other.revision

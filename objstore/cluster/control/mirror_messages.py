@@ -38,7 +38,7 @@ class Position(NamedTuple):
 
     @property
     def generation(self) -> tuple[int, int]:
-        """The number of etcd disaster recoveries and the number of rollback repairs that this mirror has seen.
+        """How often etcd was rebuilt by `cluster recover`, and how often it was repaired after a rollback, as this mirror knows.
 
         Both events renumber revisions, so the revisions of two mirrors are comparable only if these counts are equal.
         """

@@ -1,4 +1,4 @@
-"""An in-memory write layer over a control store. Read-only commands use it while the server is stopped, to change no file."""
+"""An in-memory write layer over a control store. Read-only commands use it so as not to change a stopped server's files."""
 
 from __future__ import annotations
 

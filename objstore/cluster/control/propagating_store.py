@@ -1,4 +1,4 @@
-"""The control store of a gateway: a write returns only when it applies to the next request on every serving process and node."""
+"""A control store wrapper for the S3 request path. A write returns only after it has taken effect in every process and node."""
 
 from __future__ import annotations
 
@@ -13,15 +13,18 @@ __all__ = ["Propagate", "PropagatingStore"]
 Propagate: TypeAlias = Callable[[Write], Awaitable[None]]
 
 _NOT_AWAITED: Final = ("bucket-configurations/", "shares/fetched/", "imports/")
-"""Items that take effect only through a later write of the bucket record, and statistics. Every other write is awaited."""
+"""Key prefixes whose writes return without waiting until all processes and nodes see them.
+
+A bucket configuration takes effect only through a later write of the bucket record. The other two prefixes hold statistics.
+"""
 
 
 class PropagatingStore:
-    """A `ControlStore` that calls `propagate` after each successful write."""
+    """A `ControlStore` that waits after each successful write, by calling `propagate`, until all processes and nodes see it."""
 
     def __init__(self, store: ControlStore) -> None:
         self.propagate: Propagate | None = None
-        """None while this process is the only one that serves the store."""
+        """A callback that waits until all processes and nodes see a write. None if no other process serves the store."""
         self.revision, self.get, self.list = store.revision, store.get, store.list
         self.watch = store.watch
         self._store = store

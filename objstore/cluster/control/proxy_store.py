@@ -28,7 +28,7 @@ CALL_S: Final = 30.0
 WATCH_CALL_S: Final = 24 * 3_600.0
 """Timeout of the long-poll RPC in which a worker process waits for the next control store change."""
 MISS_KEY_MAX: Final = 256
-"""Lookups that find nothing are cached only for keys up to this length. Clients choose the keys and could exhaust memory."""
+"""Lookups of missing items are cached only up to this key length, because clients choose the keys and could exhaust memory."""
 SLICE_COUNT: Final = 1_000
 SLICE_BYTES: Final = 4 * 1024 * 1024
 
@@ -78,9 +78,10 @@ class ControlStoreProxy:
     """A `ControlStore` for worker processes, which forwards calls to the main process by RPC."""
 
     def __init__(self, main: Client, page: Words, *, caches_misses: bool = False) -> None:
-        """Create a proxy. With `caches_misses`, it also caches "not found" results.
+        """Create a proxy. `main` is the RPC connection to the main process, and `page` is the memory shared with that process.
 
-        That must be off if the main process mirrors etcd, because an item can exist in etcd before the mirror learns of it.
+        `caches_misses` also caches "not found" results. It must be off if the main process mirrors etcd, because an item can
+        exist in etcd before the mirror learns of it.
         """
         self._miss_key_max = MISS_KEY_MAX if caches_misses else -1
         self._main = main

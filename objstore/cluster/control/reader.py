@@ -78,7 +78,10 @@ class ControlReader:
         return [verified_change(*row) for row in rows]
 
     def last_change(self, prefix: str, *, after_revision: int) -> int:
-        """Return the revision of the last change under a prefix, or of a later snapshot. 0 if none follows `after_revision`."""
+        """Return the revision of the last change under a key prefix, or 0 if there is none after `after_revision`.
+
+        Reloading the file from a snapshot counts as a change under every prefix.
+        """
         last: int | None = self._connection.execute(
             "SELECT revision FROM changes WHERE revision>? AND (key=? OR key>=? AND key<?) "
             "ORDER BY revision DESC LIMIT 1",

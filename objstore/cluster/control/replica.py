@@ -1,7 +1,7 @@
 """One replica of a replicated control store, or the file of an etcd mirror: a SQLite file and its writer thread.
 
-A replica is passive: the caller assigns the revisions. After it misses a change, it is out of service until it receives a full
-snapshot. If the cause is a full drive, the file stays open, because reopening it would need free space.
+A replica is passive: the caller assigns the revisions. After it misses a change, it is out of service until it is overwritten
+with a snapshot. If the cause is a full drive, the file stays open, because reopening it would need free space.
 """
 
 from __future__ import annotations
@@ -117,7 +117,7 @@ class ControlReplica:
         await self._run(install)
 
     def close(self) -> None:
-        """Close the file. If a write hangs, do not wait: the writer thread closes the file when it resumes."""
+        """Close the file without waiting for a pending write, which may hang. The writer thread closes it after such a write."""
         if self.failure is None and self._pending == 0:
             self._writer.close(checkpoint=True)
         else:

@@ -40,7 +40,7 @@ __all__ = ["REPLICAS_MAX", "ReplicatedControlStore"]
 
 REPLICAS_MAX: Final = 5
 REPLICAS_MIN: Final = 3
-"""The minimum number of voting replicas. It applies as soon as the control store has had this many."""
+"""Once the control store has had this many voting replicas, it never has fewer, even if some of them are offline."""
 _INTERNAL: Final = "control/"
 
 
@@ -53,14 +53,14 @@ class ReplicatedControlStore:
         self._on_fatal = on_fatal
         self._replicas: dict[str, ControlReplica] = {}
         self._groups: list[tuple[str, ...]] = []
-        """The sets of replicas in which a write needs a majority: the voters and, during a membership change, the new ones."""
+        """A write needs a majority in each of these sets of replicas: the voters and, in a membership change, the new voters."""
         self._state = ControlState({}, [])
         self._writing = asyncio.Lock()
         self._changed = asyncio.Event()
         self._failure: Exception | None = None
         self._publish: Callable[[int], None] = lambda _generation: None
         self._needs_new_term = False
-        """Whether a rejected write may survive on some replicas, so that the next write must first increment the term."""
+        """Whether a rejected write may survive on some replicas. If so, the next write first increments the term (as in Raft)."""
         self._waiting_for_space: set[str] = set()
         """Replicas that stay out of service because their drives lack space for a snapshot."""
 
@@ -147,7 +147,7 @@ class ReplicatedControlStore:
     # --- replica membership
 
     def was_full(self, name: str) -> bool:
-        """Return whether a replica needs a full resync, because its drive was full or its file is not open."""
+        """Return whether a replica must be overwritten with a snapshot, because drive space ran out or its file is not open."""
         replica = self._replicas.get(name)
         return replica is None or replica.is_full
 
@@ -327,7 +327,7 @@ class ReplicatedControlStore:
     def _abort_change(self) -> None:
         """Raise `StorageFull` for a write that missed its quorum because drives were full.
 
-        Any replica may have stored the rejected write, so all of them must be overwritten with a snapshot before further use.
+        Any replica may have stored the rejected write, so all replicas go out of service until a snapshot overwrites them.
         """
         self._needs_new_term = True
         for replica in self._replicas.values():

@@ -1,7 +1,8 @@
 """A control store wrapper for startup, which retries calls for as long as the store is unavailable.
 
-When an etcd member dies, etcd can lack a leader for a second or two, and a node that starts at that moment would exit. A retried
-compare-and-set can fail because its first attempt succeeded. Callers handle that like any conflict, by reading the item again.
+When an etcd member dies, etcd can lack a leader for a second or two. Without retries, a node that starts then would exit.
+
+A retried compare-and-set can fail because its first attempt succeeded. Callers handle that like any conflict, by reading again.
 """
 
 from __future__ import annotations

@@ -30,9 +30,9 @@ __all__ = [
 CLUSTER_KEY: Final = "cluster/id"
 """Key of the cluster ID, written once at bootstrap. A standalone server has this key only after migrating to a cluster."""
 VALUE_BYTES_MAX: Final = 1024 * 1024
-"""The maximum size of a control store value. Exceeding it is a bug in the caller; etcd limits requests to 1.5 MiB."""
+"""The maximum size of a control store value, because etcd limits requests to 1.5 MiB. Exceeding it is a bug in the caller."""
 STATE_BEHIND: Final = 2**63
-"""A special `generation` value that tells worker processes to reject requests, because the node's etcd mirror is stale."""
+"""Published instead of the cache invalidation number while the node's etcd mirror is stale, so that workers reject requests."""
 
 
 class Item(Struct, frozen=True):
@@ -78,10 +78,10 @@ class ControlStore(Protocol):
 
     @property
     def generation(self) -> int:
-        """A number that changes with the store, so caches detect stale entries without I/O (`objstore.cluster.control.cache`).
+        """A number that identifies the store's current state, so that caches can detect stale entries without I/O.
 
-        It changes before a change of the store is visible or acknowledged, and no later state has the same number. It is 0
-        while nothing may be cached.
+        The number changes before a write is visible or acknowledged, and is never reused for a later state. It is 0 while nothing
+        may be cached. See `objstore.cluster.control.cache`.
         """
         ...
 

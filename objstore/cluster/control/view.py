@@ -31,7 +31,7 @@ class Write(msgspec.Struct, frozen=True, array_like=True):
 
     key: str
     revision: int
-    """The revision of the item that was written or deleted."""
+    """For a put, the item's new revision. For a delete, the revision that the deleted item had, or 0 if that is unknown."""
     is_delete: bool = False
 
 
@@ -70,7 +70,7 @@ class ControlView:
 
     def learn(self, change: Change) -> None:
         """Update the cache with a write that this process has just committed, without waiting for the watch to deliver it."""
-        # A put that the watch has passed is known already. Applying it again could undo a later delete.
+        # Skip a put that the watch has already delivered, because applying it again could undo a later delete.
         if change.value is None or change.revision > self._revision:
             self._learned.add(change.key)
             self._apply(change)
@@ -103,8 +103,8 @@ class ControlView:
     async def _load(self) -> None:
         """Reload the cache from the control store, and pass each difference to `on_change`.
 
-        The reloaded items replace the cached ones even if their revisions are lower, because a recovery or a repair of etcd
-        renumbers revisions. This cannot bring back old data, because the underlying store rejects rollbacks.
+        The reloaded items replace the cached ones even if their revisions are lower, because restoring lost etcd data renumbers
+        revisions. This cannot bring back old data, because the underlying store rejects rollbacks.
         """
         self._learned.clear()
         revision = await self._store.revision()

@@ -45,7 +45,7 @@ PRUNE_EVERY: Final = 1_000
 """The change history is pruned once per this many revisions."""
 CHECKPOINT_BYTES: Final = MIB
 TRUNCATE_BYTES: Final = 4 * MIB
-"""A checkpoint truncates a WAL above this size. A smaller one keeps its blocks, so that it can reuse them on a full drive."""
+"""A checkpoint truncates the WAL only above this size. A smaller WAL keeps its disk blocks, for reuse when the drive is full."""
 BALLAST_BYTES: Final = MIB
 """Reserved space that lets the server start and delete buckets after another program has filled the drive."""
 
@@ -88,8 +88,8 @@ class ControlWriter:
     def transact(self, write: Callable[[], T]) -> T:
         """Run `write` in a transaction, and return its result after the fsync.
 
-        On a full drive, this checkpoints the WAL and releases ballast until the write fits. If it raises `apsw.FullError`,
-        nothing was written and the file is still usable. After any other error the outcome is unknown.
+        On a full drive, checkpoint the WAL and shrink the ballast file (reserved space) until the write fits. After
+        `apsw.FullError`, nothing was written and the file is still usable. After any other error the outcome is unknown.
         """
         while True:
             try:
@@ -129,7 +129,7 @@ class ControlWriter:
         """Apply changes and add them to the history. Call it inside `transact`."""
         previous = None
         for change in changes:
-            # The history has one row per revision. Further changes of that revision are its lineage stamp.
+            # The history has one row per revision. Further changes of that revision only update rollback markers (`lineage`).
             if change.revision != previous:
                 self._record(change)
             if change.value is None:
@@ -182,7 +182,7 @@ class ControlWriter:
         return result
 
     def _free_space(self) -> bool:
-        """Make the WAL's blocks reusable or, if that fails, release some ballast. Return whether a retry may succeed."""
+        """Free disk space by checkpointing the WAL or else by shrinking the ballast file. Return whether a retry may succeed."""
         if self._wal_bytes:
             self._checkpoint()
             if not self._wal_bytes:
@@ -190,7 +190,7 @@ class ControlWriter:
         return self._ballast.release()
 
     def _checkpoint(self, *, truncate: bool = False) -> None:
-        """Checkpoint the WAL, unless a reader or a full drive prevents that. On a full drive the WAL keeps its blocks."""
+        """Checkpoint the WAL, unless a reader or a full drive prevents that. `truncate` is ignored on a full drive."""
         truncate = truncate and not self._ballast.is_short
         mode = apsw.SQLITE_CHECKPOINT_TRUNCATE if truncate else apsw.SQLITE_CHECKPOINT_RESTART
         with suppress(apsw.BusyError, apsw.FullError), self._full_errors:

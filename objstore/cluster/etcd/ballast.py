@@ -1,7 +1,7 @@
-"""The ballast of an etcd member: files that hold the space and the inodes that etcd needs to start on a full drive.
+"""The ballast of an etcd member: files that reserve the space and the inodes that etcd needs to start on a full drive.
 
-etcd exits when a write fails, and failover stops without it. The ballast is therefore deleted before etcd starts on a full drive,
-and is created again when the drive has room. All operations block, and ignore I/O errors, which etcd itself will report.
+etcd exits when a write fails, and the cluster cannot fail over without etcd. The ballast is therefore deleted before etcd starts
+on a full drive, and is created again when there is space. All operations block. They ignore I/O errors, which etcd will report.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from objstore.sqlite.ballast import SUFFIX, BallastFile
 __all__ = ["hold_ballast", "release_ballast_if_full"]
 
 FILES_COUNT: Final = 8
-"""More inodes than etcd needs for a start, a WAL repair and a snapshot."""
+"""The number of ballast files. Deleting them frees more inodes than etcd needs to start, repair its WAL and write a snapshot."""
 
 
 def hold_ballast(directory: Path) -> None:
-    """Create the ballast, as far as the drive has room for it."""
+    """Create the ballast files, which reserve disk space and inodes for etcd, to the extent that the drive has free space."""
     with suppress(OSError):
         if _has_inodes(os.statvfs(directory), 2 * FILES_COUNT):
             for number in range(FILES_COUNT):

@@ -46,7 +46,7 @@ _STALE_TOKEN: Final = ("invalid auth token", "revision of auth store is old", "u
 _COMPACTED: Final = ("revision has been compacted", "is a future revision")
 _FULL: Final = "database space exceeded"
 _LEARNER: Final = "not supported for learner"
-"""The error text of an etcd learner (non-voting member). The text is matched because the error code changed in etcd 3.6."""
+"""The error with which an etcd learner (non-voting member) rejects requests. It is matched by text: etcd 3.6 changed the code."""
 _REQUIRE_LEADER: Final = {"Grpc-Metadata-hasleader": "true"}
 """A request header that makes an etcd server end its watches when it loses its leader."""
 WATCH_LINE_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -72,7 +72,8 @@ class EtcdClient:
     async def check_servers(self) -> Sequence[str]:
         """Check the version and cluster ID of every server, and return the URLs of those that do not respond.
 
-        Raises `ControlStoreUnfit` if any server fails the check, because even a server that gets no requests votes in etcd.
+        Raises `ControlStoreUnfit` if even one server fails the check, because every server votes in etcd, used by this client or
+        not.
         """
         silent: list[str] = []
         for endpoint in self._servers.by_preference():
@@ -237,7 +238,7 @@ class WatchStream:
         self._connection.close()
 
     async def receive(self) -> list[WatchReply]:
-        """Return the next messages. Cancelling this call loses none.
+        """Return the watch's next messages. Cancelling this call does not lose any message.
 
         Raises `HistoryForgotten` if the start revision was compacted, and `Unavailable` if the watch ended for another reason.
         """

@@ -86,7 +86,7 @@ class FailedStarts:
 
     @property
     def suspects_data(self) -> bool:
-        """Whether repeated exits suggest that etcd's data is damaged. False if etcd also keeps failing on rebuilt data."""
+        """Whether repeated exits suggest that etcd's data is damaged. False if a rebuild of the data did not help."""
         return self._count >= FAILURES_MAX and not self._was_rebuilt
 
     def note_exit(self, *, ran_s: float, is_explained: bool) -> None:

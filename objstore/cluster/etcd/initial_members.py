@@ -1,4 +1,4 @@
-"""Initial etcd membership: selects the nodes that run a member, and decides when blank nodes may bootstrap etcd. Pure.
+"""Initial etcd membership: selects the nodes that run a member, and decides when blank nodes may bootstrap etcd. No I/O.
 
     node list      etcd members       tolerated failures
     1 or 2 nodes   the first          none
@@ -39,7 +39,7 @@ MEMBER_OFFSET: Final = 2
 
 @dataclass(frozen=True, slots=True, order=True)
 class NodeAddress:
-    """A node's peer address. Its etcd member uses the next two ports, for clients and for other members."""
+    """The address of a node's RPC listener. The node's etcd member listens on `port + 1` for clients and `port + 2` for peers."""
 
     host: str
     port: int
@@ -70,7 +70,7 @@ class MemberState(Enum):
     FOUNDING = "founding"
     """The etcd member is bootstrapping a new etcd cluster and has not reached a quorum yet."""
     MEMBER = "member"
-    """The node has etcd data, or knows that the cluster exists."""
+    """The node has etcd data, or knows from its local state that a cluster was already bootstrapped."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +83,7 @@ class MemberReport:
     recoveries: int = 0
     """How many times `cluster recover` has replaced the etcd cluster, as far as the reporting node knows."""
     is_serving: bool = True
-    """Whether the node's etcd member is part of a quorum. Older nodes do not report this."""
+    """Whether the node's running etcd process has served a quorum read. Older releases do not send this field."""
     has_program: bool = True
     """Whether the node can run etcd: it has a data directory and the executable. Older releases do not send this field."""
 
@@ -111,9 +111,9 @@ def first_members(nodes: Sequence[NodeAddress]) -> tuple[NodeAddress, ...]:
 def target_size_for(
     node: NodeAddress, members: Collection[NodeAddress], candidates: Collection[NodeAddress]
 ) -> int:
-    """Return how many members etcd should have, or 0 if the given node is not a member and cannot become one.
+    """Return how many members etcd should have, or 0 if `node` is not a member and is not needed or able to become one.
 
-    `candidates` are the running nodes that can run a member. An offline member still counts until it is removed.
+    `members` are the current members, including offline ones. `candidates` are the running nodes that are able to run etcd.
     """
     target_size = members_count(len({*members, *candidates}))
     if node in members:

@@ -54,11 +54,14 @@ _ADDRESS_CHECK_S: Final = 5.0
 _CHECKS_PER_BALLAST: Final = 6
 _HEARTBEAT_MS: Final = 150
 _ELECTION_MS: Final = 750
-"""etcd replaces a dead leader within twice this time, and no partition gets a new leader before that. Its default is 1,000."""
+"""etcd's election timeout (etcd's default is 1,000 ms). etcd replaces a dead leader within twice this time.
+
+Catalog partitions cannot fail over until etcd has a leader again.
+"""
 RETRY_MIN_S: Final = 0.2
 RETRY_MAX_S: Final = 10.0
 STOP_TIMEOUT_S: Final = 5.0
-"""Time between SIGTERM and SIGKILL for etcd, whose shutdown hangs if no peer can take over leadership. A kill loses no data."""
+"""Time between SIGTERM and SIGKILL for etcd. Its shutdown hangs if no peer can take over leadership; killing it loses no data."""
 
 _log = structlog.get_logger("objstore.etcd")
 
@@ -111,9 +114,10 @@ class LocalMember:
         proof: MemberCredentials,
         knowledge: KnownCluster,
     ) -> None:
-        """`nodes` lists the initial nodes during bootstrap, and later all nodes with data directories.
+        """`own` is this node's address, `proof` holds its TLS credentials, and `knowledge` is its local view of the cluster.
 
-        The sequence is not copied, so later changes to it take effect.
+        `nodes` lists the initial nodes during bootstrap, and later all nodes with data directories. The sequence is not copied,
+        so the caller's later changes to it take effect.
         """
         self._files = MemberFiles(directory, own)
         self._nodes = nodes
@@ -342,7 +346,11 @@ class LocalMember:
         return options
 
     async def _await_service(self) -> None:
-        """Wait until the local etcd serves a quorum read. Then maintain its URL in the member list and its ballast."""
+        """Wait until the local etcd serves a quorum read, and set `serving`.
+
+        Then, until cancelled, keep the member's URL in etcd's member list current, and recreate the ballast files (reserved
+        space).
+        """
         with self._client([self._own]) as client:
             while True:
                 with suppress(Unavailable):

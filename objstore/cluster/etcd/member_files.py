@@ -1,11 +1,11 @@
 """The on-disk files of a managed etcd member: its data, and marker files that survive a crash.
 
     data/       etcd's data directory
-    founding    the initial members; exists from the first start in a new etcd cluster until the member has served
+    founding    the initial members; exists from the start of a bootstrap until the member has served its first quorum read
     joining     like `founding`, when joining an existing cluster
-    address     the address at which other members expect this one; absent until it has served
-    recoveries  the cluster's recovery count when this member last went through a recovery; absent if it never did
-    lost/       the data that was last set aside, by a recovery or because it was damaged; only one generation is kept
+    address     the peer URL under which other members know this one; absent until the member has served a quorum read
+    recoveries  how many times `cluster recover` had replaced etcd when it last ran on this member; absent if it never did
+    lost/       the data that was last set aside, by a recovery or because it was damaged; only one copy is kept
 
 All operations block.
 """
@@ -38,7 +38,7 @@ class MemberFiles:
 
     @property
     def is_bootstrapping(self) -> bool:
-        """Whether the member is bootstrapping a new etcd cluster and has not served yet."""
+        """Whether the member is bootstrapping a new etcd cluster and has not yet served its first quorum read."""
         return self._bootstrap.exists()
 
     @property
@@ -100,9 +100,10 @@ class MemberFiles:
                 aside.replace(self._address)
 
     def set_aside(self) -> None:
-        """Move etcd's data directory to `lost/`, where an operator can inspect it.
+        """Move etcd's data directory to `lost/`, where an operator can inspect it. This normally replaces an earlier `lost/`.
 
-        If the member has never served and `lost/` exists, delete the data instead, so that the earlier copy survives.
+        But if `lost/` exists and the member never finished its bootstrap or join, keep `lost/` and delete the data directory
+        instead.
         """
         if self.data.exists():
             if self.lost.exists():
@@ -113,7 +114,11 @@ class MemberFiles:
         self._remove_markers()
 
     def bootstrap_alone(self, recoveries: int) -> None:
-        """Prepare the member to bootstrap a new single-member etcd, with a cluster token that differs from all earlier ones."""
+        """Prepare the member to bootstrap a new single-member etcd, for `cluster recover`.
+
+        `recoveries` counts the runs of that command. It is part of etcd's cluster token, so the token differs from all earlier
+        ones.
+        """
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.set_aside()
         self._write(self._recoveries, str(recoveries))

@@ -55,7 +55,7 @@ async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
     own = next((each for each in found.members if each.id == found.header.member_id), None)
     if own is None or node.member_url in own.urls:
         return
-    # Members that know only its old address would ignore it as their leader.
+    # Step down first, because members that know only the old address would ignore this member as their leader.
     await _transfer_leadership(
         client, own, [m for m in found.members if node.member_url not in m.urls]
     )
@@ -99,8 +99,9 @@ async def add_member(
 ) -> str:
     """Add a node that has no etcd data to the etcd cluster, and return the `--initial-cluster` value to start it with.
 
-    Return an empty string if etcd already has `members_max` members. An earlier member of the same node is removed first if it
-    has ever started, or if `is_replacement` is set. Raises `Unavailable`; the next call resumes.
+    Return an empty string if etcd already has `members_max` members. If the node is already listed, its old member is removed
+    first, provided that member has ever started or `is_replacement` is set. Raises `Unavailable`; calling again resumes the
+    change.
     """
     members = await list_members(client)
     own = next((each for each in members if node.member_url in each.urls), None)

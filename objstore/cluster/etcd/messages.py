@@ -1,7 +1,7 @@
-"""Message types of etcd's JSON gateway. Pure.
+"""Message types of etcd's JSON gateway. No I/O.
 
-Field names follow etcd's protocol files. Bytes are encoded as base64, and 64-bit numbers as strings, so decoding is lenient. Zero
-values are omitted.
+Field names follow etcd's protobuf files. etcd encodes bytes as base64 and omits fields whose value is zero. It sends 64-bit
+numbers as strings, so the decoder accepts a string in place of a number.
 """
 
 from __future__ import annotations
@@ -159,7 +159,7 @@ class _Event(msgspec.Struct, frozen=True):
 
 
 class WatchReply(msgspec.Struct, frozen=True):
-    """One message of a watch stream: its creation, a batch of events, or its cancellation."""
+    """One message of a watch stream: the confirmation of a new watch, a batch of events, or the watch's cancellation."""
 
     header: Header = Header()
     created: bool = False

@@ -38,13 +38,13 @@ class EtcdProgram:
     """An etcd executable and its version."""
 
     def __init__(self, path: Path, version: str, *options: str) -> None:
-        """`options` are added to every command line."""
+        """`options` are extra etcd flags, which are appended to every command line that starts this executable."""
         self.path = path
         self.version = version
         self._options = options
 
     def command(self, arguments: list[str]) -> list[str]:
-        """Return etcd's command line. Run it from the main thread: the kernel stops etcd when the starting thread exits."""
+        """Return etcd's command line. Run it from the main thread, because etcd stops when its parent thread exits."""
         return [
             sys.executable,
             "-ISc",
