@@ -1,8 +1,8 @@
 """A phi accrual failure detector based on heartbeat intervals. Pure: time is an argument, and state transitions are returned.
 
-The detector learns the usual heartbeat interval of each peer, and its suspicion grows with the length of a silence. A regular
-peer is suspected sooner than an irregular one. After a pause of its own, the detector cannot tell how long a peer was silent, so
-it waits before it decides. A refused connection is stronger evidence than silence.
+The detector learns the usual heartbeat interval of each peer, and its suspicion grows with the length of a silence. A peer with
+regular heartbeats is suspected sooner than one with irregular heartbeats. If the local process was paused, the detector cannot
+tell how long a peer was silent, so it waits before it decides. A refused connection is stronger evidence than silence.
 
 For each peer, exponentially weighted moving averages estimate the mean m and the standard deviation s of the heartbeat intervals,
 so old behavior is forgotten. The suspicion level after a silence t is
@@ -25,8 +25,8 @@ Guarantees
     * A silent peer is SUSPECT within `suspect_ms * stretch_max`, DOWN within `down_ms * stretch_max`, and OUT after `out_ms`,
       except during a grace period.
     * Without a heartbeat, a state only gets worse and phi only grows.
-    * No state gets worse during a grace period. One lasts `grace_ms` and starts when the detector learns that its event loop
-      lagged, or is called after its own deadline. It gives the node time to read what peers sent meanwhile.
+    * No state gets worse during a grace period, which gives the node time to read the heartbeats that arrived during a local
+      stall. A grace period lasts `grace_ms`. It starts when the event loop has lagged or `handle_timer` is called late.
     * Intervals observed during a grace period, and those that end a DOWN state, do not update the estimates.
 
 A verdict is only a hint for choosing a peer and for reassigning leaders. Safety must never depend on it.
@@ -75,18 +75,21 @@ class DetectorSettings:
     """The expected interval between heartbeats."""
     suspect_ms: int = 1_500
     down_ms: int = 3_000
-    """A peer is DOWN after this long without a heartbeat. Below four intervals, a few lost packets cause leader changes."""
+    """A peer is DOWN after this long without a heartbeat.
+
+    If this were less than four heartbeat intervals, a few lost packets would cause leader changes.
+    """
     out_ms: int = 15 * 60 * 1_000
-    """A peer is OUT, and its data is rebuilt, after this long without a heartbeat. It must exceed a machine's reboot time."""
+    """A peer is marked OUT, and its data is rebuilt, after this long without a heartbeat. Keep it longer than a reboot takes."""
     stretch_max: float = 2.0
     """For a peer with irregular heartbeats, `suspect_ms` and `down_ms` are extended by at most this factor."""
     phi_suspect: float = 8.0
     phi_down: float = 30.0
     """The suspicion level (phi) at which a peer is DOWN. It is high so that a few lost heartbeats do not reach it."""
     refused_down_ms: int = 150
-    """A peer that refuses connections for this long is DOWN, because its process has exited."""
+    """A peer that refuses connections for this long is marked DOWN, because its process has evidently exited."""
     lag_max_ms: int = 500
-    """Local event loop lag above this makes heartbeats look late, so no peer is marked as failing for the next `grace_ms`."""
+    """If the local event loop lags by more than this, heartbeats look late, so failure detection is suspended for `grace_ms`."""
     grace_ms: int = 1_000
     weight: float = 0.1
     """The weight of the newest sample in the exponential moving averages of a peer's heartbeat interval and round-trip time."""
@@ -145,7 +148,7 @@ class _Peer:
 
 
 class FailureDetector:
-    """Tracks the health of peers. The caller must call `handle_timer` at `next_deadline()`, which any method can change."""
+    """Tracks the health of peers. The caller must call `handle_timer` at `next_deadline()`, and re-read that after each input."""
 
     def __init__(self, settings: DetectorSettings) -> None:
         self._settings = settings
@@ -219,7 +222,7 @@ class FailureDetector:
         return min(due, default=None)
 
     def handle_timer(self, now: Instant) -> Sequence[Transition]:
-        """Worsen the health of peers whose timeouts expired (ALIVE, SUSPECT, DOWN, OUT). Return one transition per step."""
+        """Move each peer whose timeout has expired along ALIVE, SUSPECT, DOWN, OUT. Return one transition for each step taken."""
         self._advance(now)
         planned = self.next_deadline()
         if planned is not None:
@@ -245,7 +248,7 @@ class FailureDetector:
         return _phi((silence_ms - known.interval.mean - known.slack_ms) / deviation_ms)
 
     def is_in_grace_period(self, now: Instant) -> bool:
-        """Return whether marking peers as failing is suspended, because the local event loop has recently lagged."""
+        """Return whether failure detection is suspended because the local event loop has recently lagged."""
         return max(now, self._now) < self._grace_until
 
     # --- internals
@@ -323,7 +326,7 @@ def _phi(deviations: float) -> float:
 
 
 def _deviations(phi: float) -> float:
-    """Return the delay, in standard deviations, at which suspicion reaches `phi`. Inverts `_phi` by bisection."""
+    """Return how many standard deviations late a heartbeat must be for the suspicion level to reach `phi`. Uses bisection."""
     low, high = -10.0, 100.0
     for _ in range(60):
         middle = (low + high) / 2

@@ -1,8 +1,8 @@
 """Cluster feature level, which allows mixed releases during a rolling upgrade.
 
-Each node records the highest level that its release supports. The store's level rises when a client first uses a feature that
-needs it (`objstore.model.features`), and only if all nodes support it. Until then any node can be rolled back. The level never
-falls, and a release refuses to open a store above its own.
+Each node records the highest level that its release supports. The cluster's level rises when a client first uses a feature that
+needs a higher one (`objstore.model.features`), and only if all nodes support that level. Until then any node can be downgraded.
+The level never falls, and a release refuses to start if the level is higher than it supports.
 
 Two more things raise the level: `objstore-node cluster finalize`, and the first use of an optional feature, such as a linked
 copy, in a store that no older release has ever run. Such a store has nothing to roll back to.
@@ -46,7 +46,7 @@ __all__ = [
 
 LEVEL_KEY: Final = "level"
 NEW_CLUSTER_KEY: Final = "cluster/never-upgraded"
-"""Key that marks a cluster as created by this release and never upgraded. The first node that is upgraded deletes it."""
+"""Control store key that exists while the cluster has never been upgraded. The first node that is upgraded deletes it."""
 
 _log = structlog.get_logger("objstore.cluster")
 
@@ -92,12 +92,12 @@ def check_level(item: Item | None) -> None:
 
 
 async def mirrored_level(control: ControlStore) -> int:
-    """Return the feature level in a node's mirror. Unlike a lookup, a listing never waits for etcd."""
+    """Return the feature level from the node's local copy of etcd. This uses `list`, because `get` may wait for etcd."""
     return _level_in(next((i for i in await control.list(LEVEL_KEY) if i.key == LEVEL_KEY), None))
 
 
 async def mark_new_store(control: ControlStore) -> None:
-    """Record that this release has created a standalone store. A cluster gets the same mark at its bootstrap."""
+    """Mark a new standalone store as never upgraded (`NEW_CLUSTER_KEY`). A cluster gets this mark at its bootstrap instead."""
     if await control.get(CLUSTER_KEY) is None:
         await control.put(NEW_CLUSTER_KEY, b"")
 
@@ -122,14 +122,14 @@ async def join_level(control: ControlStore, node_id: NodeId) -> None:
 class FeatureGate:
     """Checks that all nodes support a feature before a write uses it, and increases the cluster feature level on first use.
 
-    Any code with a `ControlStore` can create a gate. In a cluster it reads the local mirror, which can lag. That is safe: a stale
-    level only leads to a compare-and-set that finds the current one.
+    Any code with a `ControlStore` can create a gate. In a cluster, the gate reads the node's local copy of etcd, which can lag.
+    That is safe, because a stale level only makes the gate attempt a compare-and-set, which reveals the current level.
     """
 
     def __init__(self, control: ControlStore) -> None:
         self._control = control
         self.known_level = BASE_LEVEL
-        """The cluster's feature level is known to be at least this. It never falls, so features up to it need no lookup."""
+        """A cached lower bound of the cluster's feature level. The level never falls, so features up to this need no lookup."""
 
     async def level(self) -> int:
         """Return the cluster's current feature level."""
@@ -150,7 +150,7 @@ class FeatureGate:
             await self.require(feature)
 
     async def require(self, feature: Feature) -> None:
-        """Increase the cluster's feature level if `feature` needs that. Raises `UpgradeIncomplete` if a node is too old."""
+        """Increase the cluster's feature level to what `feature` needs. Raises `UpgradeIncomplete` if a node is too old."""
         if feature.level <= self.known_level:
             return
         if blocking := await self._raise_to(feature.level, feature.name):
@@ -164,8 +164,8 @@ class FeatureGate:
     async def is_available(self, feature: Feature) -> bool:
         """Return whether the cluster's feature level allows an optional feature.
 
-        If no older release has ever run this cluster, the level is first raised as needed, since there is no downgrade to
-        protect.
+        If no older release has ever run this cluster, there is no release to downgrade to, so the level is first raised as
+        needed.
         """
         if await self.level() < feature.level and await self._is_new_cluster(feature.level):
             await self._raise_to(feature.level, feature.name, only_if_new=True)
@@ -221,8 +221,9 @@ class FeatureGate:
     async def _outdated(self, level: int, target: int) -> tuple[OutdatedNode, ...]:
         """Return the nodes that do not support the feature level `target`, whether they are online or not.
 
-        Nodes below the store's current level are ignored: they were rejected or have not finished their first start, and must
-        pass `join_level` before they serve. A standalone store has no other nodes, even if it still has records of some.
+        Nodes that do not even support the current `level` are ignored unless an operator has removed them. Such nodes were
+        rejected or have not finished their first start, and `join_level` checks them before they serve. For a standalone store
+        the result is empty, even if it still has records of other nodes.
         """
         if await self._control.get(CLUSTER_KEY) is None:
             return ()

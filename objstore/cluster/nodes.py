@@ -1,6 +1,6 @@
 """Node records: one control-store item `nodes/<id>` for each node.
 
-Both the node itself and cluster administration write a record, so every change is a compare-and-set on its current value.
+A node and the cluster's administration commands can both update its record, so every change is a compare-and-set.
 """
 
 from __future__ import annotations
@@ -42,13 +42,13 @@ STORAGE: Final = "storage"
 WITNESS: Final = "witness"
 """The role of a tiebreaker node for two storage nodes. It holds catalog replicas but no object data."""
 NEW: Final = "new"
-"""The node joined a cluster that already has data, and no operator has requested a rebalance onto it yet."""
+"""Value of `NodeRecord.out`: the node joined a cluster that has data, and gets none until an operator requests a rebalance."""
 DRAINED: Final = "drained"
-"""An operator has asked to move all data off the node."""
+"""Value of `NodeRecord.out`: an operator has asked to move all data off the node."""
 REMOVED: Final = "removed"
-"""An operator has removed the node permanently, including its etcd member."""
+"""Value of `NodeRecord.out`: an operator has removed the node permanently, including its etcd member."""
 ABSENT: Final = "absent"
-"""The node was marked out after a long time offline. It receives data again when it returns."""
+"""Value of `NodeRecord.out`: the node was marked out after a long time offline. It receives data again when it returns."""
 
 
 class NodeRecord(msgspec.Struct, frozen=True, array_like=True):

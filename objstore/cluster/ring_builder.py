@@ -1,6 +1,6 @@
 """The ring builder: selects the members of the data ring and the metadata ring, and computes their next versions.
 
-Each new ring keeps as many assignments of the previous one as it can. `rings.publish_ring` validates it.
+Each new ring keeps as many assignments of the previous one as it can. `rings.publish_ring` validates the new ring.
 
 Only the data ring is weighted by capacity. The metadata ring is not, because the catalog's load consists of requests and fsyncs,
 which do not scale with a drive's size. Also, a witness node with a small drive must hold its full share of catalog replicas.
@@ -46,11 +46,14 @@ __all__ = [
 ]
 
 METADATA_WIDTH: Final = 3
-"""The number of replicas of each metadata partition with tolerance 1."""
+"""The number of replicas of each metadata partition when the store must tolerate one failure, which is the default."""
 
 
 def catalog_replicas(tolerance: int, domains_count: int) -> int:
-    """Return the number of replicas of each metadata partition, given the nodes or drives that can hold one."""
+    """Return the replica count of each metadata partition: 5 to survive two failures (`tolerance`), and otherwise 3.
+
+    The result is also 3 if `domains_count`, the number of nodes or drives that can hold a replica, is below 5.
+    """
     needed = domains_needed(tolerance)
     return needed if tolerance > 1 and needed <= domains_count else METADATA_WIDTH
 
@@ -99,9 +102,9 @@ async def data_members(
 ) -> DataMembers:
     """Select the drives for the next version of the data placement ring.
 
-    These are the drives of the current ring, those named in `slots`, and those of all registered nodes that were not removed.
-    The drives of nodes that receive no data are marked as draining. `change` is applied to each node record first, so that a
-    dry run can preview a change.
+    These are the drives of the current ring (`newest`), the drives in `slots`, and the drives of all registered nodes that were
+    not removed. Drives are marked as draining if their node must not receive data. `change` is applied to each node record first,
+    so that a dry run can preview the effect of editing a record.
     """
     records = [change(record) for record in (await list_nodes(control)).values()]
     nodes = await nodes_of(control, slot_of)
@@ -130,7 +133,7 @@ async def data_members(
 async def local_metadata_ring(
     control: ControlStore, newest: Ring | None, node: NodeId, drives: Sequence[DriveId]
 ) -> Ring | None:
-    """Return the next metadata ring of a standalone node with these drives."""
+    """Return the next metadata ring for a standalone node with these drives, or None if the current ring, `newest`, fits."""
     nodes = await nodes_of(control, lambda record: record.drive_id)
     known = () if newest is None else newest.members
     others = [member for member in known if nodes.get(member.drive, node) != node]
@@ -177,9 +180,9 @@ def ring_of_nodes(
 ) -> Ring | None:
     """Return the next metadata ring, or None if nothing changes or fewer than `nodes_min` nodes are available.
 
-    The nodes in `out` are removed from the ring. If that would leave fewer than `nodes_min`, or too few for five `replicas`,
-    some of them stay, preferably those in `drained`, which are still running. A node in `out` that has already left is never
-    added back, because it may be permanently lost.
+    The nodes in `out` are removed from the ring. If that would leave fewer than `nodes_min` nodes, or fewer than five when
+    `replicas` is 5, some of them stay. Nodes in `drained` are kept first, because they are still running. A node in `out` that
+    has already left the ring is never added back, because it may be permanently lost.
     """
     nodes = {member.node for member in members}
     placed = nodes if newest is None else nodes & {member.node for member in newest.members}
@@ -203,10 +206,11 @@ def ring_of_nodes(
 
 
 def migrated_metadata_ring(newest: Ring | None, drive: DriveId, node: NodeId) -> Ring:
-    """Return the first metadata ring of a cluster that is migrated from a standalone store. No replica moves.
+    """Return the first metadata ring for a standalone store that is being converted into a cluster. No replica has to move.
 
-    `newest` is the last ring of that store. Without one, `drive` holds the whole catalog. The ring is stored with the cluster's
-    initial content instead of by `publish_ring`, so it is validated here. Raises `InvalidRing`.
+    `newest` is the standalone store's last ring. If it had none, the new ring assigns all partitions to `drive`. The new ring
+    bypasses `publish_ring`, because it is stored with the cluster's initial content, so it is validated here. Raises
+    `InvalidRing`.
     """
     if newest is None:
         whole = Member(drive, node, ONE_ZONE)

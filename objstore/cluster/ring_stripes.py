@@ -20,7 +20,10 @@ __all__ = ["STRIPES", "assign_striped"]
 
 STRIPES: Final = 8
 TOLERANCE: Final = 1.35
-"""A node may hold at most this multiple of its average number of replicas in any one stripe (every eighth partition)."""
+"""The imbalance at which the search for a better ring stops: a node's replicas in one stripe, divided by its average per stripe.
+
+A stripe is a set of every eighth partition, over which one bucket's keys are hashed.
+"""
 ORDERS_MAX: Final = 8
 REPLICAS_MIN: Final = 64
 """The balance check ignores nodes with fewer catalog replicas than this, because so few cannot be spread evenly."""

@@ -32,9 +32,9 @@ __all__ = [
 
 DATA_RINGS: Final = "rings/data/"
 METADATA_RINGS: Final = "rings/metadata/"
-"""Control store key prefixes of the data ring and the metadata ring. A key ends with the zero-padded ring version."""
+"""The control store key prefix of the metadata ring's versions. Each key ends with the zero-padded version number."""
 BALANCED_RING: Final = "data/in-place"
-"""Control store key of the newest data ring version for which the rebalancer has finished moving data."""
+"""The control store key whose value is the newest data ring version for which the rebalancer has finished moving data."""
 _log = structlog.get_logger("objstore.rings")
 
 
@@ -59,7 +59,7 @@ def ring_key(prefix: str, version: int) -> str:
 
 
 def ring_version(key: str) -> int:
-    """Return the ring version in a control store key."""
+    """Return the version number at the end of a ring's control store key."""
     return int(key.rpartition("/")[2])
 
 
@@ -86,8 +86,8 @@ async def is_balanced(control: ControlStore, ring_version: int) -> bool:
 def require_valid(prefix: str, newest: Ring | None, ring: Ring) -> None:
     """Raise `InvalidRing` unless `ring` obeys every placement rule and is a valid successor of the current ring, `newest`.
 
-    Unlike the data ring, the metadata ring may put several replicas of a partition on one node. A standalone server that
-    becomes a cluster starts that way.
+    Unlike the data ring, the metadata ring may put several replicas of a partition on one node, because that is where they are
+    when a standalone server is converted into a cluster.
     """
     violations = validate(ring, distinct_nodes=prefix == DATA_RINGS)
     if newest is not None:

@@ -1,12 +1,12 @@
 """The store's tolerance: how many nodes, or drives of a standalone server, may fail at the same time.
 
-An operator chooses 1 or 2, and one control store item holds the choice. The rings and the etcd members follow it:
+An operator chooses 1 or 2, and one control store item holds the value. It determines the rings and the number of etcd members:
 
-    tolerance   catalog replicas   a block is acknowledged on   the data scheme is chosen for
+    tolerance   catalog replicas   a block is acknowledged on   the redundancy scheme (k data shards) is sized for
     1           3                  k+1 shards                   all nodes
-    2           5                  k+2 shards                   two nodes fewer, which leaves room for handoffs
+    2           5                  k+2 shards                   all but two nodes, so that two can take redirected writes
 
-A store that has too few nodes for its choice, for example after a disaster recovery, works with tolerance 1 until it has enough.
+A store that has too few nodes for tolerance 2, for example after a disaster recovery, uses tolerance 1 until it has enough.
 """
 
 from __future__ import annotations
@@ -33,12 +33,15 @@ TOLERANCE_KEY: Final = "tolerance"
 
 
 def domains_needed(tolerance: int) -> int:
-    """Return how many nodes or drives keep a majority after that many losses."""
+    """Return how many nodes or drives are needed so that a majority remains after `tolerance` of them fail."""
     return 2 * tolerance + 1
 
 
 def require_enough(tolerance: int, count: int, what: str) -> None:
-    """Raise `StartupError` if a new store has too few nodes or directories for its initial tolerance."""
+    """Raise `StartupError` if `count` nodes or directories are too few for a new store that must survive two failures.
+
+    Does nothing if `tolerance` is 1. `what` names the counted things in the error message.
+    """
     if tolerance > 1 and count < domains_needed(tolerance):
         raise StartupError(
             f"initial_tolerance: {tolerance} needs at least {domains_needed(tolerance)} {what}, not {count}",
@@ -47,18 +50,21 @@ def require_enough(tolerance: int, count: int, what: str) -> None:
 
 
 def count_data_nodes(records: Iterable[NodeRecord]) -> int:
-    """Count the nodes that store data. A node that is marked out counts, because it is expected to return."""
+    """Count the nodes that store data, including those marked out for being offline, because they are expected to return."""
     return sum(STORAGE in record.roles and record.out in {"", ABSENT} for record in records)
 
 
 async def read_tolerance(control: ControlStore) -> int:
-    """Return the operator's choice. A cluster node reads only its mirror, so this works while etcd is down."""
+    """Return how many simultaneous failures the store is configured to survive: 1 (the default) or 2.
+
+    A cluster node reads the value from its local copy of etcd, so this works while etcd is down.
+    """
     items = await control.list(TOLERANCE_KEY)
     return int(items[0].value) if items else 1
 
 
 async def store_tolerance(control: ControlStore, tolerance: int) -> None:
-    """Store the choice. Raises `UpgradeIncomplete` if a node is too old for it."""
+    """Save how many simultaneous failures the store must survive. Raises `UpgradeIncomplete` if a node is too old for 2."""
     if tolerance == 1:
         await control.delete(TOLERANCE_KEY)
         return

@@ -4,9 +4,9 @@ The inputs are messages, proposals and timers, with the time as an argument. The
 persist, send and apply. See `objstore.consensus.ready` for the contract, and `objstore/consensus/DESIGN.md` for the rules and
 why they hold.
 
-Guarantee: an entry that was ever in `Ready.committed` on any replica stays at its index on all replicas, provided that fewer
-than a majority of the stores are lost and every driver follows the contract. No guarantee depends on a clock: `now` only
-schedules retransmissions. It must be monotonic.
+Guarantee: an entry that was ever in `Ready.committed` on any replica stays at its index on all replicas, provided that fewer than
+a majority of the replicas lose their stored state and every caller follows the contract. No guarantee depends on a clock. The
+`now` argument only schedules retransmissions, and must be monotonic.
 
 The log does not choose leaders (the control store assigns them), detect failures, encode or persist.
 """
@@ -50,7 +50,7 @@ __all__ = ["PartitionLog"]
 _NO_EPOCH = Epoch(0)
 
 _RESPONSES = frozenset((PromiseReply, FetchReply, AppendReply, EpochRefused, StateHash))
-"""The response message types. A response from an old epoch is ignored by its handler, not answered with a rejection."""
+"""The response message types. A response from an old epoch is ignored, whereas a request from an old epoch gets a rejection."""
 
 _HANDLERS: dict[type[object], str] = {
     PromiseRequest: "_on_promise_request",
@@ -61,7 +61,7 @@ _HANDLERS: dict[type[object], str] = {
     EpochRefused: "_on_epoch_refused",
     StateHash: "_on_state_hash",
 }
-"""Handler method names by message type. Bound methods would create a reference cycle in every replica.
+"""Handler method names by message type. It holds names because bound methods would create a reference cycle in every replica.
 
 Append requests and replies, which are nearly all messages, are dispatched without this table.
 """
@@ -103,7 +103,7 @@ class PartitionLog(Candidate):
     def observe_leader(self, epoch: Epoch, leader: ReplicaId) -> None:
         """Become a follower because the control store has assigned another replica as the leader of a higher epoch.
 
-        This only updates the leader hint. It does not count as a vote for that replica.
+        This only changes which replica is reported as the leader for routing. It does not count as a vote for that replica.
         """
         if epoch > self._epoch and leader != self.replica:
             self._hint = (epoch, leader)
@@ -131,7 +131,7 @@ class PartitionLog(Candidate):
 
     @property
     def has_ready(self) -> bool:
-        """Whether there is work to persist, send or apply. False until the caller ends the previous batch with `advance`."""
+        """Whether there is work to persist, send or apply. Always False between taking a batch and calling `advance`."""
         if self._out is not None:
             return False
         return self._has_effects() or (self._role is LEADER and self._has_something_to_send())
@@ -140,8 +140,8 @@ class PartitionLog(Candidate):
     def is_settled(self) -> bool:
         """Whether this replica is a voter whose whole log is committed and has been passed to the caller for applying.
 
-        A restarted follower must first catch up with a leader, because its disk may have been rolled back. A leader waits until a
-        majority knows its commit index, so that the replicas of a partition settle at about the same time.
+        A restarted follower must also have caught up with a leader, because its disk may have been rolled back. For a leader, a
+        majority must also know its commit index, so that all replicas of a partition reach this state at about the same time.
         """
         last = self._log.last_index
         if self._applied != last or self._out is not None or self._snapshot is not None:
@@ -185,7 +185,7 @@ class PartitionLog(Candidate):
         return self._build_ready() if self._has_effects() else None
 
     def take_ready(self) -> Ready:
-        """Return all pending work (what to persist, send and apply). The caller must call `advance` before it takes more."""
+        """Return the pending work to persist, send and apply. The caller must pass it to `advance` before calling this again."""
         if self._out is not None:
             raise InvariantError("a Ready is out: advance over it first")
         if self._role is LEADER:
@@ -299,8 +299,8 @@ class PartitionLog(Candidate):
     def _take_committed(self, entries: Sequence[Entry]) -> Sequence[Entry]:
         """Return the next batch of committed log entries to apply. Each entry is returned once, in log order.
 
-        `entries` are the entries that are about to be persisted. If they are exactly that batch, they are returned without a
-        copy.
+        `entries` are the entries that are about to be persisted. If exactly those are to be applied, the same list is returned,
+        which saves a copy.
         """
         after, upto = self._applying, self._commit
         if self._is_replicated:
@@ -324,7 +324,7 @@ class PartitionLog(Candidate):
             del memberships[0]
 
     def _compact(self) -> None:
-        """Drop old applied entries from memory. Keep those that responsive followers need, unless the log is too large."""
+        """Drop old applied entries from memory, but keep those that in-sync followers still need unless the log is too large."""
         config = self.config
         upto = self._applied
         if self._log.size_bytes <= config.inflight_bytes_max:

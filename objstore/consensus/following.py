@@ -31,11 +31,11 @@ from objstore.model.instant import Instant
 __all__ = ["Follower"]
 
 STATE_HASHES_MAX = 8
-"""How many recent checksums of its applied state a replica keeps, because the leader's checksum may be for an older index."""
+"""How many recent state checksums a replica keeps. It needs several because the leader may send one for an older log index."""
 
 
 class Follower(ReplicaState):
-    """The follower side of a replica: handles promise, append, fetch and snapshot requests."""
+    """The follower side of a replica: handles requests to vote, to append or fetch log entries, and to install a snapshot."""
 
     __slots__ = ("_may_be_stale", "_state_hashes", "is_diverged")
 
@@ -43,14 +43,14 @@ class Follower(ReplicaState):
         super().__init__(config, state)
         self._state_hashes: dict[int, bytes] = {}
         self._may_be_stale = config.expects_rollback and state.hard_state.epoch > 0
-        """True from a restart until this replica has caught up with a leader, since its disk may have been rolled back."""
+        """True from a restart until this replica catches up with a leader, because its disk may have lost recent writes."""
         self.is_diverged = False
-        """Whether this replica's applied state has ever had a different checksum than a peer's. An operator must investigate."""
+        """Whether the checksum of this replica's state has ever differed from a peer's. If so, an operator must investigate."""
 
     # --- rule 1: promise
 
     def _may_promise(self) -> bool:
-        """Return whether this replica may vote. One without stored state may not, because it may have forgotten a vote."""
+        """Return whether this replica may vote. A replica without stored state may not, because it may have forgotten a vote."""
         return self.membership != NO_MEMBERSHIP
 
     def _on_promise_request(self, message: PromiseRequest, now: Instant) -> None:  # noqa: ARG002 common handler signature
@@ -58,15 +58,15 @@ class Follower(ReplicaState):
         head = (self.replica, message.source, message.epoch)
         end = (self._log.last_epoch, self._log.last_index)
         if granted and self._may_be_stale:
-            # A denial first makes the candidate wait for the other voters. Older releases ignore it.
+            # Send a denial before the vote, so that the candidate waits for the other voters. Older releases ignore the denial.
             self._send(PromiseReply(*head, False, *end))
         self._send(PromiseReply(*head, granted, *end))
 
     def _accept_leader(self, message: Addressed) -> bool:
         """Accept the sender as the leader of the message's epoch. If the epoch is new, record a vote for the sender.
 
-        Return False if this replica has already voted for another one in that epoch. That happens only if the control store
-        assigns an epoch twice. Even then, only one of the two can get a majority.
+        Return False if this replica has already voted for a different leader in that epoch. That happens only if the control
+        store assigns the same epoch to two leaders. Even then, only one of them can get a majority.
         """
         if message.epoch == self._epoch:
             if self._leader == message.source:
@@ -145,7 +145,7 @@ class Follower(ReplicaState):
         )
 
     def _learn_commit(self, commit: int, *, agreed: int) -> None:
-        """Adopt the leader's commit index, but only as far as the local log is known to match the leader's."""
+        """Adopt the leader's commit index, capped at `agreed`, the last index at which the local log is known to match."""
         self._commit_to(commit if commit < agreed else agreed)  # noqa: FURB136 the hot path
 
     def _reject_append(self, message: AppendRequest) -> None:
@@ -210,7 +210,7 @@ class Follower(ReplicaState):
     # --- serving fetches during a takeover
 
     def _on_fetch_request(self, message: FetchRequest, now: Instant) -> None:  # noqa: ARG002 common handler signature
-        """Send log entries to the candidate that this replica voted for, so that it can catch up before it becomes leader."""
+        """Send log entries to the candidate that this replica voted for, so that the candidate can catch up before it leads."""
         if message.epoch != self._epoch or message.source != self._leader:
             return
         index, epoch = message.previous_index, message.previous_epoch
@@ -239,7 +239,7 @@ class Follower(ReplicaState):
             del self._state_hashes[min(self._state_hashes)]
 
     def _on_state_hash(self, message: StateHash, now: Instant) -> None:  # noqa: ARG002 common handler signature
-        """Compare a peer's state checksum with the local one at the same log index. A follower reports a mismatch back."""
+        """Compare a peer's state checksum with the local one at the same index. On a mismatch, a follower notifies the leader."""
         own = self._state_hashes.get(message.index)
         if own is None or own == message.digest:
             return

@@ -100,8 +100,8 @@ class Leader(Follower):
     def propose(self, payloads: Sequence[object], now: Instant) -> int | Rejection:
         """Append payloads to the log. Return the index of the first, or the reason for rejecting them.
 
-        A proposal has succeeded once an entry of this epoch is applied at its index. If leadership is lost before that, the
-        outcome is unknown: the next leader may still commit it.
+        A proposal has succeeded once the entry applied at its index has the epoch in which it was proposed. If leadership is lost
+        before that, the outcome is unknown, because the next leader may still commit the proposal.
         """
         if self._role is not LEADER or self._transfer_target:
             return self._not_leader()
@@ -154,7 +154,10 @@ class Leader(Follower):
             self._commit_to(index)
 
     def _may_commit(self, index: int) -> bool:
-        """Return whether an entry is from the current epoch. As in Raft, only those are committed by counting replicas."""
+        """Return whether the entry at `index` is from the current epoch.
+
+        As in Raft, only such an entry may be committed on the grounds that a majority has stored it.
+        """
         return self._log.epoch_at(index) == self._epoch
 
     @property
@@ -164,14 +167,14 @@ class Leader(Follower):
 
     @property
     def _is_commit_known(self) -> bool:
-        """Whether a majority of the voters has reported the current commit index."""
+        """Whether a majority of the voters is known to have learned the leader's current commit index."""
         knowing = [
             peer for peer, each in self._progress.items() if each.commit_known >= self._commit
         ]
         return has_majority(self._membership.voters, (self.replica, *knowing))
 
     def send_commit_index(self, now: Instant) -> None:
-        """Send the commit index to followers now. Otherwise it goes with the next entry or retransmission."""
+        """Send the commit index to followers now, instead of waiting to include it in the next append or retransmission."""
         for progress in self._progress.values():
             if progress.state is REPLICATE and progress.commit_known < self._commit:
                 progress.needs_heartbeat = True
@@ -290,8 +293,8 @@ class Leader(Follower):
     def _on_conflict(self, message: AppendReply, progress: Progress) -> None:
         """Handle a rejected append by moving the follower's next index back to where the logs may match.
 
-        If that is before the first entry in memory, epochs cannot be compared. Resume after the follower's commit index if
-        older entries are stored on disk, and otherwise fall back to a snapshot.
+        If that position is before the leader's first entry in memory, the leader cannot compare the logs. It then resumes after
+        the follower's commit index if it keeps older entries on disk, and otherwise falls back to a snapshot.
         """
         found = self._log.find_conflict(index=message.index, epoch=message.hint_epoch)
         if found is not None:
@@ -303,10 +306,11 @@ class Leader(Follower):
         progress.rejected(probe_next=probe_next)
 
     def peer_restarted(self, peer: ReplicaId, now: Instant) -> None:
-        """Reset the progress of a follower that has restarted, and probe it again.
+        """Forget how much of the log a restarted follower has, and query its log position again.
 
-        It may have lost acknowledged entries, because a failing filesystem can report success for its last sync. The commit
-        index does not move back. Call this after delivering all messages that the follower sent before its restart.
+        The follower may have lost entries that it acknowledged, because a failing filesystem can report success for its last
+        sync. Even so, the leader's commit index does not move back. Call this after delivering all messages that the follower
+        sent before its restart.
         """
         if peer in self._progress:
             progress = self._progress[peer] = Progress(next_index=self._log.last_index + 1)
@@ -328,7 +332,7 @@ class Leader(Follower):
         self._arm_timer()
 
     def _arm_timer(self) -> None:
-        """Run the retransmission timer only while a follower's response is outstanding."""
+        """Start the retransmission timer if the leader awaits a response from a follower, and otherwise stop it."""
         if not self._awaits_responses():
             self._resend_at = None
         elif self._resend_at is None:
@@ -423,7 +427,7 @@ class Leader(Follower):
     # --- rule 7: membership and snapshots
 
     def propose_change(self, change: MembershipChange, now: Instant) -> int | Rejection:
-        """Append a membership change to the log. It takes effect immediately, but can be undone until it is committed."""
+        """Append a membership change to the log. It takes effect at once, but is undone if its uncommitted entry is truncated."""
         if self._role is not LEADER or self._transfer_target:
             return self._not_leader()
         reason = self._change_error(change)
@@ -477,10 +481,11 @@ class Leader(Follower):
     def send_entries(
         self, wanted: EntriesWanted, epoch: int, entries: Sequence[Entry], now: Instant
     ) -> None:
-        """Send a lagging follower the entries that the caller read from disk. `epoch` is the epoch of the entry before them.
+        """Send a lagging follower the entries that the caller read from disk in response to the request `wanted`.
 
-        The entries must already be applied, because only such entries are certain to be the same on every replica. If `entries`
-        is empty, the leader requests a snapshot for the follower instead.
+        `epoch` is the epoch of the entry just before `entries`. The entries must already be applied, because only such entries
+        are certain to be the same on every replica. If `entries` is empty, the leader requests a snapshot for the follower
+        instead.
         """
         progress = self._progress.get(wanted.target)
         if progress is None or progress.state is SNAPSHOT:
@@ -514,8 +519,8 @@ class Leader(Follower):
     def send_snapshot(self, target: ReplicaId, snapshot: Snapshot, now: Instant) -> None:
         """Send a snapshot that the caller has created for a lagging replica, as requested in `Ready.snapshots_wanted`.
 
-        `snapshot` must come from `snapshot_point`. It is dropped if this replica has lost leadership meanwhile, because a
-        follower may send a snapshot only to the candidate that it voted for.
+        `snapshot` must come from `snapshot_point`. If this replica is not the leader, it sends the snapshot only if `target` is
+        the candidate that it voted for. So a snapshot for a follower is dropped if leadership was lost meanwhile.
         """
         progress = self._progress.get(target)
         if progress is not None:
@@ -554,7 +559,7 @@ class Leader(Follower):
         return None
 
     def _announce_transfer(self) -> None:
-        """Signal, once, that a leadership transfer can proceed: the target has the whole log, and all of it is committed."""
+        """Set `Ready.transfer_to`, once per leadership transfer, when the whole log is committed and the target has all of it."""
         progress = self._progress.get(self._transfer_target)
         if progress is None or self._transfer_announced:
             return

@@ -5,7 +5,7 @@ the disk holds the same entries, and with `LogConfig.has_history` also older one
 
     compacted <= applied <= commit <= last      (`ReplicaState` holds commit and applied)
     entries[i].index == compacted + 1 + i
-    emitted <= last: entries after it are in no Ready yet
+    emitted <= last                         (entries after `emitted` have not been in a Ready yet)
 
 `truncate_from` is the lowest index truncated since the last Ready. Rows from that index on must be deleted before the entries
 of the next Ready are written.
@@ -110,7 +110,7 @@ class ReplicaLog:
         self.has_unemitted = self._emitted < self.last_index or self._truncated > 0
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Discard all entries and restart the log after a snapshot."""
+        """Discard all entries, so that the log continues from the snapshot's index and epoch."""
         self._entries.clear()
         self.size_bytes = 0
         self._truncated = 0
@@ -119,7 +119,7 @@ class ReplicaLog:
         self._compacted_epoch = snapshot.epoch
 
     def compact_to(self, index: int) -> None:
-        """Drop the log entries up to `index` from memory. They must already have been handed to the caller for persisting."""
+        """Drop the log entries up to `index` from memory. `emit` must already have returned them for writing to disk."""
         count = index - self.compacted_index
         if count == 0:
             return
@@ -167,8 +167,8 @@ class ReplicaLog:
     def find_conflict(self, *, index: int, epoch: int) -> tuple[int, int] | None:
         """Find the last entry at which this log may match a peer's log, whose entry at `index` has the given epoch.
 
-        Return the (index, epoch) of the last local entry that exceeds neither value, or None if that entry is compacted. Leader
-        and follower both use this to skip a whole epoch of conflicting entries in one round trip.
+        Return the (index, epoch) of the last local entry whose index and epoch are at most the given ones, or None if that entry
+        is compacted. Leader and follower both use this to skip a whole epoch of conflicting entries in one round trip.
         """
         index = min(index, self.last_index)
         while index >= self.compacted_index:

@@ -1,8 +1,8 @@
 """Partition membership: voters, which form majorities, and learners, which only receive entries.
 
 A `ReplicaId` identifies one incarnation of a drive's catalog file. A drive whose file was lost, restored from a copy or
-re-created gets a new ID, because it may have forgotten its votes and must not vote again under the old one. It counts toward no
-majority until it has been added as a learner, has caught up and has been promoted.
+re-created gets a new ID, because it may have forgotten its votes and must not vote again under the old ID. The new replica counts
+toward no majority until it has been added as a learner, has caught up and has been promoted.
 
 Every membership entry carries the full membership, never a delta. Consecutive memberships differ by one replica, so their
 majorities overlap (`DESIGN.md` rule 7).

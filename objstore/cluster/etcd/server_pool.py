@@ -1,9 +1,9 @@
 """The client's pool of etcd servers: order of preference, persistent connections and compatibility checks.
 
 The version and cluster ID of a server are checked before its first request and after each reconnect. A server with a known bad
-version, or from another cluster than the first one seen, gets no requests (`ControlStoreUnfit`). A learner has no vote yet and
-refuses to report its cluster, so it counts as offline. No check needs administrator permissions, because releases 3.5.28 to
-3.5.31 and 3.6.0 to 3.6.11 report their status to administrators only.
+version, or from another cluster than the first one seen, gets no requests (`ControlStoreUnfit`). An etcd learner (a member
+without a vote) refuses to report its cluster ID, so it counts as offline. The checks avoid etcd's status call, because releases
+3.5.28 to 3.5.31 and 3.6.0 to 3.6.11 allow that call to administrators only.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _REASON_BYTES: Final = 300
 
 @dataclass(frozen=True, slots=True)
 class EtcdTls:
-    """The client's PEM files. The certificate and key are needed only if the servers require client authentication."""
+    """The etcd client's PEM files. `cert` and `key` are needed only if the servers require client authentication."""
 
     authority: Path
     cert: Path | None = None
@@ -50,20 +50,20 @@ class EtcdSettings:
     """The endpoints, credentials and timeouts of an etcd client."""
 
     endpoints: Sequence[str]
-    """The URLs of all members, as `http://host:2379` or `https://host:2379`. The caller may change the list but not empty it."""
+    """The URLs of all etcd members, such as `https://host:2379`. The list may change while in use, but must not become empty."""
     key_prefix: str
     """A printable ASCII prefix for all keys, such as `objstore/<cluster id>/`, so that several clusters can share an etcd."""
     user: str = ""
     password: str = field(default="", repr=False)
     tls: EtcdTls | ssl.SSLContext | None = None
     attempt_s: float = 2.0
-    """The timeout for connecting to one server, and for one read before it is retried at the next server."""
+    """The timeout in seconds for connecting to one etcd server, and for one read before it is retried on the next server."""
     call_s: float = 6.0
-    """The total timeout of a call, including failover."""
+    """The total timeout in seconds of one etcd request, including its retries on other servers."""
     watch_probe_s: float = 10.0
     """After this many seconds without events, a watch checks that its etcd server still has a quorum."""
     watch_retry_s: float = 30.0
-    """A watch fails if it cannot reconnect for this long."""
+    """A watch raises `Unavailable` if it cannot reconnect to any etcd server for this many seconds."""
     connections_max: int = 16
     """The maximum number of concurrent etcd requests, not counting watches. Further requests queue until their timeout."""
 
@@ -71,7 +71,7 @@ class EtcdSettings:
 _log = structlog.get_logger("objstore.etcd")
 
 Exchange = Callable[[HttpConnection, str, bytes], Awaitable[HttpAnswer]]
-"""A function that sends an authenticated request to etcd. Since etcd 3.6, even listing the members needs authentication."""
+"""A function that sends an authenticated request to etcd. The pool needs it because etcd 3.6 requires a login to list members."""
 
 
 class ServerPool:
@@ -118,14 +118,18 @@ class ServerPool:
             self._endpoints[url] = self._endpoints.pop(url)
 
     def forget(self, endpoint: Endpoint) -> None:
-        """Close the idle connections to a failed server, and check it again before its next use, as it may have been replaced."""
+        """Close a server's idle connections, and recheck its version and cluster ID before reuse, in case it was replaced."""
         self._checked.discard(endpoint.url)
         idle = self._idle[endpoint.url]
         while idle:
             idle.pop().close()
 
     async def connect(self, endpoint: Endpoint) -> HttpConnection:
-        """Return a connection to a compatible server. Raises `OSError`, `ControlStoreUnfit`, or `Unavailable` if login fails."""
+        """Return a connection to an etcd server whose version and cluster ID have been checked.
+
+        Raises `OSError` if the server is unreachable, `ControlStoreUnfit` if it fails a check, or `Unavailable` if the login
+        fails.
+        """
         idle = self._idle[endpoint.url]
         while idle:
             connection = idle.pop()
@@ -177,7 +181,7 @@ class ServerPool:
 
 @cache
 def _warn_if_old(url: str, version: str) -> None:
-    """Warn if the server's etcd version has a known bug. Warns once per process, because some clients live for a single call."""
+    """Warn if the server's etcd version has a known bug. Warns once per process, so short-lived clients do not repeat it."""
     if fault := known_fault(version):
         _log.warning("etcd_is_old", endpoint=url, version=version, cause=fault)
 
@@ -191,7 +195,7 @@ def parse_endpoint(url: str) -> Endpoint:
 
 
 def _decoded(response: HttpAnswer, kind: type[T], url: str) -> T:
-    """Decode a server's version or member list. Raises `OSError` for an HTTP error, or `ControlStoreUnfit` if it is not etcd."""
+    """Decode etcd's version or member list. Raises `OSError` on an HTTP error, `ControlStoreUnfit` if the server is not etcd."""
     if response.status != _HTTP_OK:
         reason = response.body[:_REASON_BYTES].decode("utf-8", "replace").strip()
         raise ConnectionAbortedError(

@@ -3,15 +3,16 @@
 Guarantees
     * Reads are linearizable. A write is acknowledged after a majority of the servers has made it durable.
     * A write is sent once. A lost connection or a missed deadline raises `Unavailable`, and the outcome is unknown.
-    * A transaction waits for a running etcd election before it is sent, and fails soon after an election that has dropped it.
-    * A listing shows one revision, however many pages it takes.
+    * If etcd is electing a leader, a transaction is sent only after the election. If a later election drops the transaction, the
+      call fails soon afterwards instead of waiting for its timeout.
+    * All pages of a listing are read at the same revision.
     * A watch survives lost connections and server restarts. It resumes from the last revision that it delivered, without gaps or
       repeats; this works because every write has its own revision. It raises `HistoryForgotten` if etcd has compacted the
       revisions that it needs, and `Unavailable` after `watch_retry_s` without a reachable server.
 
-The store uses the JSON gateway that every etcd server has (docs/adr/0009). The watch works around two etcd defects. Progress
-notifications can overtake events, so none are requested. A watch that starts exactly at the compacted revision can miss a delete,
-so the revision before its start must still be readable after the watch is created.
+The store uses the JSON gateway that every etcd server has (docs/adr/0009). The watch works around two etcd defects. First,
+progress notifications can overtake events, so none are requested. Second, a watch that starts exactly at the compacted revision
+can miss a delete, so after creating a watch the store checks that the revision before its start is still readable.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ _DELETE: Final = "/v3/kv/deleterange"
 _TXN: Final = "/v3/kv/txn"
 PAGE_ITEMS: Final = 500
 LIST_ATTEMPTS: Final = 3
-"""Maximum number of attempts at a listing, which must restart if etcd compacts its revision between two pages."""
+"""The maximum number of attempts to list keys. A listing restarts if etcd compacts the revision being read between two pages."""
 SLOW_WRITE_S: Final = 0.25
 BACK_OFF_MIN_S: Final = 0.1
 BACK_OFF_MAX_S: Final = 3.0
@@ -65,13 +66,16 @@ class EtcdControlStore:
         self._client.forget_servers()
 
     async def check_servers(self) -> Sequence[str]:
-        """Check each etcd server's version and cluster ID. Return the unreachable servers. Raises `ControlStoreUnfit`."""
+        """Check each etcd server's version and cluster ID, and return the servers that were unreachable.
+
+        Raises `ControlStoreUnfit` if a server has an unsupported version or belongs to another etcd cluster.
+        """
         return await self._client.check_servers()
 
     # --- ControlStore
 
     generation = 0
-    """Always 0, which disables caching: other clients can change etcd without notice."""
+    """The change counter for caches. It is always 0 (do not cache), because other clients can change etcd without notice."""
 
     async def revision(self) -> int:
         reply = await self._client.read(_RANGE, {"key": self._prefix, "limit": 1}, RangeReply)
@@ -86,7 +90,7 @@ class EtcdControlStore:
         return items
 
     async def snapshot(self) -> tuple[int, Sequence[Item]]:
-        """Return etcd's current revision and all items as of it. A watch from that revision misses and repeats no change."""
+        """Return etcd's current revision and all items at that revision. A watch can continue from it without gaps or repeats."""
         return await self._list("", "", 0)
 
     async def put(
@@ -98,9 +102,11 @@ class EtcdControlStore:
         while_held: Precondition | None = None,
         stamp: Stamp | None = None,
     ) -> int | None:
-        """Write an item. The write fails if the item named by `while_held` no longer has the given revision.
+        """Write an item and return its new revision, or None if a condition fails.
 
-        Raises `HistoryForgotten`, and writes nothing, if etcd was rolled back and lacks the earlier write that `stamp` names.
+        The optional conditions are that the item has `expected_revision`, and that the lock `while_held` still has its revision.
+        `stamp` names an earlier write. If etcd was rolled back and lacks that write, this raises `HistoryForgotten` and writes
+        nothing.
         """
         check(key.isascii(), "a key of the control store is not ASCII")
         check_value(value)
@@ -122,7 +128,7 @@ class EtcdControlStore:
         while_held: Precondition | None = None,
         stamp: Stamp | None = None,
     ) -> int:
-        """Delete an item under the same conditions as in `put`. Return etcd's new revision, or 0 if nothing was deleted."""
+        """Delete an item if the conditions hold (see `put`). Return etcd's new revision, or 0 if nothing was deleted."""
         conditions = self._conditions(key, expected_revision, while_held)
         if stamp is not None:
             conditions.append(self._compare(key, "GREATER", 0))  # No stamp without a change.
@@ -157,9 +163,10 @@ class EtcdControlStore:
     async def watch_batches(
         self, prefix: str, *, after_revision: int
     ) -> AsyncGenerator[Sequence[Change], None]:
-        """Yield changes in the batches in which they arrive, and end when the connection does.
+        """Watch a key prefix and yield the changes in batches, as etcd sends them. Stop when the connection is lost.
 
-        It does not reconnect, because the caller has to check first that etcd was not rolled back in the meantime.
+        Unlike `watch`, this does not reconnect, because the caller must first check that etcd was not rolled back in the
+        meantime.
         """
         revision = after_revision
         with closing(await self._open_watch(prefix, revision)) as stream:
@@ -194,7 +201,7 @@ class EtcdControlStore:
     ) -> TxnReply:
         """Run a put or delete in one etcd transaction, together with the marker writes in `stamp` that detect etcd rollbacks.
 
-        The put or delete comes first, because older releases see only the first watch event of a revision.
+        The put or delete comes first, because older objstore releases read only the first watch event of each revision.
         """
         after, writes = (None, {}) if stamp is None else (stamp.after, stamp.writes)
         operations = [change, *(self._operation(key, value) for key, value in writes.items())]
@@ -208,10 +215,11 @@ class EtcdControlStore:
         return reply
 
     async def _send_to_live_leader(self, request: dict[str, Any]) -> TxnReply:
-        """Send a transaction, without waiting for the call's timeout if etcd's leader dies.
+        """Send a transaction to etcd. If an election drops it, raise `Unavailable` early instead of waiting for the timeout.
 
-        A member forwards a write to the leader that it knows, and never reports that the write was lost. A read, in contrast,
-        ends when a new leader is elected. So a read comes first, and further reads watch for an election during a slow write.
+        An etcd member forwards a write to the leader that it knows, and never reports that the write was lost. A read, in
+        contrast, returns once a new leader is elected. So this method reads the Raft term before it sends the write, and polls
+        the term while the write is slow.
         """
         term = await self._term()
 
@@ -301,7 +309,7 @@ class EtcdControlStore:
 
 
 def _later_than(revision: int, changes: Sequence[Change]) -> Sequence[Change]:
-    """Drop changes that were already delivered: a server that catches up can repeat them."""
+    """Return the changes after `revision`, without duplicates. An etcd server that is catching up can resend earlier changes."""
     later: dict[tuple[int, str], Change] = {}
     newest = revision + 1
     for change in changes:

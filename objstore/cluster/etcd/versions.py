@@ -5,7 +5,7 @@ applied entry was saved separately from the data. 3.5.6 and 3.4.22 fix this. An 
 server is rejected before the first read.
 
 Before 3.4.42, 3.5.28 and 3.6.9, a server whose process was paused can return a stale read. This is harmless here, because every
-write that matters is a compare-and-set. Distributions ship such versions, so they are accepted with a warning.
+write that matters is a compare-and-set. Linux distributions ship such versions, so they are accepted with a warning.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def check_server_version(version: str, *, endpoint: str) -> None:
 
 
 def known_fault(version: str) -> str:
-    """Return a warning about a supported etcd version that has a known bug, or an empty string."""
+    """Return a warning message if this supported etcd version has a known bug, or else an empty string."""
     major, minor, patch = (int(number) for number in version.partition("+")[0].split("."))
     fixed_in = _FIRST_CURRENT.get((major, minor), 0)
     if patch >= fixed_in:

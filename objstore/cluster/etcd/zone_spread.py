@@ -1,10 +1,12 @@
-"""The spread of etcd members over three or more zones. Pure.
+"""Rules for spreading etcd members over three or more zones. Pure.
 
-Any node takes a vacant seat. If its zone has at least two members fewer than another zone, a node also joins a full etcd, and
-the coordinator then removes a member of the fullest zone. So etcd never has fewer members than before a move.
+While etcd has too few members, a node from any zone may join it. Once etcd has enough, a node joins only if its zone has at least
+two members fewer than another zone. The coordinator then removes a member from the zone that has the most. Because the new member
+is added first, such a move never leaves etcd with fewer members than before.
 
-Five members give one zone the majority if only two nodes are outside that zone. With tolerance 1, etcd then has three members,
-one in each zone. With tolerance 2 it keeps five, because the operator has chosen to survive the loss of any two nodes.
+If only two nodes are outside the largest zone, that zone would hold the majority of five members. In that case etcd has three
+members, one in each zone, if the cluster must tolerate one node failure. If the operator has chosen to tolerate any two node
+failures, etcd keeps five members.
 """
 
 from __future__ import annotations
@@ -18,11 +20,14 @@ from objstore.cluster.etcd.initial_members import NodeAddress, members_count, ta
 __all__ = ["ZONES_MIN", "ZoneSpread"]
 
 ZONES_MIN: Final = 3
-"""With fewer zones, one of them has a majority in any case."""
+"""The minimum number of zones for spreading etcd members. With fewer, one zone always holds a majority of the members."""
 
 
 class ZoneSpread(NamedTuple):
-    """The zones of the nodes, and the store's tolerance. `candidates` are the running nodes that can run a member."""
+    """Decides which nodes join or leave etcd, so that its members are spread over the zones.
+
+    `tolerance` is the number of node failures to survive. In the methods, `candidates` are the running nodes that can run etcd.
+    """
 
     zones: Mapping[NodeAddress, str]
     tolerance: int = 1
@@ -33,7 +38,10 @@ class ZoneSpread(NamedTuple):
         members: Collection[NodeAddress],
         candidates: Collection[NodeAddress],
     ) -> int:
-        """Like `target_size_for`. An even result for a node that is not a member means that it replaces one."""
+        """Return how many members etcd should have, or 0 if `node` is not a member and should not join.
+
+        If `node` should replace a member from a zone that has too many, the result counts both of them and is therefore even.
+        """
         size = self._size({*members, *candidates})
         if not size or node in members or node not in candidates:
             return target_size_for(node, members, candidates)
@@ -46,14 +54,14 @@ class ZoneSpread(NamedTuple):
     def surplus(
         self, members: Collection[NodeAddress], candidates: Collection[NodeAddress]
     ) -> NodeAddress | None:
-        """Return the member to remove if etcd has too many."""
+        """Return the member to remove if etcd has too many, or else None. It is taken from the zone with the most members."""
         if not 0 < self._size({*members, *candidates}) < len(members):
             return None
         seats = self._count(members)
         return max(members, key=lambda member: (seats[self._zone(member)], member))
 
     def _size(self, nodes: Collection[NodeAddress]) -> int:
-        """Return the number of members for these nodes, or 0 if they are in too few zones."""
+        """Return how many etcd members a cluster of these nodes should have, or 0 if they span fewer than three zones."""
         counts, size = self._count(nodes).values(), members_count(len(nodes))
         if len(counts) < ZONES_MIN:
             return 0
@@ -64,5 +72,5 @@ class ZoneSpread(NamedTuple):
         return Counter(map(self._zone, nodes))
 
     def _zone(self, node: NodeAddress) -> str:
-        """A member whose node has just changed its address has no record under the old one."""
+        """Return a node's zone. If the address is unknown, as just after an address change, return the first zone by name."""
         return self.zones.get(node) or min(self.zones.values(), default="")

@@ -3,7 +3,7 @@
 Guarantees
     * `exchange` returns the response or raises the remote handler's error. If the connection is lost or the deadline passes, it
       raises `Unavailable`: the outcome is unknown, and the request is not retried.
-    * Cancelling a call stops the wait, but not the request.
+    * If the caller is cancelled, it stops waiting, but the request continues.
     * If all connections are busy, a call waits. After `RETRY_TIMEOUT_S` it raises `SlowDown` without having sent anything.
 """
 
@@ -40,7 +40,7 @@ __all__ = ["CONNECTIONS_MAX", "BulkPool", "BulkResponse"]
 CONNECTIONS_MAX: Final = 8
 RETRY_TIMEOUT_S: Final = 5.0
 _IDLE_S: Final = IDLE_S / 2
-"""The longest idle time after which a connection is reused. It is half the server's idle timeout, to avoid racing its close."""
+"""A connection that was idle for longer is not reused. This is half the server's idle timeout, so reuse never races a close."""
 
 
 class BulkResponse(NamedTuple):

@@ -1,4 +1,4 @@
-"""The bulk transport server: one thread per connection, which passes each request to the event loop."""
+"""The server for bulk (large payload) connections. Each connection has a thread that passes its requests to the event loop."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _log = structlog.get_logger("objstore.peers")
 
 
 class BulkService:
-    """Serves the bulk connections that other nodes open, until `close`."""
+    """Serves the bulk (large payload) connections that other nodes open to this node, until `close` is called."""
 
     def __init__(
         self,

@@ -45,7 +45,7 @@ __all__ = [
 PAYLOAD_BYTES_MAX: Final = 128 * MIB
 """The largest payload of one bulk message: twice the largest data block."""
 IDLE_S: Final = 600.0
-"""The server closes a connection that is idle for this long."""
+"""The server closes a bulk connection that has been idle for this many seconds."""
 _FRAME_BYTES_MAX: Final = MIB
 
 Allocator = Callable[[int], memoryview]
@@ -75,7 +75,7 @@ class BulkReply(msgspec.Struct, frozen=True, array_like=True):
     body: bytes
     payload_bytes: int
     error: tuple[str, str, dict[str, str | int]] | None = None
-    """The handler's error, as returned by `ObjstoreError.to_parts`."""
+    """The error that the remote handler raised, serialized by `ObjstoreError.to_parts`, or None on success."""
 
 
 class BulkStream:
@@ -94,7 +94,7 @@ class BulkStream:
         )
 
     def verify(self) -> None:
-        """Perform the mutual TLS handshake. Raises `ssl.SSLCertVerificationError` if the peer has another cluster secret."""
+        """Perform the mutual TLS handshake. Raises `ssl.SSLCertVerificationError` if the peer uses a different cluster secret."""
         self._socket.do_handshake()
 
     def set_timeout(self, timeout_s: float) -> None:
@@ -127,7 +127,7 @@ class BulkStream:
     def receive(
         self, kind: type[_Frame], take: Allocator, until_s: float | None = None
     ) -> tuple[_Frame, memoryview]:
-        """Read the next frame and its payload. `until_s` is an optional deadline on the monotonic clock."""
+        """Read the next frame, and its payload into a buffer from `take`. `until_s` is an optional monotonic-clock deadline."""
         length = int.from_bytes(self._read(LENGTH_BYTES), "big")
         if length > _FRAME_BYTES_MAX:
             raise CorruptRecord("a frame has an invalid length", size=length)

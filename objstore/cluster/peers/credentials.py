@@ -2,7 +2,7 @@
 
 Every node derives the same certificate authority (CA) from the secret, with HKDF and Ed25519, and issues itself a new certificate
 at each start. Both sides of a connection trust only that CA. Certificates never expire, so a wrong clock cannot cut a node off. A
-certificate's key exists only in its process, and a secret is revoked by removing it from the file.
+certificate's private key exists only in the node's process. To revoke a secret, an operator removes it from the secret file.
 
     HKDF-SHA256(secret, info)     info
     private key of the CA         "objstore cluster authority 1"
@@ -10,8 +10,9 @@ certificate's key exists only in its process, and a secret is revoked by removin
 
 The dialing node sends the secret ID in plaintext, so that the listener presents the matching certificate during a rotation.
 
-etcd presents one certificate to all peers. During a rotation the first secret's CA signs it, the second CA cross-signs the first,
-and both are trusted. So it can connect to members that know either secret.
+An etcd member, in contrast, presents the same certificate to all peers. During a rotation, the first secret's CA signs that
+certificate, the second secret's CA cross-signs the first CA, and both CAs are trusted. So the member can connect to members that
+know either secret.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ _ID_INFO: Final = b"objstore cluster id 1"
 _AUTHORITY: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "objstore cluster")])
 _NODE: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "objstore node")])
 _FROM: Final = datetime(1970, 1, 1, tzinfo=UTC)
-"""A machine without a hardware clock starts at this date."""
+"""The start of each certificate's validity. It is 1970 because a machine without a hardware clock boots with that date."""
 _FOR_EVER: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 """The certificate expiry date that means "never expires" (RFC 5280, 4.1.2.5)."""
 
@@ -64,7 +65,7 @@ class Credentials:
 
 
 def secret_id(secret: ClusterSecret) -> bytes:
-    """Return the public identifier of a secret, which is sent in the connection preamble."""
+    """Return the public identifier of a cluster secret. A dialing node sends it in plaintext before the TLS handshake."""
     return _derive(secret, _ID_INFO, SECRET_ID_BYTES)
 
 
@@ -160,7 +161,7 @@ def _context(protocol: int, trusted: bytes, chain: bytes) -> ssl.SSLContext:
 
 
 def _load_chain(context: ssl.SSLContext, chain: bytes) -> None:
-    """Load a private key and certificate through an in-memory file. `ssl` needs a path, and the key must stay off the drives."""
+    """Load a private key and certificate from an in-memory file, because `ssl` needs a path and the key must not reach a disk."""
     descriptor = machine.shared_memory(len(chain))
     try:
         os.pwrite(descriptor, chain, 0)

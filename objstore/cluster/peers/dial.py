@@ -35,7 +35,7 @@ __all__ = [
 ]
 
 RPC_BYTES_MAX: Final = 1 << 20
-"""The largest RPC frame. Larger messages would delay heartbeats, so they use bulk connections."""
+"""The maximum size of an RPC frame. Larger messages use separate bulk connections, because they would delay heartbeats."""
 CONNECT_S: Final = 2.0
 """The TCP connect timeout. It allows for one retransmitted SYN, which takes a second."""
 

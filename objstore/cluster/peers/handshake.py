@@ -10,8 +10,8 @@ A handshake is a 4-byte big-endian length and a MessagePack map, so a release ig
 listening node rejects the connection, its response carries the reason. Both sides apply the same rules, and a rejection names
 both nodes and the remedy.
 
-Only the dialing node checks for clock skew. It knows when it sent the request and got the response, so it never mistakes a delay
-between the two for skew.
+Only the dialing node checks for clock skew, because it knows when it sent the request and when it got the response. It can
+therefore distinguish network delay from skew.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ LENGTH_BYTES: Final = 4
 CLOCK_ALARM_MS: Final = 1_000
 """Clock skew between two nodes above this is reported to the operator, because it makes timestamps wrong."""
 _CLOCK_SKEW_MAX_MS: Final = 60_000
-"""This much clock skew prevents a connection, unless both sides correct their clocks (`objstore.cluster.cluster_time`)."""
+"""Nodes whose clocks differ by this much refuse to connect, unless both can fall back to the majority's time (`cluster_time`)."""
 
 
 class ConnectionKind(Enum):
@@ -73,7 +73,7 @@ def preamble(kind: ConnectionKind, secret_id: bytes) -> bytes:
 
 
 def read_preamble(data: bytes) -> tuple[ConnectionKind, bytes]:
-    """Decode the preamble into the connection type and secret ID. Raises `CorruptRecord` if the sender is not a node."""
+    """Decode a connection's first bytes into its type and secret ID. Raises `CorruptRecord` if the sender is not a node."""
     try:
         kind = ConnectionKind(data[len(_MAGIC) : len(_MAGIC) + 1])
     except ValueError:
@@ -84,7 +84,10 @@ def read_preamble(data: bytes) -> tuple[ConnectionKind, bytes]:
 
 
 class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The message in which a node identifies itself on a new connection. New fields need a default; old ones must not change."""
+    """The message in which a node identifies itself on a new connection.
+
+    Different releases must understand each other, so a new field needs a default and existing fields must not change.
+    """
 
     protocol_min: int = PROTOCOLS[0]
     protocol_max: int = PROTOCOLS[1]
@@ -95,27 +98,30 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     session: int = 0
     """Identifies one run of the node's process. It changes at every restart."""
     connection: int = 0
-    """The sender's sequence number for this connection. It lets the listener ignore a delayed connection after a newer one."""
+    """A counter of the sender's connections. The listener uses it to drop an old connection that arrives after a newer one."""
     clock: Instant = Instant(0)
     address: str = ""
-    """The node's peer address, as it appears in the node list."""
+    """The HOST:PORT at which other nodes reach the sender. Empty for a client that is not a node."""
     zone: str = ""
     version: str = ""
     """The node's objstore version."""
     nodes: tuple[str, ...] = ()
-    """The sender's `--join` list during bootstrap. It is empty afterwards, so that older releases report no list mismatch."""
+    """The sender's `--join` addresses while the cluster is being bootstrapped.
+
+    The list is empty afterwards, because older releases report an error if the lists of two nodes conflict.
+    """
     objection: str = ""
-    """The reason why the called node rejects the connection, or empty."""
+    """In a response, the reason why the listening node rejects the connection. Empty if it accepts."""
     expels: bool = False
-    """Whether the connection is rejected because `cluster recover` declared the calling node lost. That node must then stop."""
+    """Whether the dialing node is rejected because `cluster recover` declared it permanently lost. That node must then stop."""
     cluster: str = ""
-    """The node's cluster ID, or empty if it has none yet. Older nodes do not send it."""
+    """The sender's cluster ID, or empty if it has none yet. Older releases do not send this field."""
     corrects_clock: bool = False
-    """Whether the sender uses the cluster time when its system clock is wrong. Commands and release 0.1.0 do not."""
+    """Whether the sender uses the majority's time when its own clock is wrong. False for the CLI and for release 0.1.0."""
 
     @property
     def name(self) -> str:
-        """The sender's name in error messages."""
+        """The name by which error messages refer to the sender: its peer address, or "a command" for the CLI."""
         return self.address or "a command"
 
     def is_after(self, other: Handshake) -> bool:
@@ -130,7 +136,7 @@ def encode_handshake(handshake: Handshake) -> bytes:
 
 
 def length_of(prefix: bytes) -> int:
-    """Decode the length prefix of a handshake. Raises `CorruptRecord`."""
+    """Decode the length prefix of a handshake. Raises `CorruptRecord` if the length is zero or too large."""
     length = int.from_bytes(prefix, "big")
     if not 0 < length <= HANDSHAKE_BYTES_MAX:
         raise CorruptRecord("the handshake has an invalid length", size=length)
@@ -138,7 +144,7 @@ def length_of(prefix: bytes) -> int:
 
 
 def decode_handshake(content: bytes) -> Handshake:
-    """Decode a handshake without its length prefix. Raises `CorruptRecord`."""
+    """Decode a handshake whose length prefix has been removed. Raises `CorruptRecord` if it is malformed."""
     try:
         return msgspec.msgpack.decode(content, type=Handshake)
     except msgspec.DecodeError as error:
@@ -194,7 +200,7 @@ class ClockReading:
 
     @property
     def ahead_ms(self) -> int:
-        """A lower bound on how far the peer's clock is ahead (negative if behind). 0 if network delay could explain the skew."""
+        """The minimum by which the peer's clock is ahead of the local one; negative if behind, 0 if network delay explains it."""
         return max(self.theirs - self.received_at, 0) + min(self.theirs - self.sent_at, 0)
 
     def objection(self, own: Handshake, other: Handshake) -> str:

@@ -2,8 +2,8 @@
 
 Guarantees
     * No data is sent before both sides have verified each other.
-    * Each remote node has one RPC connection to this listener. A new connection serves no request until the earlier one and its
-      requests have ended, so a request sent before that node restarted never runs after one sent since.
+    * Each remote node has one RPC connection to this listener. A new connection serves no request until the node's earlier
+      connection and its requests have ended. So a request sent before the node restarted never runs after a request sent since.
     * Unauthenticated connections are limited in number and duration.
 """
 
@@ -102,7 +102,7 @@ class PeerListener:
         except (OSError, CorruptRecord) as error:
             _log.info("peer_not_let_in", caller=caller, cause=str(error) or repr(error))
             return
-        except Exception:  # noqa: BLE001 - a bug: the others are still let in
+        except Exception:  # noqa: BLE001 - a bug here must not stop the listener
             _log.exception("peer_not_let_in", caller=caller)
             return
         finally:
@@ -117,9 +117,9 @@ class PeerListener:
     async def _authenticate(
         self, connected: socket.socket, caller: str
     ) -> tuple[FrameStream, Handshake] | None:
-        """Authenticate a connection and exchange handshakes.
+        """Authenticate an incoming RPC connection, and return its stream and the remote node's handshake.
 
-        Return None for a bulk connection, which is handed to `take_bulk`.
+        A bulk (large payload) connection is passed to the `take_bulk` callback instead, and the result is None.
         """
         try:
             async with asyncio.timeout(HANDSHAKE_S):

@@ -22,9 +22,10 @@ from objstore.tasks import until_tick
 __all__ = ["LivenessMonitor"]
 
 _POLL_S: Final = 0.5
-"""The longest interval between checks for event loop lag. Without them, a paused process would blame its peers for silence.
+"""The longest interval, in seconds, between checks for event loop lag.
 
-Heartbeats are sent on the same ticks, so the measured lag is also the delay of the heartbeats.
+Without these checks, a process that was paused would conclude that its peers had been silent. Heartbeats are sent at the same
+moments as the checks run, so the measured lag also shows how late the heartbeats were sent.
 """
 
 _log = structlog.get_logger("objstore.peers")
@@ -60,7 +61,7 @@ class LivenessMonitor:
         self._wakeup.set()
 
     async def run(self) -> None:
-        """Run the failure detector until cancelled. It measures local event loop lag before marking any peer as failing."""
+        """Run the failure detector until cancelled. It measures event loop lag first, so a local stall is not blamed on peers."""
         while True:
             self._wakeup.clear()
             pause_s = self._pause_s()

@@ -15,7 +15,7 @@ from objstore.model.instant import Clock
 __all__ = ["DIFFERENT_SECRETS", "HandshakeRejected", "LocalNode", "Route"]
 
 DIFFERENT_SECRETS = "have different cluster secrets"
-"""The phrase that identifies the error for two nodes that share no cluster secret."""
+"""Part of the error message for two nodes that share no cluster secret. Callers search for it to recognize that error."""
 
 Route = Callable[[str], str]
 """A function that maps a node's peer address to the address to dial. The two differ only if a proxy is in between."""
@@ -25,7 +25,7 @@ class HandshakeRejected(Exception):
     """A peer handshake was rejected, and an operator must fix the cause that the message names."""
 
     def __init__(self, reason: str, *, is_copy: bool = False, is_expelled: bool = False) -> None:
-        """`is_copy` means that one of the two nodes runs on a clone of the other's drives."""
+        """`is_copy`: one node runs on a clone of the other's drives. `is_expelled`: `cluster recover` declared this node lost."""
         super().__init__(reason)
         self.is_copy = is_copy
         self.is_expelled = is_expelled
@@ -33,9 +33,9 @@ class HandshakeRejected(Exception):
 
 @dataclass(slots=True)
 class LocalNode:
-    """This node's TLS credentials and identity, with which it builds its handshakes and validates those of its peers.
+    """This node's TLS credentials and identity, used to build its own handshakes and to validate those of its peers.
 
-    `about` has the fields that all its handshakes share. It is replaced once the cluster ID is known.
+    `about` is the template for this node's handshakes. It is replaced once the cluster ID is known.
     """
 
     credentials: Sequence[Credentials]
@@ -45,7 +45,7 @@ class LocalNode:
 
     numbers: Iterator[int] = field(default_factory=lambda: count(1))
     expelled: set[str] = field(default_factory=set)
-    """The IDs of the nodes that `cluster recover` declared lost. Their connections are rejected."""
+    """The IDs of the nodes that the `cluster recover` command declared permanently lost. Their connections are rejected."""
 
     def respond_to(self, remote: Handshake) -> Handshake:
         """Return this node's reply to a caller's handshake. If the caller is rejected, the reply includes the reason."""

@@ -1,4 +1,4 @@
-"""A peer: keeps the RPC connection to one node, sends it two heartbeats per second, and records why it is unreachable."""
+"""The link to one other node: maintains the RPC connection, sends two heartbeats per second, and records connection errors."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ __all__ = ["BEAT", "Beat", "NodeView", "Peer", "explain"]
 
 _BEAT_S: Final = 0.5
 _SILENT_S: Final = 10.0
-"""A connection with no heartbeat response for this long is closed and redialed, in case only its network path has failed."""
+"""After this long without a heartbeat response, the connection is redialed, because a new one may take a working route."""
 _PAUSE_FIRST_S: Final = 0.1
 _PAUSE_MAX_S: Final = 1.0
 _REJECTED_PAUSE_S: Final = 2.0
-"""The redial delay after a rejected handshake. It is longer because an operator has to fix the cause."""
+"""The delay before redialing after a rejected handshake. It exceeds the usual delay because an operator must fix the cause."""
 
 _log = structlog.get_logger("objstore.peers")
 
@@ -44,7 +44,7 @@ class Beat(msgspec.Struct, frozen=True, omit_defaults=True):
 
     clock: Instant
     control_position: tuple[int, ...] = ()
-    """How far the responding node's etcd mirror has advanced. Older releases do not send this field."""
+    """How up to date the responding node's local copy of etcd is, as a `Position` tuple. Older releases do not send it."""
 
 
 BEAT: Final = Method[None, Beat]("beat", _SILENT_S)
@@ -60,13 +60,13 @@ class NodeView(msgspec.Struct, frozen=True, kw_only=True):
     zone: str = ""
     version: str = ""
     clock_ahead_ms: int = 0
-    """How far this node's clock is ahead of the observing node's. 0 if network delay could explain the difference."""
+    """How far the described node's clock is ahead of the reporting node's. 0 if network delay could explain the difference."""
     problem: str = ""
     """A problem that needs an operator's attention, or empty."""
 
 
 class Peer:
-    """The connections to one other node. They are usable only while the `keep` coroutine runs."""
+    """The RPC and bulk connections to one other node. They are usable only while the `keep` method is running."""
 
     def __init__(
         self, address: str, local: LocalNode, watch: LivenessMonitor, take: Allocator
@@ -77,11 +77,11 @@ class Peer:
         self.refusal = ""
         """Why the handshake was rejected. Empty if the peer is connected or unreachable."""
         self.is_copy = False
-        """Whether the handshake was rejected because one node runs on a clone of the other's drives."""
+        """Whether the handshake was rejected because this node or the peer runs on a clone of the other's drives."""
         self.expels = False
-        """Whether the peer rejects this node because `cluster recover` declared this node lost."""
+        """Whether the peer rejects this node because the `cluster recover` command declared this node permanently lost."""
         self.control_position: tuple[int, ...] = ()
-        """How far the peer's etcd mirror has advanced, according to its last heartbeat response."""
+        """How up to date the peer's local copy of etcd is: the `Position` tuple from its last heartbeat response."""
         self._local = local
         self._liveness = watch
         self._handshake: Handshake | None = None
@@ -94,7 +94,7 @@ class Peer:
 
     @property
     def node_id(self) -> NodeId:
-        """The node ID in the peer's last handshake, or empty before the first."""
+        """The node ID from the peer's last handshake, or empty if the peer has never been connected."""
         return NodeId("" if self._handshake is None else self._handshake.node_id)
 
     @property
@@ -130,11 +130,11 @@ class Peer:
     def exchange(
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> Awaitable[BulkResponse]:
-        """Send a request with a large payload or response over a bulk connection."""
+        """Send a request over a bulk connection. Use this instead of `call` if the request or its response is large."""
         return self._bulk.exchange(method, body, payload, deadline_s=deadline_s)
 
     def on_incoming(self) -> None:
-        """Record that the peer has connected to this node. It is evidently up, so a pending redial starts immediately."""
+        """Record that the peer has connected to this node. That proves it is up, so any wait before redialing it ends now."""
         self._redial.set()
 
     def view(self) -> NodeView:
@@ -204,7 +204,7 @@ class Peer:
             sent_at, started_s = clock.now(), clock.monotonic_s()
             beat = await BEAT.call(connection, None)
             took_s = clock.monotonic_s() - started_s
-            # The peer at this node's former address may have removed it from the monitor.
+            # If the remote node changed its address, the `Peer` for the old address may have removed it from the monitor.
             self._liveness.add(self.node_id)
             self._liveness.record_heartbeat(self.node_id, took_s * 1000)
             self.control_position = beat.control_position

@@ -50,7 +50,7 @@ class Peers:
         take: Allocator = fresh_buffer,
         roster: Roster | None = None,
     ) -> None:
-        """`take` is the buffer allocator for large payloads. Without `roster`, the nodes are those of the local `--join` list."""
+        """`take` allocates the buffers for large payloads. `roster` lists the cluster's nodes; the default is `--join`."""
         about = local.about
         self.local = local
         self.roster = roster or Roster(
@@ -65,17 +65,17 @@ class Peers:
         self.watch = LivenessMonitor(local.clock, detector)
         self._others: list[Peer] = []
         self.others: Sequence[Peer] = self._others
-        """A `Peer` for each other node. The list changes as nodes join or leave, so copy it if a loop over it awaits."""
+        """A `Peer` for each other node. The list changes as nodes join or leave, so copy it before a loop that awaits."""
         self.addresses: Sequence[str] = ()
-        """The peer addresses of all nodes, including this one. A membership change assigns a new list."""
+        """The peer addresses of all nodes, including this one. A membership change replaces the list instead of modifying it."""
         self.surveyed: Mapping[str, str] = {}
         """The peer address of each node that responded when the `--join` addresses were last queried, by node ID."""
         self.control_position: Callable[[], tuple[int, ...]] = tuple
-        """A callback that returns how far the local etcd mirror has advanced. Heartbeat responses include the result."""
+        """A callback that returns how up to date this node's local copy of etcd is. Heartbeat responses include the result."""
         self.expelled = local.expelled
-        """The IDs of the nodes that `cluster recover` declared lost. Their open connections are closed at the next request."""
+        """The IDs of the nodes that `cluster recover` declared permanently lost. A request from one closes its connection."""
         self.callers: Callable[[], Sequence[Handshake]] = tuple
-        """Returns the handshakes of the nodes that are connected to the listener."""
+        """A callback that returns the handshakes of the nodes that have an RPC connection to this node."""
         self._allocate = take
         self._listening = listening
         self._added: asyncio.Queue[Peer] = asyncio.Queue()
@@ -145,8 +145,8 @@ class Peers:
         """At startup, wait for the first connection attempt to each peer, and return any errors that must stop this node.
 
         The wait ends after `retry_timeout_s`. Offline peers cause no error, and rejections are ignored if any peer accepts this
-        node. The exception is a node whose drives are a clone of a running node's: it never starts, because both would vote
-        under one ID.
+        node. However, it is always an error if this node's drives are a clone of a running node's, because both would vote under
+        one ID.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(retry_timeout_s):

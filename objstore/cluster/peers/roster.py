@@ -11,9 +11,9 @@ joins if a seed belongs to a cluster. Otherwise it becomes a founder only if
     * at least three of the responding nodes have data directories, and
     * it has published the set of responding nodes, and each of them reports the same set.
 
-A node publishes one set at a time and never changes it after it became a founder. So two groups cannot both bootstrap when one
-set contains the other, as happens while addresses are added to a DNS name one by one. Once the founders are agreed, the other
-nodes adopt that list.
+A node publishes one set at a time, and never changes its set once it is a founder. So two groups cannot both bootstrap a cluster
+when one group's set contains the other's, as happens while addresses are added to a DNS name one by one. Once the founders are
+agreed, the other nodes adopt that list.
 """
 
 from __future__ import annotations
@@ -29,17 +29,17 @@ from objstore.cluster.nodes import REMOVED, NodeRecord
 __all__ = ["FOUNDERS_MIN", "DiscoveryReport", "DiscoveryRound", "Roster"]
 
 FOUNDERS_MIN: Final = 3
-"""The minimum number of nodes with data directories to bootstrap a cluster, unless `--join` lists each node explicitly."""
+"""Bootstrapping a cluster needs at least this many nodes with data directories, unless `--join` lists each node explicitly."""
 
 
 class DiscoveryReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A node's response to a discovery request, with which a starting node finds an existing cluster or bootstrap partners."""
+    """The response to a discovery request. A starting node uses it to find a cluster, or other nodes to bootstrap one with."""
 
     members: tuple[str, ...] = ()
     """The addresses of all cluster nodes. Empty unless the responding node already belongs to a cluster."""
     founders: tuple[str, ...] = ()
     seen: tuple[str, ...] = ()
-    """The addresses that responded when this node last queried all of its `--join` entries, including its own."""
+    """The addresses, including its own, that the responding node reached when it last queried all of its `--join` entries."""
     has_directories: bool = False
 
 
@@ -64,7 +64,7 @@ class Roster:
     provisional: Sequence[str] = ()
     """Addresses that are treated as cluster nodes even if the control store has no node record for them yet."""
     founders: Sequence[str] = ()
-    """The addresses of the nodes that bootstrap the cluster. The first ones in this order run its etcd members."""
+    """The addresses of the nodes that bootstrap the cluster. The first nodes in this list run the initial etcd members."""
     has_cluster: bool = False
     """Whether this node's data directories or its control store show that the cluster already exists."""
     is_joining: bool = False
@@ -92,10 +92,10 @@ class Roster:
         return listed + _ordered(found.difference(listed))
 
     def drop_absent(self, connected: Mapping[str, str]) -> None:
-        """Stop treating addresses as cluster members merely because they were configured or discovered at startup.
+        """Drop the `provisional` addresses: those assumed to be cluster members because they were found at startup.
 
-        Such an address is kept only if its node is connected and has not yet written its node record. Call this once the
-        cluster has its first metadata ring. `connected` has the node ID of each connected peer, by address.
+        An address is kept only if its node is connected and has not yet written its node record. Call this once the cluster has
+        its first metadata ring. `connected` maps the address of each connected peer to its node ID.
         """
         recorded = {record.node_id for record in self.records if record.address}
         self.provisional = [
@@ -122,7 +122,7 @@ class Roster:
         """Update the list of cluster members from the responses of the nodes in `--join`.
 
         Return why startup must wait, or an empty string. The responses are ignored if the control store already lists members,
-        unless `is_isolated` is set: all members may have been replaced while this node was offline.
+        unless this node reaches none of them (`is_isolated`), because they may all have been replaced while it was offline.
         """
         if not is_isolated and any(record.address for record in self.records):
             return ""
