@@ -1,8 +1,8 @@
 """Log entries, and the messages between the replicas of a partition.
 
-Every message is a frozen value with a source, a target and an epoch. The driver is responsible for encoding, the partition
-number and transport. The values are tagged `msgspec` structs, so one decoder for `Message` reads them all. Messages may be
-lost, duplicated and reordered.
+Every message is a frozen value with a source, a target and an epoch. The code that runs the log encodes each message, adds the
+partition number and sends it. The messages are tagged `msgspec` structs, so one decoder for `Message` reads them all. Messages
+may be lost, duplicated and reordered.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ __all__ = [
 ]
 
 Epoch = NewType("Epoch", int)
-"""A partition's leadership term, as in Raft. The control store issues each epoch once; 0 means none yet."""
+"""A partition's leadership term, as in Raft. The control store never issues an epoch twice. 0 means no leader yet."""
 
 
 class EntryKind(IntEnum):
@@ -51,14 +51,14 @@ class EntryKind(IntEnum):
 
 
 COMMAND, NO_OP, MEMBERSHIP = EntryKind.COMMAND, EntryKind.NO_OP, EntryKind.MEMBERSHIP
-"""Module-level aliases of the `EntryKind` members. Hot paths use them, as a global is ten times faster to read."""
+"""Aliases of the `EntryKind` members for hot paths, because a global is ten times faster to read than an enum member."""
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A log entry. Its epoch and index identify its content permanently.
+    """A log entry. Two entries with the same epoch and index always have the same content.
 
-    `payload` is opaque. In a replicated log it must be `bytes`. With a single replica it may be any object that does not
-    refer back to the entry, because the garbage collector does not track entries.
+    `payload` is opaque. In a replicated log it must be `bytes`. With a single replica it may be any object that does not refer
+    back to the entry, because Python's garbage collector does not track entries and would never free the cycle.
     """
 
     epoch: int
@@ -106,7 +106,8 @@ class FetchRequest(Addressed, frozen=True):
 class FetchReply(Addressed, frozen=True):
     """A voter's response to a candidate's request for log entries.
 
-    If the logs `matched`, it has the entries. Otherwise it gives an earlier index to retry from, or announces a snapshot.
+    If both logs agree at the requested position (`matched`), the reply carries the entries after that position. Otherwise it
+    gives an earlier index to retry from, or announces a snapshot.
     """
 
     matched: bool
@@ -119,8 +120,8 @@ class FetchReply(Addressed, frozen=True):
 class AppendRequest(Addressed, frozen=True):
     """A leader's request to append log entries, like AppendEntries in Raft. It also carries the leader's commit index.
 
-    Without entries, it probes the follower's log position, announces a commit, or confirms leadership for reads. `round`
-    numbers those leadership checks.
+    A request without entries probes the follower's log position, announces a commit, or checks before a read that the sender is
+    still the leader. `round` is the sequence number of the latest such check.
     """
 
     previous_index: int
@@ -133,8 +134,8 @@ class AppendRequest(Addressed, frozen=True):
 class AppendReply(Addressed, frozen=True):
     """A follower's response to an append.
 
-    If `accepted`, its log is durable and matches the leader's up to `index`. Otherwise `index` and `hint_epoch` suggest where
-    to probe next. `commit` is the follower's commit index, so that the leader knows when it can stop sending.
+    If `accepted`, the follower's log is durable and matches the leader's up to `index`. Otherwise `index` and `hint_epoch`
+    suggest where to probe next. `commit` is the follower's commit index, so that the leader knows when it can stop sending.
     """
 
     accepted: bool
@@ -151,7 +152,7 @@ class InstallSnapshot(Addressed, frozen=True):
 
 
 class EpochRefused(Addressed, frozen=True):
-    """The reply to a message from an outdated epoch. It names the higher epoch and the leader that the replier has voted for."""
+    """Rejects a message from an outdated epoch. It carries the rejecting replica's higher epoch and that epoch's leader."""
 
     leader: ReplicaId
 
@@ -177,7 +178,7 @@ Message = (
 
 
 def payload_size(payload: object) -> int:
-    """Return the size of a log entry's payload. One that is not `bytes` counts as 0, since it never goes over the network."""
+    """Return a log entry's payload size in bytes. A payload that is not `bytes` counts as 0, because it is never sent."""
     return len(payload) if isinstance(payload, bytes) else 0
 
 

@@ -8,8 +8,9 @@
        v
     SNAPSHOT   wait until the snapshot has arrived or timed out, then PROBE
 
-Invariants: match < next. Everything up to `match` is durable on the follower and equal to the leader's log, so `match` never
-decreases within an epoch, in whatever order replies arrive.
+`match` is the highest index that the follower has acknowledged, and `next` is the next index to send; match < next always holds.
+Everything up to `match` is durable on the follower and equal to the leader's log, so `match` never decreases within an epoch, in
+whatever order replies arrive.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ class ProgressState(Enum):
 
 
 PROBE, REPLICATE, SNAPSHOT = ProgressState.PROBE, ProgressState.REPLICATE, ProgressState.SNAPSHOT
-"""Module-level aliases of the `ProgressState` members. Hot paths use them, as a global is ten times faster to read."""
+"""Aliases of the `ProgressState` members for hot paths, because a global is ten times faster to read than an enum member."""
 
 
 class Progress:
@@ -56,12 +57,12 @@ class Progress:
         self.match = 0
         self.next = next_index
         self.paused = False
-        """Whether an append that probes the follower's log position is in flight, so that no other may be sent yet."""
+        """Whether sending to the follower is paused until it replies to a probe, or until old entries are read from disk."""
         self.needs_heartbeat = False
         """Whether the leader must send this follower an append even without new entries, because it lags or is silent."""
         self.heard_at = Instant(0)
         self.is_unresponsive = False
-        """Whether the follower has been silent since the last timeout. If so, no old entries are read from disk for it."""
+        """Whether the follower timed out and has not replied since. If so, the leader reads no old entries from disk for it."""
         self.round_sent = 0
         self.round_acked = 0
         self.commit_known = 0
@@ -98,9 +99,9 @@ class Progress:
         return has_advanced
 
     def rejected(self, *, probe_next: int) -> None:
-        """Record that the follower rejected an append, and move the next index to send back to `probe_next`.
+        """Record that the follower rejected an append, and lower `next` (the next index to send) to `probe_next`.
 
-        The index never moves back to an entry that the follower has already acknowledged.
+        `next` never moves back to an entry that the follower has already acknowledged.
         """
         self.is_unresponsive = False
         if self.state is SNAPSHOT:
@@ -123,7 +124,7 @@ class Progress:
         self.paused = True
 
     def needs_snapshot(self, *, index: int, deadline: Instant) -> None:
-        """Pause sending until the follower has installed a snapshot of at least this index."""
+        """Pause sending until the follower has installed a snapshot that covers the log up to `index`, or until `deadline`."""
         self.state = SNAPSHOT
         self.snapshot_index = index
         self.snapshot_deadline = deadline

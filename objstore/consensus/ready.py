@@ -1,15 +1,15 @@
 """The inputs and outputs of a partition log: its configuration, its persisted state and `Ready`.
 
-The driver of a `PartitionLog` must process each `Ready` in this order:
+A `Ready` is a batch of work that a `PartitionLog` hands to its caller, which must process it in this order:
 
     1. persist   in ONE transaction: `snapshot` (replaces state and log), `truncate_from`, `entries`, `hard_state`
     2. send      `messages`, only after that transaction is durable. If it holds nothing but `entries`, append
                  requests may be sent while it is in flight, because they report only what was durable before
-    3. apply     `committed`, in order; state, apply cursor and results change in one transaction (it may be that of 1)
+    3. apply     `committed`, in order; state, applied index and results change in one transaction (may be that of step 1)
     4. advance   `PartitionLog.advance(ready)`; then `reads` whose index is applied may be served
 
 Only one Ready is outstanding at a time; messages and proposals may arrive meanwhile. If a step fails, the replica is out of
-service: the driver must neither advance nor send.
+service: the caller must neither advance nor send.
 """
 
 from __future__ import annotations
@@ -44,14 +44,14 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     inflight_bytes_max: int = 32 * 1024 * 1024
     """Maximum total payload size of the entries that the leader has accepted but not yet applied. Only `bytes` payloads count."""
     pending_reads_max: int = 8_192
-    """Maximum number of reads that wait for a majority to confirm the leader. Beyond it, `request_read` returns `SlowDown`."""
+    """Maximum number of reads waiting for a majority to confirm the leader. Further `request_read` calls return `SlowDown`."""
     message_entries_max: int = 512
     message_bytes_max: int = 1024 * 1024
     """Maximum payload bytes in one message that carries log entries. An entry that is larger is sent alone."""
     window_entries: int = 2_048
     """Maximum number of unacknowledged entries in flight to one follower."""
     apply_entries_max: int = 1_024
-    """Maximum number of committed entries to apply in one batch. It limits transaction size while a follower catches up."""
+    """Maximum number of committed entries to apply in one batch. This keeps transactions small while a follower catches up."""
     retained_entries: int = 1_024
     retained_bytes: int = 1024 * 1024
     """Maximum total size of the already applied log entries that stay in memory, so that lagging followers can catch up."""
@@ -60,24 +60,25 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     expects_rollback: bool = False
     """Whether a replica may return with an older state under the same ID, as after restoring a VM snapshot. See `DESIGN.md`."""
     resend_ms: int = 500
-    """How long a leader or candidate waits for a response before it sends again. No timer runs while nothing is outstanding."""
+    """How long a leader or candidate waits for a response before it resends. No timer runs if no response is outstanding."""
     snapshot_ms: int = 60_000
     """How long a snapshot transfer may take. After that, the leader checks the follower's log position again."""
     transfer_ms: int = 2_000
     """How long a leadership transfer may take before it is aborted. The leader rejects proposals during a transfer."""
     state_hash_every: int = 10_000
-    """Replicas compare checksums of their applied state once every this many log entries, to detect divergence."""
+    """The interval, in log entries, at which replicas compare checksums of their applied state to detect divergence."""
 
     def is_hash_point(self, index: int) -> bool:
-        """Return whether the caller must checksum its state after applying this log index, so that replicas can compare."""
+        """Return whether the caller must checksum its state after applying this index. Replicas compare these checksums."""
         return index > 0 and index % self.state_hash_every == 0
 
 
 class HardState(msgspec.Struct, frozen=True, array_like=True):
     """The state that must be durable before a message is sent, as in Raft.
 
-    `leader` is this replica's vote in `epoch`. The record is written only when one of those two has changed. A new commit index
-    alone needs no write, because a restart can begin from the applied index, which the state machine stores with its data.
+    `leader` is the replica that this one voted for in `epoch`. The record is written only when `epoch` or `leader` has changed. A
+    new commit index alone needs no write, because a restart can begin from the applied index, which the state machine stores with
+    its data.
     """
 
     epoch: Epoch = Epoch(0)
@@ -88,8 +89,9 @@ class HardState(msgspec.Struct, frozen=True, array_like=True):
 class LogState(msgspec.Struct, frozen=True, kw_only=True):
     """The persisted state from which a replica starts.
 
-    `membership` is the one in effect at `applied`. `entries` are all retained entries, starting after `compacted_index`. A
-    single-replica log retains none, so its `compacted_index` equals `applied`.
+    `applied` is the index of the last applied entry, and `membership` is the set of replicas as of that entry. `entries` are all
+    stored entries, starting after `compacted_index`. A single-replica log stores no entries, so its `compacted_index` equals
+    `applied`.
     """
 
     hard_state: HardState = HardState()
@@ -103,8 +105,8 @@ class LogState(msgspec.Struct, frozen=True, kw_only=True):
     def initial(cls, *voters: ReplicaId) -> LogState:
         """Return the state with which each initial voter of a new partition starts.
 
-        A replica that joins later must start from an empty `LogState()` instead. So must one that has lost its data, and it
-        also needs a new ID, because it may have forgotten its votes.
+        A replica that joins later must start from an empty `LogState()` instead. A replica that has lost its data must also start
+        empty, and needs a new ID because it may have forgotten its votes.
         """
         return cls(membership=Membership(tuple(sorted(voters))))
 
@@ -119,7 +121,7 @@ class Role(Enum):
 
 
 FOLLOWER, CANDIDATE, LEADER = Role.FOLLOWER, Role.CANDIDATE, Role.LEADER
-"""Module-level aliases of the `Role` members. Hot paths use them, as a global is ten times faster to read."""
+"""Aliases of the `Role` members for hot paths, because a global is ten times faster to read than an enum member."""
 
 
 class SoftState(msgspec.Struct, frozen=True):
@@ -161,7 +163,7 @@ class Ready(msgspec.Struct, frozen=True):
     snapshot: Snapshot | None = None
     """A snapshot that the caller must install before anything else. It replaces the replica's applied state and whole log."""
     truncate_from: int = 0
-    """The caller must delete stored log entries from this index on before it writes the new ones; 0 means delete none."""
+    """The index from which the caller must delete stored log entries before it writes `entries`; 0 to delete none."""
     entries: Sequence[Entry] = ()
     """New log entries for the caller to persist. With a single replica they commit at once, so they are also in `committed`."""
     messages: Sequence[Message] = ()
@@ -172,9 +174,9 @@ class Ready(msgspec.Struct, frozen=True):
     snapshots_wanted: Sequence[ReplicaId] = ()
     """Replicas that need a snapshot. The caller creates one and passes it to `PartitionLog.send_snapshot`."""
     compact_to: int = 0
-    """The caller may delete stored log entries up to this index; 0 if there is nothing new to delete."""
+    """The index up to which the caller may delete stored log entries; 0 if there is nothing new to delete."""
     transfer_to: ReplicaId = NO_REPLICA
-    """The replica that has caught up for a leadership transfer. The caller must now assign it as leader in the control store."""
+    """The target of a leadership transfer, once it has caught up. The caller must assign it as leader in the control store."""
     soft_state: SoftState | None = None
     trace: Sequence[Trace] = ()
     entries_wanted: Sequence[EntriesWanted] = ()

@@ -1,15 +1,15 @@
-"""Replica state shared by all roles: promised epoch, log, cursors, membership and outbox.
+"""Replica state shared by all roles: its vote (*promise*), log, commit and applied indexes, membership and outbox.
 
 Each rule of `DESIGN.md` is a small method, so a simulation can disable a single rule in a subclass and check that the
 violation is detected. The rules are spread over this chain of classes, base class first:
 
-    ReplicaState   promises (rule 1), current membership (rule 7), commit and apply cursors
+    ReplicaState   promises (rule 1), current membership (rule 7), commit and applied indexes
     Follower       append, truncate, snapshot, promise, serve fetches (rules 1, 4, 5)
     Leader         propose, replicate, commit, confirm reads, change membership, transfer leadership (rules 5, 6, 7)
-    Candidate      collect promises and the best log, open the epoch (rules 1, 2, 3)
+    Candidate      collect promises, fetch the most up-to-date log, start to lead (rules 1, 2, 3)
     PartitionLog   the public interface: receive, timers, Ready
 
-The classes use slots because CPython shares instance dictionary keys only up to 30 attributes. This chain has more, so each
+The classes use `__slots__` because CPython shares instance dictionary keys only up to 30 attributes. This chain has more, so each
 attribute lookup would otherwise go through a per-instance dictionary.
 """
 
@@ -41,7 +41,7 @@ __all__ = ["ReplicaState"]
 
 
 class ReplicaState:
-    """The state of a replica and its invariants. Subclasses add the protocol for each role."""
+    """The state that a replica has in every role. Subclasses add the protocol of the follower, leader and candidate roles."""
 
     __slots__ = (
         "_applied",
@@ -99,7 +99,7 @@ class ReplicaState:
         """Whether the role, epoch or leader may have changed since the caller last took a `Ready`."""
         self._snapshot: Snapshot | None = None
         self._may_have_rare_output = False
-        """Whether the next `Ready` may hold infrequent output, such as a role change. If not, it is built on a fast path."""
+        """Whether the next `Ready` may hold rare output, such as a role change. If False, a fast path builds that `Ready`."""
         self._messages: list[Message] = []
         self._reads: list[ReadState] = []
         self._reads_dropped: list[object] = []
@@ -153,7 +153,7 @@ class ReplicaState:
         return self._is_replicated
 
     def snapshot_point(self, data: object = None) -> Snapshot:
-        """Return the snapshot metadata (index, epoch and membership) of the currently applied state."""
+        """Return a `Snapshot` with the index, epoch and membership of the applied state. `data` is the handle to its contents."""
         epoch = self._log.epoch_at(self._applied)
         check(epoch is not None, "the applied entry is not in the log")
         return Snapshot(self._applied, epoch or 0, self._membership_at(self._applied), data)

@@ -1,4 +1,4 @@
-"""Capacity measurement: a node records the sizes of its drives at startup and while it runs, for the weights of the data ring."""
+"""Records the sizes of a node's drives at startup and periodically. The sizes set the drives' weights in the placement ring."""
 
 from __future__ import annotations
 

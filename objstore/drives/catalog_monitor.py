@@ -1,7 +1,8 @@
 """Health monitor for the directory that holds an unreplicated catalog. `drives.monitor` covers replicated catalogs.
 
 Open files keep working after their directory is removed, so the directory has to be polled. A directory that comes back is used
-again. After a failed sync the process exits, as it does after a failed commit, and its supervisor restarts it.
+again. If an fsync fails on the catalog's drive, the process exits, as it does after a failed catalog commit, so that its
+supervisor restarts it.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ RETRY_TIMEOUT_S: Final = 5.0
 
 
 class CatalogDriveMonitor(Job):
-    """Pings the directories of a node whose catalog is not replicated."""
+    """A job that checks whether the data directories still respond, on a node whose catalog is not replicated."""
 
     name = "home-watch"
     scope = Scope.NODE

@@ -30,10 +30,10 @@ from objstore.tasks import until_tick
 __all__ = ["DIRECTORIES", "ClusterDrives", "register_drives"]
 
 DIRECTORIES: Final = Method[str, list[PublishedDirectory]]("store.sites", 5.0, request=TEXT)
-"""The RPC that lists a node's drives. The request is the caller's store ID; a node with a different one lists none."""
+"""The RPC that lists a node's drives. The request is the caller's store ID; a node of another store returns an empty list."""
 _POLL_S: Final = 1.0
 _OFFLINE_POLL_S: Final = 0.2
-"""Interval for polling a node's drive list while it or one of its drives is offline. It is short, so that writes soon resume."""
+"""Interval for polling a node's drive list while the node or one of its drives is offline. Short, so writes resume soon."""
 _HEALTH_S: Final = 0.5
 """Interval for checking which nodes are in the cluster."""
 
@@ -193,7 +193,7 @@ class _Node:
         return self._detector.health(self.peer.node_id)
 
     async def poll(self) -> bool:
-        """Fetch the remote node's drive list and return whether it changed. A reformatted drive counts as a change."""
+        """Fetch the remote node's drive list and return whether it changed. A reformatted drive is a change, as its ID is new."""
         published = await DIRECTORIES.call(self.peer, self._store)
         self.is_polled = True
         if published == self._published:

@@ -1,4 +1,4 @@
-"""Opens the control store of a standalone node with three or more data directories, across which it is replicated."""
+"""Opens the control store of a standalone node with three or more data directories, where the control store is replicated."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Descriptions of the degraded state for `/_/health/ready` while directories are offline. Pure.
+"""Builds the messages that `/_/health/ready` returns while data directories are offline. Does no I/O.
 
 If nothing can be stored or nothing can be read, the node is not ready and load balancers route elsewhere. If only some requests
 fail, the node stays ready and reports what is missing to the operator. Directories are counted but not named, because the
@@ -27,15 +27,15 @@ class Availability(NamedTuple):
     directories: int
     offline: int
     partitions: int = 1
-    """Number of catalog partitions. Keys are spread evenly over them."""
+    """Number of catalog partitions. Object keys are spread evenly over them."""
     readable: int = 1
     writable: int = 1
     tolerance: int = 1
-    """The tolerance of the data ring, which sets the write quorum."""
+    """How many nodes (or drives of a standalone server) may fail at the same time. The write quorum depends on this number."""
 
 
 def unavailable_reason(state: Availability) -> str:
-    """Return why the node is not ready, which is when all reads or all writes fail. Return "" if it is ready."""
+    """Return why the node is not ready, or "" if it is ready. A node is not ready if all reads or all writes fail."""
     if not state.readable:
         return "no catalog partition is available"
     if not state.writable:
@@ -48,8 +48,9 @@ def degraded_state(
 ) -> str:
     """Describe the offline directories and the requests that fail as a result, or return "" if everything is online.
 
-    `is_reduced` means that new data uses the reduced-redundancy storage class, which survives the loss of one drive. It affects
-    only which reads are reported as failing, because while a drive is offline such data is written with the standard `scheme`.
+    `is_reduced` means that new data uses the reduced-redundancy storage class, which survives the loss of one drive. The flag
+    affects only which reads are reported as failing. It does not affect writes, because while a drive is offline all new data
+    uses `scheme`, the standard replication or erasure coding scheme.
     """
     if not state.offline and state.readable == state.writable == state.partitions:
         return ""

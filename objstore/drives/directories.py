@@ -2,16 +2,16 @@
 
 With a replicated catalog, no directory has a special role.
 
-A data directory holds one drive. Its *slot* is its permanent name in the data placement rings. Its drive ID changes whenever
-the directory is wiped and reformatted or is replaced, so a new drive incarnation is never mistaken for the old one. Drives are
-recorded in the control store. Every startup writes its run number (a counter of server starts) to each online drive, so a stale
-copy is detected.
+A data directory holds one drive. Its *slot* is its permanent name in the data placement rings. Its drive ID changes whenever the
+directory is wiped and reformatted or is replaced, so a new drive incarnation is never mistaken for the old one. Drives are
+recorded in the control store. Every server start has a higher *run number* than the last, and writes it to each online drive, so
+that an outdated copy of a drive can be detected.
 
 After a filesystem error, a directory is unused until it is remounted or a delay has passed (`failed_mount`). Its databases are
 then re-read from the drive, as after a crash, because the page cache may hold data that never reached it. The drive may still
-lack the last synced writes: ext4 on Linux can report success for a sync that the failure drops (measured in 1 of 15 failures).
-So the drive stays *suspect*, even across restarts, until it is reinitialized: it keeps its shards, but gets a new ID and a new
-copy of the catalog.
+lack the last synced writes: ext4 on Linux can report success for a sync that the failure drops (measured in 1 of 15 failures). So
+the drive stays *suspect*, even across restarts, until it is reinitialized. A reinitialized drive keeps its shards, but gets a new
+ID and a new copy of the catalog.
 """
 
 from __future__ import annotations
@@ -93,16 +93,16 @@ class DataDirectory(Struct):
     replaces: DriveId = _NO_DRIVE
     """ID of the old drive that this directory's drive is replacing; empty once the replacement is complete."""
     failed_mount: FailedMount | None = None
-    """Decides when to retry the directory while it is offline because of a filesystem error."""
+    """The retry policy for this directory while it is offline after a filesystem error; None otherwise."""
     failures: int = 0
     probe_at: float = 0.0
     """The monotonic time at which the drive monitor next writes a test file to this directory."""
     is_damaged: bool = False
-    """The catalog on this drive is corrupt."""
+    """Whether the catalog file on this drive is corrupt."""
     is_suspect: bool = False
     """Whether the drive may have lost acknowledged writes, for example because its filesystem has failed."""
     databases: Sequence[str] = _DATABASES
-    """Names of the SQLite files that the directory must contain. If one is missing, its catalog counts as lost."""
+    """Names of the SQLite files that the directory must contain. If one is missing, the drive's catalog is treated as lost."""
 
     @property
     def path(self) -> str:
@@ -130,7 +130,7 @@ class DataDirectories:
         """Whether the catalog is replicated across drives. Otherwise its only copy is in the first data directory."""
         self.is_live_copy = plan.is_live_copy
         self.is_new = plan.is_bootstrap
-        """Whether this start creates the store."""
+        """Whether this is the first server start, which creates the object store."""
         self._plan = plan
         self._is_bootstrap = plan.is_bootstrap
         self._run = 0
@@ -150,7 +150,11 @@ class DataDirectories:
         wanted: str = "",
         keeps_layout: bool = False,
     ) -> Self:
-        """Inspect the data directories and plan how to open them. Raises `StartupError` if that is unsafe. This call blocks."""
+        """Inspect the data directories and plan how to open them. Raises `StartupError` if they cannot be opened safely.
+
+        `wanted`, if set, is the store ID that the directories must have. With `keeps_layout`, the plan adds, replaces and
+        reinitializes no drive. This call blocks.
+        """
         seen, known = discover_directories(directories)
         plan = decide(seen, known, wanted=wanted)
         return cls(without_layout_changes(plan) if keeps_layout else plan, clock, settings, system)
@@ -167,7 +171,7 @@ class DataDirectories:
 
     @property
     def reserve_bytes(self) -> int | None:
-        """Free space to reserve on each drive; None for the default of `objstore.storage.headroom`."""
+        """The number of bytes to keep free on each drive; None to use the default from `objstore.storage.headroom`."""
         return self._settings.reserve_bytes
 
     # --- startup
@@ -185,8 +189,8 @@ class DataDirectories:
     async def register(self, control: ControlStore, adopt: Adopt | None = None) -> set[DriveId]:
         """Initialize new and replacement drives, and record all drives in the control store. Return the IDs of the new ones.
 
-        `adopt` is called for each new drive before anything is stored on it. It receives the ID of the replaced drive, or the
-        drive's own ID if it is an addition. Raises `StartupError`.
+        `adopt` is called for each new drive before anything is stored on it. Its arguments are the directory and the ID of the
+        replaced drive, or the new drive's own ID if it replaces none. Raises `StartupError`.
         """
         check_level(await control.get(LEVEL_KEY))
         records = await self._claim_records(control)
@@ -217,7 +221,10 @@ class DataDirectories:
         return fresh
 
     def _assign_slot(self, data_dir: DataDirectory, known: DriveRecord | None) -> None:
-        """Set a directory's name in the placement ring, and map that name to its drive, or to a placeholder if it is offline."""
+        """Set a directory's `slot` (its name in the placement ring), and enter its drive in `drives` under that name.
+
+        `known` is the recorded drive whose slot the directory takes, if any. An offline directory gets a placeholder drive.
+        """
         if data_dir.drive is not None:
             data_dir.is_suspect = (
                 known is not None and known.drive_id == data_dir.drive_id and known.is_doubted
@@ -263,13 +270,13 @@ class DataDirectories:
     async def record_run(self, control: ControlStore, data_dirs: Iterable[DataDirectory]) -> None:
         """Record which drives are online at this server start, so that a later start can recognize an outdated copy of a drive.
 
-        Each start has a higher *run number* than the one before. The number is written to the drives first, in order, and then
-        to the control store. So only an outdated copy has a lower number than the control store. If a drive cannot be written,
-        the control store is not updated.
+        Each start has a higher *run number* than the one before. The number is written to the drives first, in order, and then to
+        the control store. So only an outdated copy of a drive can hold a lower number than the control store has for that drive.
+        If a drive cannot be written, the control store is not updated.
         """
         runs = await _runs(control)
         if not self._has_run:
-            # Exceed all earlier run numbers. The clock ensures that even after the whole store was restored from a backup.
+            # Exceed all earlier run numbers. Including the clock makes this hold even after a restore from a backup.
             self._run = max(self._plan.run, runs.last + 1, self.clock.now())
         self._has_run = True
         online = [data_dir for data_dir in data_dirs if data_dir.drive is not None]
@@ -280,7 +287,7 @@ class DataDirectories:
             await _record_run(control, self._run, [data_dir.drive_id for data_dir in online])
 
     async def is_stale(self, control: ControlStore, data_dir: DataDirectory) -> bool:
-        """Return whether a returning directory is a stale copy of its drive, and so may lack acknowledged writes."""
+        """Return whether a directory that is back online is an outdated copy of its drive, which may lack acknowledged writes."""
         recorded = (await _runs(control)).of_drives.get(data_dir.drive_id, 0)
         found = await asyncio.to_thread(read_mark, data_dir.directory, data_dir.drive_id)
         if found is None:
@@ -302,7 +309,7 @@ class DataDirectories:
         write_mark(data_dir.directory, StoreMark(data_dir.drive_id, self._run, is_closed, paths))
 
     def finish_bootstrap(self) -> None:
-        """Remove each drive's marker file for an unfinished first startup. Call before storing data. Raises `StartupError`."""
+        """Remove from each drive the marker of an unfinished first startup. Call before storing data. Raises `StartupError`."""
         for data_dir in self.listed:
             try:
                 if data_dir.drive is not None:
@@ -318,7 +325,7 @@ class DataDirectories:
     async def _claim_records(self, control: ControlStore) -> dict[DriveId, DriveRecord]:
         """Return the drive records from the control store, after writing this node's ID into each record that has no node ID.
 
-        Releases without cluster support wrote such records.
+        Such records come from old releases that had no cluster support.
         """
         records = await self.records(control)
         for drive, record in records.items():
@@ -370,13 +377,13 @@ class DataDirectories:
             raise DriveUnavailable(data_dir.cause, drive=data_dir.path)
 
     def reinitialize(self, data_dir: DataDirectory) -> None:
-        """Start a new incarnation of a drive: assign a new ID, keep the shards and discard the databases. This call blocks.
+        """Give a drive a new ID and discard its catalog and control store files, but keep its shards. This call blocks.
 
         A corrupt catalog is quarantined for the operator. A catalog that is only suspected of having lost writes is deleted,
         because the other drives hold all of its data and the new copy may need the space.
 
-        A crash leaves either a drive without a catalog, which is reinitialized again, or a drive that the control store does
-        not know, which is treated as new. Raises `DriveUnavailable`.
+        A crash during this call is safe. It leaves either a drive without a catalog, which is reinitialized again, or a drive
+        that the control store does not know, which is treated as new. Raises `DriveUnavailable`.
         """
         identity = DriveIdentity(self.cluster_id, DriveId(os.urandom(8).hex()), self.clock.now())
         # Remove each database before its WAL: a WAL without its database is ignored.
@@ -434,7 +441,7 @@ async def _runs(control: ControlStore) -> Runs:
 
 
 async def _record_run(control: ControlStore, run: int, drives: Sequence[DriveId]) -> None:
-    """Record in the control store that these drives were online at server start number `run`. Retries on a write conflict."""
+    """Record in the control store that `drives` were online during the server start numbered `run`. Retries on a conflict."""
     is_recorded = False
     while not is_recorded:
         item = await control.get(RUNS)

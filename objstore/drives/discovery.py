@@ -1,4 +1,4 @@
-"""Read-only inspection of the data directories, their neighbors and their mounts. `startup_plan` decides from the results."""
+"""Inspects the data directories, their sibling directories and their mounts without changing them, for `startup_plan`."""
 
 from __future__ import annotations
 
@@ -104,7 +104,8 @@ def discover_directories(
 def _local_node(drives: Mapping[Path, _Drive], newest: ControlCopy | None) -> NodeId:
     """Return this node's ID, as stored in its data directories.
 
-    Directories that were restored from a backup store no node ID. It is then taken from the drive records in the control store.
+    Directories that were restored from a backup contain no node ID. In that case the ID comes from the drive records in the
+    control store.
     """
     named = most_common_node(_node_in(directory, drive) for directory, drive in drives.items())
     if named or newest is None:
@@ -177,7 +178,7 @@ def _copy_in(directory: Path) -> ControlCopy | None:
 
 
 async def read_remote_control(control: ControlStore) -> ControlCopy:
-    """Read the drive records and server start counters that startup needs from a cluster's shared control store."""
+    """Read from a cluster's control store what startup needs: the drive records, and which server start last used each drive."""
     runs = await control.get(RUNS)
     return ControlCopy(
         term=0,
@@ -209,7 +210,7 @@ def _read_copy(reader: ControlReader) -> ControlCopy:
 def _voter_sets(directories: Iterable[Path]) -> frozenset[frozenset[DriveId]]:
     """Return the distinct replica sets of the catalog partitions, each as the set of drives that hold a voting replica.
 
-    If the directories disagree about a partition, its most up-to-date log decides.
+    If the directories disagree about a partition's voters, the directory with the most up-to-date log of that partition wins.
     """
     members = PartitionMembers({})
     for directory in directories:
@@ -290,7 +291,7 @@ def _exists(path: Path) -> bool:
 
 
 def _has_content(path: Path) -> bool:
-    """Return whether a file is non-empty. A power failure can leave an empty file, which SQLite would treat as a new database."""
+    """Return whether a file is non-empty. A power failure can leave a database file empty, and SQLite would open it as new."""
     try:
         return path.stat().st_size > 0
     except OSError:
@@ -331,7 +332,11 @@ def _claims(directory: Path) -> tuple[str, frozenset[str]]:
 
 
 def missing_mount(directory: Path, others: Iterable[Path], *, wanted: Path = _FSTAB) -> str:
-    """Return evidence that a filesystem should be mounted at or above an empty directory, or "" if there is none."""
+    """Return a message that explains why an empty directory looks like a missing mount, or "" if it does not.
+
+    It does if the fstab file `wanted` lists an unmounted mount point at or above the directory, or if one of the `others` (the
+    configured data directories) is on a filesystem that is mounted next to the directory (or to its nearest existing parent).
+    """
     folder = Path(os.path.realpath(directory))
     for point in _points(wanted):
         if point in (folder, *folder.parents) and not point.is_mount():

@@ -21,11 +21,11 @@ _LAYERS: Final = frozenset({"overlay", "aufs", "fuse.fuse-overlayfs"})
 _IN_MEMORY: Final = frozenset({"tmpfs", "ramfs"})
 
 _NAMELESS_VOLUME: Final = re.compile(r"/volumes/[0-9a-f]{64}/_data(/|$)")
-"""Matches the anonymous volumes that Docker and Podman create for an image's unmounted `VOLUME`."""
+"""Matches the path of an anonymous volume, which Docker and Podman create if nothing is mounted at an image's `VOLUME`."""
 
 
 def ephemeral_directories(directories: Sequence[Path], mounts: Path = MOUNTS) -> dict[Path, str]:
-    """Return the directories on ephemeral storage, such as tmpfs, each with the reason. Empty without a mount table."""
+    """Map each directory on ephemeral storage, such as tmpfs, to a warning. Return {} if the mount table cannot be read."""
     found = read_mounts(mounts)
     reasons = {path: _why(mount_of(path, found)) for path in directories}
     return {path: why for path, why in reasons.items() if why}

@@ -1,9 +1,9 @@
 """The retry policy for a data directory whose filesystem has failed.
 
 A remount clears the error, so the directory is retried then. The filesystem may also recover without a remount (a loose cable, a
-full storage pool, one bad sector), and only a write can show that it has. A drive that the store can do without is retried after
-1 minute. The delay doubles with each further failure, up to 1 hour, because every retry copies the drive's catalog again. A drive
-that is needed for a majority is retried after 2 seconds.
+full storage pool, one bad sector), and only a write can show that it has recovered. A drive that is not needed for a majority is
+retried after 1 minute. The delay doubles with each further failure, up to 1 hour, because every retry copies the drive's catalog
+again. A drive that is needed for a majority is retried after 2 seconds.
 """
 
 from __future__ import annotations
@@ -26,13 +26,16 @@ class FailedMount:
     """Records a filesystem failure and decides when the directory may be retried."""
 
     def __init__(self, directory: Path, *, failures: int) -> None:
-        """`failures` is how often the directory's filesystem has failed; the retry delay grows with it. This call may block."""
+        """`failures` counts the directory's filesystem failures; more failures mean a longer retry delay. This call may block."""
         self._mount = MountMonitor(directory)
         self._failed_at = monotonic()
         self._backoff_s = min(BACKOFF_S_MAX, BACKOFF_S * 2.0 ** min(failures - 1, 10))
 
     def may_retry(self, directory: Path, *, is_needed: bool) -> bool:
-        """Return whether the failed directory may be tried again: its retry delay has passed or it was remounted. May block."""
+        """Return whether the failed directory may be retried, because it was remounted or its retry delay has passed.
+
+        `is_needed` selects the short delay, which is meant for a drive that a quorum depends on. This call may block.
+        """
         elapsed_s = monotonic() - self._failed_at
         backoff_s = NEEDED_BACKOFF_S if is_needed else self._backoff_s
         return elapsed_s >= backoff_s or self._mount.was_unmounted(directory)

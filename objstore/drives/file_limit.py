@@ -1,7 +1,7 @@
 """The file descriptor budget of the process, which keeps connections from using up the descriptors that drives need.
 
 A drive that cannot open a file looks like a failing drive. So startup fails if connections and directories together need more
-descriptors than the process may have. The remainder goes to shard files that stay open between reads.
+descriptors than the process may have. The remaining descriptors are used to keep shard files open between reads.
 """
 
 from __future__ import annotations
@@ -19,16 +19,19 @@ from objstore.storage.posix_drive import DriveSettings
 __all__ = ["connections_that_fit", "drive_settings", "raise_file_limit"]
 
 FILES_BASE: Final = 64
-"""Descriptors that a process needs regardless of its connections and directories."""
+"""File descriptors that a process needs in addition to those for its connections and data directories."""
 FILES_PER_DIRECTORY: Final = 32
-"""Descriptors per data directory: databases, WALs, the lock and one file per I/O thread. An idle directory uses 14."""
+"""File descriptors reserved per data directory, for databases, WALs, the lock and one per I/O thread. An idle one uses 14."""
 NO_LIMIT: Final = 1 << 20
 NO_LIMIT_MACOS: Final = 10_240
-"""macOS reports an unlimited hard limit, but rejects a soft limit above this value."""
+"""The open file limit to request on macOS, which reports an unlimited hard limit but rejects a soft limit above this value."""
 
 
 def raise_file_limit(connections_max: int, directories: int) -> None:
-    """Raise the soft limit on open files to the hard limit. Raises `StartupError` if that is not enough."""
+    """Raise the soft limit on open files to the hard limit.
+
+    Raises `StartupError` if the limit is too low for `connections_max` connections and this many data `directories`.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     granted = _granted()
     if soft != granted:

@@ -1,7 +1,7 @@
 """The replicated catalog of a standalone node with three or more directories: each holds one catalog file (`ReplicaStore`).
 
-The metadata ring assigns three or five drives to each partition. It changes when a drive is added or permanently removed, or
-with the store's tolerance. The local coordinator then moves the replicas.
+The metadata ring assigns three or five drives to each partition. The ring changes when a drive is added or permanently removed,
+or when the number of drive failures to tolerate changes. `LocalCoordinator` then moves the replicas.
 """
 
 from __future__ import annotations
@@ -47,7 +47,10 @@ class NodeReplicas(ReplicaStores):
         clock: Clock | None = None,
         keeps_ring: bool = False,
     ) -> None:
-        """`unlisted` are this node's drives that hold catalog replicas but were not found in any configured directory."""
+        """`unlisted` are this node's drives that hold catalog replicas but were not found in any configured directory.
+
+        With `keeps_ring`, an existing metadata ring is used unchanged, even if the set of drives has changed.
+        """
         self._control = control
         self._node = node
         self._clock = clock
@@ -60,7 +63,7 @@ class NodeReplicas(ReplicaStores):
         super().__init__(self.coordinator, LocalTransport())
 
     async def open(self, data_dirs: Sequence[DataDirectory], *, fresh: Collection[DriveId]) -> None:
-        """Open the catalog file on each online drive, creating it on the new drives in `fresh`. Then assign leaders."""
+        """Open the catalog file on each online drive, and assign partition leaders. The drives in `fresh` get a new file."""
         await self.place([data_dir.drive_id for data_dir in data_dirs])
         is_bootstrapped = await self._control.get(_BOOTSTRAPPED) is not None
         stores = {
@@ -96,7 +99,7 @@ class NodeReplicas(ReplicaStores):
             store.stamp_by(self.stamp)
 
     async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
-        """Return whether all committed catalog entries also exist on drives other than `drive`. Waits up to `retry_timeout_s`."""
+        """Return whether drives other than `drive` hold all committed catalog entries, or do so within `retry_timeout_s`."""
         return await can_do_without(
             self.coordinator, ReplicaId(drive), retry_timeout_s=retry_timeout_s
         )
@@ -110,7 +113,7 @@ class NodeReplicas(ReplicaStores):
     ) -> None:
         """Create the initial replicas of all catalog partitions, unless that was done before.
 
-        If a drive already holds a partition of an unreplicated catalog, that drive starts as the partition's only voter.
+        When an unreplicated catalog becomes replicated, the drive that already holds a partition starts as its only voter.
         """
         if await self._control.get(_BOOTSTRAPPED) is not None:
             return

@@ -12,7 +12,7 @@ fault takes the whole drive out of service immediately: its shards, its catalog 
   is then also reinitialized.
 - Anything else (missing, another directory, partly deleted): offline until that changes.
 
-An existing catalog is discarded only while the other drives hold everything that is committed. Until then it keeps serving.
+A drive's catalog is discarded only if the other drives hold all committed entries. Until they do, the drive stays in service.
 
 A hung drive is suspended: requests do not wait for it, and it resumes when the hung call returns. If many drives hang at the
 same time, the cause is elsewhere and no drive would be left to use, so requests wait for them instead.
@@ -70,11 +70,14 @@ FAST_POLL_S: Final = 0.05
 NEAR_RESERVE_BYTES: Final = 32 * MIB
 """A drive with less than this much space above its free-space reserve is polled faster, because it could fill up quickly."""
 FAST_POLLS: Final = 100
-"""For how many polls a drive that has just become full is still polled fast. One more full drive would stop all writes."""
+"""Number of polls at the fast rate after a drive becomes full. They are fast because one more full drive would stop writes."""
 SETTLED_POLLS: Final = 3
-"""A wiped directory is reused only after it has looked the same for this many polls, because the wipe may still be running."""
+"""Number of polls for which a wiped directory must stay unchanged before reuse, because the wipe may still be running."""
 RETRY_TIMEOUT_S: Final = 12.0
-"""Before it discards a suspect drive's catalog, the monitor waits this long for other drives to hold all committed entries."""
+"""How long the monitor waits for the other drives to hold all committed entries, before it discards a drive's catalog.
+
+The wait applies to a catalog that is corrupt or may have lost writes. After a timeout, the catalog is kept.
+"""
 STALLED_S: Final = 1.0
 """A drive counts as hung if none of its pending operations has completed for this long."""
 GUARD_EVERY_S: Final = 0.2
@@ -99,7 +102,7 @@ class DriveState(Enum):
 class _Health(NamedTuple):
     state: DriveState
     changed_ns: int = 0
-    """The latest mtime in a drive that was wiped or lost its catalog. While it changes, files are still being deleted."""
+    """The latest directory mtime on a drive that was wiped or lost its catalog. It changes while files are being deleted."""
     lacks_room: bool = False
     is_near_reserve: bool = False
     """Whether the drive's free space is only slightly above its free-space reserve."""
@@ -117,15 +120,18 @@ class ControlOnDrives(ControlStore, Protocol):
         ...
 
     def lose(self, name: str) -> None:
-        """Stop using the control store copy on a drive that has gone offline."""
+        """Stop using the control store copy on the drive with the ID `name`, because that drive has gone offline."""
         ...
 
     def was_full(self, name: str) -> bool:
-        """Return whether the control store copy on an online drive missed writes and needs a full resync."""
+        """Return whether the control store copy on drive `name` needs a resync, for example after the drive ran out of space."""
         ...
 
     async def adopt(self, name: str, path: Path, *, instead_of: str) -> None:
-        """Create or resync the control store copy on a drive. Raises `ObjstoreError` if that is currently impossible."""
+        """Create or resync the control store copy at `path` on drive `name`. Raises `ObjstoreError` if that is not possible now.
+
+        `instead_of` is the ID of the drive whose copy it replaces, or equals `name` if it replaces none.
+        """
         ...
 
 
@@ -144,7 +150,7 @@ class ReplicasOnDrives(Protocol):
         ...
 
     async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
-        """Return whether all committed catalog entries also exist on drives other than `drive`. Waits up to `retry_timeout_s`."""
+        """Return whether drives other than `drive` hold all committed catalog entries, or do so within `retry_timeout_s`."""
         ...
 
 
@@ -165,7 +171,7 @@ class DriveMonitor:
         self._on_return = on_return
         self._recovery_lock = asyncio.Lock()
         self._recorded: set[DriveId] = set()
-        """Drives that the control store already lists as suspect, meaning that a filesystem failure may have lost writes."""
+        """The drives that the control store already lists as possibly having lost writes, so that each is recorded only once."""
         self._logged: dict[str, str] = {}
         """The last recovery error that was logged for each directory, so that the same error is not logged at every poll."""
 
@@ -202,7 +208,7 @@ class DriveMonitor:
             thread.shutdown(wait=False)
 
     def _check(self, data_dir: DataDirectory, growth_bytes: int) -> _Health:
-        """Check a data directory's health, and whether its drive has space for the catalog to grow. This call blocks."""
+        """Check a data directory's health, and whether it has space for its catalog to grow by `growth_bytes`. May block."""
         state = check_directory(data_dir)
         if (
             state is DriveState.FINE
@@ -251,7 +257,10 @@ class DriveMonitor:
     async def _recovery_step(
         self, data_dir: DataDirectory, state: DriveState, polls: int
     ) -> _Step | None:
-        """Return how to recover an offline directory (reformat, reinitialize or reopen), or None if it must stay offline."""
+        """Return the step that recovers an offline directory (reformat, reinitialize or reopen), or None to leave it offline.
+
+        `polls` is the number of consecutive health checks that have had the same result.
+        """
         if not self._replicas.is_released(data_dir.drive_id):
             return None
         if state is DriveState.BLANK:
@@ -314,7 +323,7 @@ class DriveMonitor:
     async def _reinitialize_if_redundant(self, data_dir: DataDirectory) -> None:
         """Reinitialize a drive, which discards its catalog, but only if the other drives still hold all committed entries.
 
-        This is checked again under the recovery lock, because another drive may have failed or been wiped meanwhile.
+        This repeats an earlier check, because another drive may have failed or been wiped before the recovery lock was acquired.
         """
         if await self._can_do_without(data_dir):
             await self._reinitialize(data_dir)
@@ -331,7 +340,7 @@ class DriveMonitor:
 
     async def _reopen(self, data_dir: DataDirectory) -> None:
         if await self._dirs.is_stale(self._control, data_dir):
-            # A suspect drive returns only as a new incarnation, once the other drives hold everything that is committed.
+            # A suspect drive returns only under a new ID, once the other drives hold all committed entries.
             data_dir.is_suspect = True
             raise DriveUnavailable(
                 "directory is an outdated copy of the drive", drive=data_dir.path
@@ -347,7 +356,10 @@ class DriveMonitor:
         await self._control.adopt(data_dir.drive_id, path, instead_of=data_dir.drive_id)
 
     async def _admit(self, data_dir: DataDirectory, *, instead_of: DriveId) -> None:
-        """Put a recovered drive into service. The control store must record it before anything is stored on it."""
+        """Put a recovered drive into service. It is first recorded in the control store, so that no unknown drive holds data.
+
+        `instead_of` is the ID of the drive that it replaces, or its own ID if it replaces none.
+        """
         control, replicas = self._control, self._replicas
         try:
             await control.adopt(
@@ -378,7 +390,10 @@ class DriveMonitor:
 async def suspend_hung_drives(
     in_service: Callable[[], Sequence[PosixDrive]], drives_count: int
 ) -> None:
-    """Suspend hung drives and resume those that have recovered. Runs until cancelled."""
+    """Make requests to a hung drive fail immediately until the drive responds again. Runs until cancelled.
+
+    If more than one drive and more than a third of all `drives_count` drives hang, requests wait for them instead.
+    """
     lag = SchedulingLag()
     while True:
         drives = in_service()
@@ -411,7 +426,7 @@ def _state(data_dir: DataDirectory) -> DriveState:
     is_same = same_directory(directory, data_dir.device, data_dir.inode)
     identity = read_identity(directory)
     if not is_same and (data_dir.drive is not None or identity is None):
-        # A different directory without an identity suggests a missing mount. With one, an offline drive may have been remounted.
+        # Without an identity file, this is probably a missing mount. With the file, an offline drive may have been remounted.
         return DriveState.ANOTHER
     if identity is None:
         return DriveState.BLANK
@@ -463,8 +478,9 @@ def _probe(data_dir: DataDirectory) -> DriveState:
 def verify_writable(data_dir: DataDirectory, *, is_needed: bool = False) -> None:
     """Verify that a directory is usable by writing and syncing a file. Raises `DriveUnavailable`. This call blocks.
 
-    A filesystem that became read-only after an error does not always show that in its mount flags. A full one passes if the
-    drive `is_needed`, because it can serve reads and deletes.
+    A real write is needed because the mount flags do not always show that a filesystem became read-only after an error.
+    `is_needed` is set for a drive that returns with its existing catalog. A full filesystem then passes the check, because it can
+    still serve reads and deletes.
     """
     failed = data_dir.failed_mount
     if failed is not None and not failed.may_retry(data_dir.directory, is_needed=is_needed):

@@ -1,4 +1,4 @@
-"""Unmount detection. After a filesystem error, only an unmount discards cached data that never reached the drive.
+"""Detects unmounts, because after a filesystem error only an unmount discards cached data that never reached the drive.
 
 No readable attribute distinguishes one mount from the next: Linux reuses mount IDs, XFS and btrfs do not show a failure in their
 mount options, and btrfs reports different devices for files and for their mount. So this module uses `inotify`, which reports
@@ -20,7 +20,7 @@ __all__ = ["MountMonitor"]
 _EVENT: Final = struct.Struct("iIII")
 """`struct inotify_event`: watch descriptor, mask, cookie and name length."""
 _DELETE_SELF: Final = 0x400
-"""The inotify flag `IN_DELETE_SELF`. It is set only because a watch needs some event; unmounts are always reported."""
+"""The inotify flag `IN_DELETE_SELF`. A watch must request at least one event, although unmounts are reported regardless."""
 _UNMOUNT: Final = 0x2000
 _EVENTS_BYTES: Final = 4096
 

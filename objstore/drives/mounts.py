@@ -21,7 +21,7 @@ class Mount(NamedTuple):
     source: str = ""
     """The directory within the filesystem that is the root of this mount."""
     device: str = ""
-    """`major:minor`. Unlike `st_dev`, it is the same for all subvolumes of a btrfs filesystem."""
+    """The device number as `major:minor`. Unlike `st_dev`, it is the same for all subvolumes of a btrfs filesystem."""
 
 
 def read_mounts(table: Path = MOUNTS) -> dict[Path, Mount]:

@@ -28,14 +28,14 @@ class ReplicaStores:
 
     def __init__(self, host: ReplicaHost, transport: LocalTransport) -> None:
         self.stamp: Clock | None = None
-        """The clock with which partition leaders timestamp log entries. Set only if other nodes also serve client requests."""
+        """The clock for timestamping log entries. Set only if other nodes, whose clocks may differ, also serve clients."""
         self._host = host
         self._transport = transport
         self._unusable: dict[DriveId, Exception] = {}
         self._left: dict[DriveId, ReplicaStore] = {}
 
     def join(self, data_dir: DataDirectory, *, is_new: bool) -> None:
-        """Open a drive's catalog file and put it into service. Partitions that it lacks are then copied from other drives."""
+        """Put a drive's catalog file into service, creating it if `is_new`. Partitions that it lacks come from other drives."""
         store = self.open_store(data_dir, is_new=is_new)
         if store is not None:
             self._host.add(store)
@@ -74,11 +74,11 @@ class ReplicaStores:
             await store.close()
 
     def open_store(self, data_dir: DataDirectory, *, is_new: bool) -> ReplicaStore | None:
-        """Open the catalog file in a data directory, or return None if it is unusable.
+        """Open the catalog file in a data directory, or create it if `is_new`. Return None if the file is unusable.
 
-        A drive whose catalog file has disappeared or is empty must not restart under the same ID, because it has forgotten its
-        votes. So the monitor reinitializes it. A file in a newer format, or one that fails to open for another reason, is left
-        unchanged.
+        A drive whose catalog file has disappeared or is empty has forgotten its votes in leader elections. It must not rejoin
+        under the same ID, so the drive monitor gives it a new ID and a new catalog. A file in a newer format, or one that fails
+        to open for another reason, is left unchanged.
         """
         path = data_dir.directory / CATALOG_FILE_NAME
         if data_dir.drive is None:

@@ -1,7 +1,7 @@
-"""The startup plan: decides from probe results how to treat each data directory, before anything is changed.
+"""The startup plan: decides how to treat each data directory from what was found in it, before anything is changed.
 
-The store itself records its layout and its drives; the command line only says where to look. Either all acknowledged data is
-present, or startup fails with the cause and the next step.
+The store itself records its layout and its drives; the command line only says where to look. Unless all acknowledged data is
+present, startup fails with an error that gives the cause and the operator's next step.
 
     found in the directory                              action
     a drive of the store, at any path                   open it
@@ -51,7 +51,7 @@ _MISSING = "its drive is missing: is it mounted? To replace a lost drive, mount 
 
 
 class Freshness(Enum):
-    """Whether a directory is its drive's current state, an outdated copy, or a copy made while the server was running."""
+    """Whether a directory holds a drive's current data, an outdated copy of it, or a copy made while the server was running."""
 
     CURRENT = "up to date"
     LIVE_COPY = "a copy that was made while the server was running"
@@ -75,25 +75,26 @@ class DirectoryProbe(Struct, frozen=True, kw_only=True):
     run: int = 0
     """The sequence number of the last server start that used this drive; 0 if none is recorded."""
     is_closed: bool = True
-    """Whether the server shut down cleanly when it last used this drive. Also true if the drive has no record of that."""
+    """Whether the server shut down cleanly when it last used this drive. Also True if the drive records no server start."""
     is_copied: bool = False
-    """The directory is a copy: its files have other inode numbers than when the server last used them."""
+    """Whether the directory is a copy of the one that the server last used, as shown by a changed inode number."""
     has_control: bool = False
-    """The directory holds a readable copy of the control store."""
+    """Whether the directory holds a readable copy of the control store."""
     has_catalog: bool = False
     is_bootstrap: bool = False
     """Whether the drive was formatted during a first startup that did not finish, so that it holds no data yet."""
     is_of_other_user: bool = False
-    """The directory is unusable because it or its identity file belongs to another user."""
+    """Whether the directory is unusable because it, or the file that holds its drive ID, belongs to another user."""
     is_prepared: bool = False
     """Whether a blank directory is safe to format.
 
-    It is if it was wiped in place or is the root of a mounted filesystem. Any other blank directory may be a missing mount.
+    True for a known data directory whose contents were deleted, and for the root of a mounted filesystem. Any other blank
+    directory may be a missing mount.
     """
     missing_mount_hint: str = ""
     """A message that explains why this blank directory is probably a missing mount; empty if nothing suggests that."""
     siblings: tuple[str, ...] = ()
-    """Paths of all known data directories of the same store, as recorded on this drive or found next to it."""
+    """Paths of the store's data directories: those recorded on this drive, and those found next to a configured directory."""
     cluster: str = ""
     """The cluster ID from the directory's local copy of a cluster's control store; empty if it has no such copy."""
 
@@ -102,7 +103,7 @@ class RecordedLayout(Struct, frozen=True, kw_only=True):
     """The drives and replica sets that startup expects to find, according to the newest copy of the control store."""
 
     node: NodeId = NO_NODE
-    """The node that the directories belong to."""
+    """ID of the node that the data directories belong to."""
     is_replicated: bool
     members: Mapping[DriveId, str]
     """The last known path of each drive of this node."""
@@ -140,7 +141,8 @@ class DirectoryPlan(Struct, frozen=True, kw_only=True):
     replaces: DriveId = NO_DRIVE
     """ID of the drive whose position in the placement ring this directory takes.
 
-    That is its own drive's ID, or the ID of a lost drive that it replaces. It is empty for an additional drive.
+    For a drive that the store already knows, this is the drive's own ID. For a replacement, it is the ID of the lost drive. For
+    an additional drive, it is empty.
     """
     cause: str = ""
 
@@ -153,16 +155,16 @@ class StartupPlan(Struct, frozen=True, kw_only=True):
     node: NodeId = NO_NODE
     """This node's ID; empty if it has none yet."""
     run: int = 1
-    """The lowest sequence number that this server start may use: one more than any number recorded so far."""
+    """The lowest sequence number that this server start may have: one more than that of any recorded earlier start."""
     is_bootstrap: bool = False
-    """Whether this is the first startup, or resumes an interrupted one. No data has been stored yet."""
+    """Whether this is the store's first startup, or resumes an interrupted first startup. If so, it holds no data yet."""
     is_replicated: bool
     places: tuple[DirectoryPlan, ...]
     """The plan for each configured directory. If the catalog is not replicated, the first directory holds it."""
     unlisted: Mapping[DriveId, str] = field(default_factory=dict)
     """The last known path of each drive that belongs to this node but was not found in any configured directory."""
     is_live_copy: bool = False
-    """Whether every drive is a file copy that was made while the server was running. Objects may then be missing."""
+    """Whether all data directories are copies that were made while the server was running. If so, objects may be missing."""
 
 
 def decide(
@@ -170,7 +172,8 @@ def decide(
 ) -> StartupPlan:
     """Decide how to open each data directory, or raise `StartupError`.
 
-    `known` is the recorded drive layout, or None if no directory has a control store. `wanted` is a required store ID, if set.
+    `known` is the recorded drive layout, or None if no directory has a control store. `wanted`, if set, is the store ID that the
+    directories must have.
     """
     _reject_newer(probes)
     _reject_overlaps(probes)
@@ -197,7 +200,7 @@ def decide(
 
 
 def without_layout_changes(plan: StartupPlan) -> StartupPlan:
-    """Adapt a startup plan for an admin command, which must not change drives.
+    """Adapt a startup plan for an admin command, which must not add, replace or reinitialize drives.
 
     Drives that would be replaced or reinitialized stay offline instead. Raises `StartupError` if a drive would be added.
     """
@@ -220,7 +223,7 @@ def without_layout_changes(plan: StartupPlan) -> StartupPlan:
 
 
 def most_common_node(nodes: Iterable[NodeId]) -> NodeId:
-    """Return the most frequent node ID (the first in a tie), so that one drive moved from another node cannot change the ID."""
+    """Return the most frequent node ID (the first in a tie), so that a drive moved from another node cannot rename this node."""
     counts = Counter(node for node in nodes if node)
     return max(counts, key=counts.__getitem__, default=NO_NODE)
 
@@ -257,7 +260,10 @@ def _reject_overlaps(probes: Sequence[DirectoryProbe]) -> None:
 
 
 def _one_store(probes: Sequence[DirectoryProbe], wanted: str) -> str:
-    """Return the store ID that all directories share, or "" if all are blank. Raises `StartupError` if they disagree."""
+    """Return the store ID that all directories share, or "" if all are blank.
+
+    Raises `StartupError` if their store IDs differ, if `wanted` is set and is not their ID, or if two hold the same drive.
+    """
     for drive, count in Counter(s.drive for s in probes if s.drive).items():
         if count > 1:
             raise StartupError(
@@ -300,9 +306,9 @@ def _bootstrap(
 
 
 def _reject_partial_store(probes: Sequence[DirectoryProbe]) -> None:
-    """Raise `StartupError` if a directory belongs to an existing object store, so that no new one is created on top of it.
+    """Raise `StartupError` if a directory belongs to an existing object store, so that no new store is created on top of it.
 
-    This check runs when none of the configured directories holds a control store.
+    Startup calls this when no configured directory holds a control store, because it would otherwise create a new store.
     """
     lost = [s for s in probes if s.drive and not s.is_bootstrap]
     if not lost:
@@ -356,7 +362,7 @@ def _remedy(s: DirectoryProbe) -> str:
 
 
 def _reject_unmounted(probes: Iterable[DirectoryProbe]) -> None:
-    """Reject blank directories that probably have a missing mount, instead of formatting them."""
+    """Raise `StartupError` if a blank directory looks like a mount point whose drive is not mounted, so it is not formatted."""
     for s in probes:
         if s.missing_mount_hint and not s.drive:
             raise StartupError(
@@ -431,8 +437,8 @@ def _freshness(
 ) -> Freshness:
     """Classify a data directory as current, as an outdated copy, or as a copy that was made while the server was running.
 
-    A copy of the last kind may lack the latest writes. If all drives are such copies, they count as current, and startup
-    proceeds as after a crash.
+    A copy of a running server's directory may lack the latest writes. But if all drives are such copies, they count as current,
+    and startup proceeds as after a crash.
     """
     if s.run < known.runs.get(s.drive, 0):
         return Freshness.STALE
@@ -449,7 +455,8 @@ def _is_live_copy(s: DirectoryProbe) -> bool:
 def _plan_missing(s: DirectoryProbe, was_here: DriveId) -> DirectoryPlan:
     """Decide what startup does with a directory that no longer holds the drive that was recorded at its path.
 
-    The directory replaces that drive if it is already formatted or is safe to format. Otherwise it stays offline.
+    `was_here` is the ID of that drive. The directory replaces it if the directory is already formatted or is safe to format.
+    Otherwise it stays offline.
     """
     if s.drive or s.is_prepared:
         return _plan_new(s, was_here)
@@ -460,7 +467,7 @@ def _plan_missing(s: DirectoryProbe, was_here: DriveId) -> DirectoryPlan:
 
 
 def _plan_new(s: DirectoryProbe, replaced: DriveId) -> DirectoryPlan:
-    """Plan to add a directory as a new drive. Shards that it still holds from an earlier use are kept."""
+    """Plan to use a directory as a new drive, in place of the drive `replaced` if that is set. Existing shards are kept."""
     action = Action.FORMAT
     if s.drive:
         action = Action.REINITIALIZE if s.has_catalog else Action.OPEN
@@ -473,7 +480,7 @@ def _plan_new(s: DirectoryProbe, replaced: DriveId) -> DirectoryPlan:
 def _plan_unreplicated(
     probes: Sequence[DirectoryProbe], known: RecordedLayout, plan: StartupPlan
 ) -> StartupPlan:
-    """Plan the startup for a catalog that has only one copy. With three or more directories, the plan makes it replicated."""
+    """Plan the startup of a store whose catalog has one copy. With three or more directories, the catalog becomes replicated."""
     primaries = [s for s in probes if s.has_control]
     if len(primaries) > 1:
         raise StartupError(
@@ -515,7 +522,7 @@ def _plan_unreplicated(
 def _require_majorities(
     probes: Sequence[DirectoryProbe], known: RecordedLayout, places: Sequence[DirectoryPlan]
 ) -> None:
-    """Raise `StartupError` unless a majority of every replica set is present. Otherwise acknowledged writes could be missing."""
+    """Raise `StartupError` unless a majority of every replica set is present, because a minority may lack acknowledged writes."""
     trusted = {planned.drive for planned in places if planned.action is Action.OPEN}
     controls = {s.drive for s in probes if s.has_control} & trusted
     catalogs = {s.drive for s in probes if s.has_catalog} & trusted
@@ -539,7 +546,7 @@ def _require_majorities(
 
 
 def _mixed_error(probes: Iterable[DirectoryProbe]) -> StartupError:
-    """Build the error for files from different points in time, as when a backup is copied over a newer store."""
+    """Build the error for directories that mix old and new files, as when a backup was copied over a newer store."""
     return StartupError(
         f"{_list(s.path for s in probes)}: files from different points in time, for "
         "example from a backup that was copied over a store",

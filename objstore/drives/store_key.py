@@ -1,8 +1,9 @@
-"""The store key, which encrypts the secrets of access keys: finds the right copy, and repairs the others from it.
+"""Finds the correct copy of the store key, which encrypts the secrets of access keys, and repairs the other copies from it.
 
-Each data directory has a copy in the file `store-key`. The control store holds the key's fingerprint. If no copy matches it, as
-in a store of an earlier version, the right copy is the one that decrypts the secrets. A new key is generated only if nothing is
-encrypted, or if the operator has declared the old one lost. A replaced copy goes to the directory's quarantine.
+Each data directory has a copy in the file `store-key`. The control store holds the key's fingerprint. If no copy matches the
+fingerprint, as in a store from an earlier release, the correct copy is the one that decrypts the secrets. A new key is generated
+only if nothing is encrypted, or if the operator has declared the old one lost. A replaced key file is moved to the data
+directory's quarantine folder.
 
 See `docs/formats/store-key.md`.
 """
@@ -58,7 +59,7 @@ __all__ = [
 
 FINGERPRINT_KEY: Final = "keys/store-fingerprint"
 RESET_FILE: Final = f"{STORE_KEY_FILE}.reset"
-"""An operator creates this file in a data directory to let the next startup replace a lost secret-encryption key."""
+"""Name of the file that an operator creates in a data directory to let the next startup replace a lost encryption key."""
 
 _MISSING: Final = "is missing"
 _CODECS: Final[dict[Kind | None, RecordCodec[Any]]] = {
@@ -92,7 +93,7 @@ class KeyReport(NamedTuple):
 
 
 async def open_store_key(control: ControlStore, directories: Sequence[Path]) -> Secret:
-    """Load the key that encrypts access key secrets, repair its copies and record its fingerprint. Raises `StartupError`."""
+    """Load the key that encrypts S3 secret keys, repair its copies on disk and record its fingerprint. Raises `StartupError`."""
     key = await find_store_key(control, directories)
     if not await adopt_store_key(control, directories, key):
         raise StartupError(
@@ -108,9 +109,10 @@ async def open_store_key(control: ControlStore, directories: Sequence[Path]) -> 
 
 
 async def find_store_key(control: ControlStore, directories: Sequence[Path]) -> Secret:
-    """Find the key that encrypts access key secrets, or generate one if that is safe. Writes no file.
+    """Find the key that encrypts S3 secret keys, or generate a new one if nothing is encrypted yet. Writes no key file.
 
-    Raises `StartupError` if the key is lost and no reset is requested.
+    If the key is lost or unreadable, this raises `StartupError`, unless the operator has created `RESET_FILE`. In that case it
+    deactivates all access keys and generates a new key.
     """
     copies = await asyncio.to_thread(_read_copies, directories)
     recorded = await control.get(FINGERPRINT_KEY)
@@ -216,9 +218,10 @@ def _by_fingerprint(copies: Iterable[_Copy], recorded: Item | None) -> bytes | N
 def _by_secrets(copies: Sequence[_Copy], sealed: Sequence[AccessKey]) -> bytes | None:
     """Choose the key that encrypts access key secrets, when the data directories hold different key files.
 
-    Prefer a key of full length, then the one that decrypts most secrets, then the most frequent, then the first. A shorter key
-    is chosen only if secrets depend on it: earlier releases accepted a truncated file. Return None if no key qualifies, or if
-    there are encrypted secrets and no key decrypts any.
+    `sealed` are the access keys with encrypted secrets. Prefer a key of full length, then the one that decrypts the most secrets,
+    then the one with the most copies, then the first. Earlier releases accepted a truncated key file, so a shorter key qualifies
+    too, but only if it decrypts a secret. Return None if no key qualifies, or if there are encrypted secrets and no key decrypts
+    any.
     """
     counts = Counter(copy.key for copy in copies if copy.key is not None)
     opened = {key: sum(_open_with(key, one) is not None for one in sealed) for key in counts}
@@ -281,7 +284,7 @@ def _open_with(key: bytes, one: AccessKey) -> str | None:
 async def _change_access_keys(
     control: ControlStore, change: Callable[[AccessKey], AccessKey]
 ) -> None:
-    """Apply `change` to every access key in the control store. It must be idempotent, as a write conflict causes a retry."""
+    """Apply `change` to every access key in the control store. `change` must be idempotent, because conflicts are retried."""
     try:
         pending = list(await control.list(PREFIX))
         while pending:

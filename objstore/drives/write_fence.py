@@ -1,4 +1,4 @@
-"""Reads the write fence: the garbage collection cutoff time. The catalog rejects new object data that was created before it.
+"""Reads the write fence: the cutoff time of garbage collection. The catalog rejects writes of data created before that time.
 
 Garbage collection sets the fence from the clock, and each data ID contains its creation time. If the clock ran hours ahead and
 was then corrected, IDs based on the clock alone would make every upload fail until the clock reached the fence. So the server
@@ -24,9 +24,10 @@ _CACHE_KIB: Final = 64
 
 
 def write_fence(directories: Iterable[Path], now: Instant) -> Instant:
-    """Return the earliest creation time that newly written object data may have, or `now` if that is later.
+    """Return the later of `now` and the latest garbage collection cutoff time in the catalog files of `directories`.
 
-    The catalog rejects data that was created before the cutoff time of garbage collection. This call blocks.
+    New object data must not have an earlier creation time, because the catalog rejects data that was created before the cutoff.
+    This call blocks.
     """
     found = [now]
     for directory in directories:

@@ -1,6 +1,6 @@
-"""The catalog: the versions, uploads and parts of each bucket, as a state machine over a log, stored in SQLite.
+"""The catalog: the metadata of all object versions, multipart uploads and parts. It is a log-driven state machine in SQLite.
 
-`Catalog` is the interface. A node runs `SqlCatalog` over `CatalogStore`s. DESIGN.md explains the design.
+`Catalog` is the interface. `SqlCatalog` implements it on SQLite files (`CatalogStore`). DESIGN.md explains the design.
 """
 
 from objstore.metadata.catalog import Catalog, ListPage, UploadsPage, VersionsPage, VersionState

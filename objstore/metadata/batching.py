@@ -19,13 +19,13 @@ __all__ = ["CommitBatching"]
 
 WAIT_MAX_S: Final = 0.008
 IN_FLIGHT_MAX_S: Final = 0.025
-"""The longest time that a running commit, which may be waiting for a quorum, delays the commit of the next batch."""
+"""The longest time that the next batch waits for a running commit, which may itself be waiting for a quorum."""
 EXPECTED_MAX: Final = 32
 """A batch with at least this many commands is committed without waiting for more."""
 
 
 class CommitBatching:
-    """Calls `commit` on the event loop when the queued catalog commands should be committed. The queue may be empty by then."""
+    """Decides when to commit the queued catalog commands, and then calls `commit`, which must tolerate an empty queue."""
 
     def __init__(self, commit: Callable[[], None]) -> None:
         self._commit = commit
@@ -56,14 +56,15 @@ class CommitBatching:
             self._timer = asyncio.get_running_loop().call_later(wait_s, self._run)
 
     def note_started(self) -> None:
-        """Record the start of a commit. Under load, commands that are queued from now on wait until it ends."""
+        """Record the start of a commit. Under load, new commands then wait for it to end, for at most `IN_FLIGHT_MAX_S`."""
         self._started_s = monotonic()
         self._until_s = self._started_s + IN_FLIGHT_MAX_S
 
     def note_committed(self, committed: int, queued: int) -> None:
         """Record the end of a commit, and set how long and for how many commands the next commit waits.
 
-        The caller must then call `schedule` if any commands are queued.
+        `committed` is the number of commands in the finished commit, and `queued` is the number that are still waiting. The
+        caller must then call `schedule` if any commands are queued.
         """
         self._cancel_timer()
         now = monotonic()

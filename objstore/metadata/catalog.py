@@ -4,12 +4,12 @@ Every implementation guarantees:
     * `submit` returns after the command is durable on a quorum and applied. A rejected command raises its specific error. An
       uncertain commit raises `Unavailable`, which means that the outcome is unknown, not that the command failed.
     * Reads are linearizable: they see every command acknowledged before they began.
-    * A read of a bucket that is missing, closed or re-created raises `NoSuchBucket`.
+    * A read of a bucket that is missing, is being deleted, or was deleted and re-created raises `NoSuchBucket`.
     * LIST, GET and version listings read the same rows.
     * With `BucketRecord.snapshot` set, `find` and the listings of objects and versions read that snapshot, or raise
       `NoSuchSnapshot`. A snapshot has at most one version of a key.
-    * A read of several partitions is linearizable for each of them, but it is not one snapshot of all.
-    * No cursor outlives a call. A page visits rows in slices of at most `SLICE_ROWS_MAX`.
+    * A read of several partitions is linearizable for each of them, but it may see them at different points in time.
+    * No database cursor stays open after a call. A listing reads at most `SLICE_ROWS_MAX` rows per transaction.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ __all__ = [
 ]
 
 ANY_TIME_MS: Final = 2**62
-"""A cutoff time that matches every entry: it is later than any timestamp, even one from a clock that ran ahead."""
+"""A cutoff time later than any timestamp, even one from a clock that ran ahead. A query for older entries returns them all."""
 
 DueItem: TypeAlias = tuple[PartitionId, BucketId, DueEntry]
 
@@ -66,12 +66,12 @@ class PartitionState(Struct, frozen=True, array_like=True):
     partition: PartitionId
     versioning: Versioning
     generation: int
-    """A counter that orders the versioning changes of a bucket that is spread over several partitions."""
+    """A counter of the bucket's versioning changes. If the bucket's partitions disagree, the higher value is the newer state."""
     usage: Usage
 
 
 class ListPage(Struct, frozen=True):
-    """A page of objects, with rows shaped as `objstore.s3.outputs.ListRow`. `next_after` is None on the last page."""
+    """A page of an object listing. Rows have the fields of `s3.outputs.ListRow`. `next_after` is None on the last page."""
 
     rows: Sequence[tuple[bytes, int, str, int, str, str | None, str | None, str]]
     common_prefixes: Sequence[bytes]
@@ -79,7 +79,7 @@ class ListPage(Struct, frozen=True):
 
 
 class VersionsPage(Struct, frozen=True):
-    """A page of versions and delete markers, with rows shaped as `objstore.s3.outputs.VersionRow`."""
+    """A page of a listing of versions and delete markers. Rows have the fields of `s3.outputs.VersionRow`."""
 
     rows: Sequence[tuple[bytes, int, str, int, str, str | None, str | None, str, str, bool, bool]]
     common_prefixes: Sequence[bytes]
@@ -117,7 +117,10 @@ class Catalog(Protocol):
         *,
         with_data: bool = True,
     ) -> VersionState:
-        """Look up an object's current version, or `version_id`. If `with_data` is False, inline data may be omitted."""
+        """Look up the version `version_id` of an object, or its current version if `version_id` is None.
+
+        If `with_data` is False, the result may omit the data of a small object that is stored inline in the catalog.
+        """
         ...
 
     async def list_current(
@@ -129,14 +132,14 @@ class Catalog(Protocol):
     async def list_changed(
         self, bucket: BucketRecord, *, prefix: bytes, after: bytes, limit: int
     ) -> ListPage:
-        """Return the keys that were written or deleted since `bucket.snapshot`. Only the key of a row is meaningful.
+        """Return the keys that were written or deleted since the snapshot `bucket.snapshot`. Ignore a row's other fields.
 
-        A key can be listed although it holds the same object again.
+        A key may be listed even if it was changed back and now holds the same object as in the snapshot.
         """
         ...
 
     async def snapshots(self, bucket: BucketRecord) -> Sequence[tuple[PartitionId, SnapshotRow]]:
-        """Return the rows that each partition has for the snapshots of a bucket."""
+        """Return a bucket's snapshots as (partition, record) pairs. Each partition has its own record of a snapshot."""
         ...
 
     async def list_versions(
@@ -149,7 +152,7 @@ class Catalog(Protocol):
         limit: int,
         with_arrivals: bool = False,
     ) -> VersionsPage:
-        """Return versions and delete markers, keys ascending, newest first (s3 rule 5.4).
+        """Return a page of versions and delete markers, sorted by key and then newest first (s3 rule 5.4).
 
         If `with_arrivals` is True, the size field of each row instead holds the time at which this server or cluster received the
         version, or -1 if its record is damaged.
@@ -191,7 +194,7 @@ class Catalog(Protocol):
     async def usage(self, bucket: BucketRecord) -> Usage: ...
 
     async def partition_states(self, bucket: BucketRecord) -> Sequence[PartitionState]:
-        """Return a bucket's versioning state and usage in each of its partitions, unordered. Older releases lack this call."""
+        """Return a bucket's versioning state and usage in each of its partitions, in any order. Older releases lack this call."""
         ...
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:
@@ -210,19 +213,22 @@ class Catalog(Protocol):
     async def repairs(
         self, *, limit: int, after: Mapping[PartitionId, RepairPosition] = ...
     ) -> Sequence[tuple[PartitionId, RepairItem]]:
-        """Return the oldest repair queue entries with their partitions. `after` maps a partition to its last entry read."""
+        """Return the oldest repair queue entries with their partitions. `after` gives the resume position in each partition."""
         ...
 
     async def changes(
         self, bucket: BucketRecord, after: Mapping[PartitionId, int], limit: int
     ) -> Sequence[LogPage]:
-        """Read a bucket's change logs. `after` maps each partition to its last change read; `limit` applies per partition."""
+        """Return a page of a bucket's change log from each of its partitions, with up to `limit` changes per page.
+
+        `after` maps each partition to the sequence number of the last change already read.
+        """
         ...
 
     async def local_changes(
         self, bucket_id: BucketId, partition: PartitionId, after: int, limit: int
     ) -> LogPage:
-        """Return a page of the change log of a partition that this node leads. It can be stale after a leader change."""
+        """Return a page of a bucket's change log in a partition that this node leads. It can be stale after a leader change."""
         ...
 
     async def local_versions(
@@ -231,7 +237,7 @@ class Catalog(Protocol):
         partition: PartitionId,
         names: Sequence[tuple[ObjectKey, VersionId]],
     ) -> Sequence[ObjectVersion | None]:
-        """Look up versions, with inline data, in a partition that this node leads. A leader change can make them stale."""
+        """Look up versions, with inline data, in a partition that this node leads. Results can be stale after a leader change."""
         ...
 
     async def local_version_names(
@@ -253,7 +259,7 @@ class Catalog(Protocol):
         partition: PartitionId,
         names: Sequence[tuple[ObjectKey, VersionId]],
     ) -> Sequence[ObjectVersion | None]:
-        """Look up the tombstones of deleted versions in a partition that this node leads."""
+        """Look up tombstones (records of deleted versions, kept for bucket replication) in a partition that this node leads."""
         ...
 
     async def local_tombstone_names(
@@ -270,31 +276,36 @@ class Catalog(Protocol):
         ...
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
-        """Return the lifecycle checks that are scheduled at or before `until` in one work queue (`lane`).
+        """Return the lifecycle rule evaluations that are scheduled at or before `until`, in the partitions that this node leads.
 
-        This covers the partitions that this node leads. `limit` is divided equally among the bucket partitions that have such
-        checks. Each of them returns its earliest checks, and at least one.
+        `lane` selects the queue: `METADATA_LANE` for actions that change only metadata, or `REWRITE_LANE` for transitions that
+        copy data. `limit` is divided equally among the (bucket, partition) pairs that have due entries. The result has the
+        earliest entries of each pair, and at least one.
         """
         ...
 
     async def extents(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
     ) -> tuple[Sequence[Extent], ReferencePosition | None]:
-        """Return a batch of the extents of a partition's objects and uploads, and the next scan position (None at the end)."""
+        """Scan the data extents of a partition's objects and uploads. Return a batch and the next position (None at the end)."""
         ...
 
     async def readable(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
     ) -> tuple[Sequence[Reference], ReferencePosition | None]:
-        """Return a batch of the extents of a partition's objects and uploads, each with the record that refers to it."""
+        """Scan the data extents of a partition's objects and uploads, each with the version or upload that refers to it.
+
+        Return a batch and the next scan position (None at the end).
+        """
         ...
 
     async def references(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
     ) -> tuple[Sequence[Extent], ReferencePosition | None]:
-        """Return a batch of all extents that a partition refers to, and the next scan position (None at the end).
+        """Scan all data extents that a partition refers to, including those in its garbage collection queue.
 
-        A reference that exists throughout the scan is returned at least once. An unreachable partition raises `Unavailable`, and
-        an unreadable row raises `CorruptRecord`. The caller must not take either to mean that there is no reference.
+        Return a batch and the next scan position (None at the end). A reference that exists throughout the scan is returned at
+        least once. An unreachable partition raises `Unavailable`, and an unreadable row raises `CorruptRecord`. The caller must
+        not take either error to mean that there is no reference.
         """
         ...

@@ -1,7 +1,7 @@
-"""Signals from the catalog's writers to the change log job, which therefore needs no fast polling.
+"""Notifies the job that reads the buckets' change logs of each catalog commit, so that the job need not poll frequently.
 
-The writers and the job of a node run on one event loop, and share that loop's listeners. A signal is only a hint to read the log:
-the job also polls.
+On each node, the catalog's writers and the job run on one event loop, so listeners are registered per loop. A notification is
+only a hint, because the job also polls.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _LISTENERS: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, list[_Listener]]]
 
 
 def listeners_of(loop: asyncio.AbstractEventLoop) -> list[_Listener]:
-    """Return the commit listeners of an event loop. A listener subscribes by appending itself."""
+    """Return the list of callbacks that are notified of catalog commits on an event loop. To subscribe, append a callback."""
     return _LISTENERS.setdefault(loop, [])
 
 

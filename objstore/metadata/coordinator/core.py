@@ -5,10 +5,10 @@
 * A replica can lead if its node reports, its own log lists it as a voter, and it reaches a majority of the voters in that log.
 * Of these, only the replicas that the most nodes reach are eligible. If a network link breaks, leadership therefore moves away
   from the nodes at both of its ends.
-* An eligible leader stays. One that does not start to serve in time is replaced, and its successor gets twice the time.
+* An eligible leader stays. One that does not start to serve before a timeout is replaced, and the timeout then doubles.
 
-A wrong decision causes a pause but loses no data: a leader needs the votes of a majority of the replicas, and each epoch is
-issued only once.
+A wrong decision causes a pause but loses no data, because a leader needs the votes of a majority of the replicas, and each epoch
+is issued only once.
 """
 
 from __future__ import annotations
@@ -32,15 +32,15 @@ from objstore.model.names import NodeId, PartitionId
 __all__ = ["Coordinator", "NodeReport"]
 
 FRESH_S: Final = 3.0
-"""How long the coordinator relies on a node's status report. Nodes send one twice per second."""
+"""How long a node's status report stays valid for the coordinator's decisions. Nodes send a report twice per second."""
 GRACE_S: Final = 2.0
-"""How long the coordinator waits for fresh node status reports after it is elected or paused, or the metadata ring changes."""
+"""How long the coordinator waits for new status reports after its election, a stall of its process, or a metadata ring change."""
 CUT_S: Final = 1.5
-"""A broken link counts as a network fault, not a node crash, once both of its nodes have kept reporting for this long."""
+"""How long two nodes that cannot reach each other must both keep reporting before that counts as a network fault, not a crash."""
 TAKEOVER_S: Final = 3.0
 """How long a newly assigned leader may take to learn of its assignment and start serving before it is replaced."""
 TAKEOVER_S_MAX: Final = 24.0
-"""Upper limit of the takeover timeout, which doubles after each failure so that takeovers on slow drives can finish."""
+"""Upper limit of the time that a new leader gets to start serving. The time doubles after each timeout, for slow drives."""
 
 Assignments = Mapping[PartitionId, LeaderAssignment]
 _Cuts = tuple[int, int]
@@ -49,31 +49,31 @@ _NO_CUTS: Final[_Cuts] = (0, 0)
 
 
 class NodeReport(msgspec.Struct, frozen=True, array_like=True):
-    """The status that a node periodically sends to the coordinator: its replicas, its leaders and its unreachable peers."""
+    """A node's periodic report to the coordinator: its replicas, the partitions that it leads, and its unreachable peers."""
 
     node_id: NodeId
     usable: tuple[ReplicaId, ...] = ()
-    """The node's replica stores that are able to lead."""
+    """IDs of the node's catalog replicas (one ID per drive) that are healthy enough to lead partitions."""
     serving: dict[PartitionId, Epoch] = {}
     """The partitions that the node leads and serves, with their epochs."""
     promised: dict[PartitionId, Epoch] = {}
-    """For each partition, the highest epoch that this node's replicas have used up. The next leader needs a higher epoch."""
+    """For each partition whose leader on this node stepped down or cannot lead: the epoch that the next leader must exceed."""
     down: tuple[NodeId, ...] = ()
     """The peers that the node's failure detector considers down."""
     members: dict[PartitionId, Membership] = {}
-    """The members of each partition according to the node's replica logs, where they differ from the metadata ring."""
+    """Each partition's voters and learners according to the node's own log, if they differ from those in the metadata ring."""
     handed_over: dict[PartitionId, ReplicaId] = {}
-    """The leadership transfers that are ready: for each partition, the target replica that has caught up."""
+    """The leadership transfers that the coordinator can now complete: for each partition, the new leader, which has caught up."""
     ring_version: int | None = None
-    """The version of the metadata ring that `members` was compared with. Older releases omit this and all later fields."""
+    """The metadata ring version that the node used for this report. Older releases omit this field and all fields after it."""
     blank: tuple[PartitionId, ...] = ()
     """The partitions that the metadata ring assigns to the node, but for which the node has no replica log yet."""
     epochs_sum: int | None = None
-    """The sum of the leader epochs of all partitions, as the node knows them. A low sum shows that it missed assignments."""
+    """The sum of all partitions' epochs as the node knows them. A sum below the coordinator's shows missed leader assignments."""
 
 
 class Coordinator:
-    """Decides leader assignments from node status reports, for one coordinator term. Times are monotonic seconds."""
+    """Assigns partition leaders from node status reports. There is one instance per term. Times are monotonic seconds."""
 
     def __init__(self, layout: Layout) -> None:
         self.layout = layout
@@ -86,7 +86,7 @@ class Coordinator:
         self._grace_until = 0.0
         self._broken_since: dict[tuple[NodeId, NodeId], float] = {}
         self._lagging: dict[NodeId, tuple[int, float]] = {}
-        """For each node that has missed leader assignments: the sum of epochs that it must reach, and when it fell behind."""
+        """For each node that has missed leader assignments: the sum of epochs at which it catches up, and when it fell behind."""
         self._unserved_since: dict[PartitionId, float] = {}
         self._takeover_s: dict[PartitionId, float] = {}
         self._balance = LeaderBalance()
@@ -94,7 +94,7 @@ class Coordinator:
         """The planned leadership transfers (partition to new leader) that have not been sent to the current leader's node yet."""
         self._ready_transfers: dict[PartitionId, ReplicaId] = {}
         self._settled: object = None
-        """The inputs of the last decision, if it left nothing to do and no timeout running. Equal inputs need no new decision."""
+        """The inputs of the last assignment round, or None if work is pending. A round with the same inputs can be skipped."""
 
     def change_layout(self, layout: Layout) -> None:
         self._settled = None
@@ -104,7 +104,11 @@ class Coordinator:
         self.layout = layout
 
     def record_report(self, report: NodeReport, now: float) -> bool:
-        """Record a node's report. Return whether requests may be waiting for a decision that it makes possible."""
+        """Record a node's status report. Return whether leaders should be assigned now instead of at the next tick.
+
+        That is so for a node's first report, a ready leadership transfer, or a change of its health or ring version, because
+        client requests may be waiting for a new leader.
+        """
         node = report.node_id
         if node in self._reports and now - self._reports[node][0] > CUT_S:
             # The node was down, which explains its broken links so far.
@@ -205,8 +209,9 @@ class Coordinator:
     def _has_enough_reports(self, fresh: Mapping[NodeId, NodeReport], now: float) -> bool:
         """Return whether the coordinator has enough node status reports to assign leaders.
 
-        A majority of the nodes must be reporting. During a grace period, those reports must also reflect the current metadata
-        ring, and most of them must list each silent node as down.
+        A majority of the nodes that elect the coordinator must be reporting. For `GRACE_S` after an election, a stall, a ring
+        change or a lost majority, two more conditions apply: all reports must reflect the current metadata ring, and most reports
+        must list each silent node as down.
         """
         has_quorum = bool(fresh) and is_quorum(fresh, self.layout.electorate)
         if not has_quorum or now - self._decided_at > GRACE_S:
@@ -225,7 +230,7 @@ class Coordinator:
         return report.ring_version in {None, self.layout.ring_version}
 
     def _cuts(self, links: Connectivity, now: float) -> Mapping[NodeId, _Cuts]:
-        """Count each node's broken network links. Links to a fully isolated node are ignored, as no leader could serve it."""
+        """Count each node's broken network links, except links to a fully isolated node, which could reach no leader anyway."""
         self._broken_since = {link: self._broken_since.get(link, now) for link in links.cut_links()}
         isolated = links.isolated()
         cuts: dict[NodeId, _Cuts] = {}
@@ -239,7 +244,7 @@ class Coordinator:
     def _behind(
         self, fresh: Mapping[NodeId, NodeReport], assignments: Assignments, now: float
     ) -> Collection[NodeId]:
-        """Return the nodes with outdated leader assignments or an outdated metadata ring, for example after losing etcd."""
+        """Return the nodes with outdated leader assignments or an outdated metadata ring, as when they cannot reach etcd."""
         newest = sum(assignment.epoch for assignment in assignments.values())
         lagging = {}
         for node, report in fresh.items():
@@ -263,9 +268,9 @@ class Coordinator:
                 self._unserved_since.setdefault(partition, now)
 
     def _is_late(self, partition: PartitionId, assignment: LeaderAssignment, now: float) -> bool:
-        """Return whether a partition's assigned leader should no longer be expected to start serving.
+        """Return whether the coordinator should stop waiting for a partition's assigned leader to start serving.
 
-        This is so after a timeout, or if a node reports that the assigned epoch has already been used and cannot be led again.
+        It stops after a timeout, or when a node reports that the leader has stepped down or cannot lead in the assigned epoch.
         """
         is_spent = self.promised.get(partition, 0) >= assignment.epoch > 0
         return is_spent or self._has_timed_out(partition, now)
@@ -281,8 +286,8 @@ class Coordinator:
     ) -> dict[PartitionId, ReplicaId]:
         """Choose new leaders for the partitions whose current leader is no longer one of their replicas in the metadata ring.
 
-        A partition keeps its leader until all replicas that the ring assigns to it have become voters. The new leader must
-        also have that change in its own log. Otherwise it would refuse to lead, after the old leader has stopped.
+        A partition keeps its leader until all replicas that the ring assigns to it have become voters. The new leader's own log
+        must also list it as a voter. Otherwise it would refuse to lead, and the partition would be left without a leader.
         """
         unwanted = [p for p in self._members if picture.leader_of(p) not in picture.wanted[p]]
         if not unwanted:
@@ -331,7 +336,7 @@ class _Candidates:
     def eligible(
         self, partition: PartitionId, assignment: LeaderAssignment, *, is_serving: bool
     ) -> tuple[ReplicaId, ...]:
-        """Return the replicas that are best suited to lead a partition.
+        """Return the replicas that are best suited to lead a partition: those that share the best `_rank`.
 
         If the current leader is serving and its node has no broken network links, only that leader is returned.
         """
@@ -351,7 +356,10 @@ class _Candidates:
         return self._rank(replica, partition) is not None
 
     def healthy(self) -> set[ReplicaId]:
-        """Return the replicas that may receive a planned leadership transfer: those on fully connected, up-to-date nodes."""
+        """Return the replicas that may receive a planned leadership transfer.
+
+        Their nodes must have no broken network links, and must know the current leader assignments and metadata ring.
+        """
         unfit = {*self._cuts, *self._behind, *self._links.isolated()}
         return {replica for replica, node in self._usable.items() if node not in unfit}
 
@@ -365,7 +373,8 @@ class _Candidates:
     def _rank(self, replica: ReplicaId, partition: PartitionId) -> tuple[bool, _Cuts] | None:
         """Rank a replica as a leader candidate, lower being better. Return None if it cannot lead.
 
-        Replicas that reach a majority of usable voters come first. Among equals, fewer broken network links are better.
+        A replica ranks first if the healthy voters that it can reach form a majority. Ties go to the replica whose node has fewer
+        broken network links.
         """
         node = self._usable[replica]
         report, homes = self._fresh[node], self._layout.homes

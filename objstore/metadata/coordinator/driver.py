@@ -1,8 +1,8 @@
-"""The coordinator driver: runs on every node, and acts on the one that is elected.
+"""The coordinator's I/O loop. It runs on every node, but assigns leaders and runs jobs only on the elected coordinator.
 
-It passes node status reports to `core.Coordinator`, and writes the resulting decisions to the control store through
-`TermStore`. The other coordinator jobs, such as publishing rings, are `CoordinatorJob` callbacks that it calls repeatedly
-with the same `TermStore`.
+It passes node status reports to `core.Coordinator`, and writes the resulting decisions to the control store through `TermStore`,
+which rejects writes once this node is no longer the coordinator. The other coordinator jobs, such as publishing rings, are
+`CoordinatorJob` callbacks that it calls repeatedly with the same `TermStore`.
 
 A coordinator that cannot use etcd rejects reports. The other nodes then consider it down and elect another one.
 """
@@ -36,13 +36,13 @@ __all__ = ["CoordinatorDriver", "CoordinatorJob"]
 
 TICK_S: Final = 0.5
 WRITE_S: Final = 2.5
-"""Timeout of one election and leader assignment attempt. etcd may drop writes during its own election, so it is retried."""
+"""Timeout of one attempt at the coordinator election and leader assignment, as etcd may drop writes during its own election."""
 PROBE_S: Final = 1.5
 PROBE_KEY: Final = "steward-probe"
 """A control store key that is never written. It is not cached locally, so reading it tests the connection to etcd."""
 RETRY_S: Final = 0.1
 QUICK_RETRIES: Final = 5
-"""An activity that starts to fail is retried this many times after `RETRY_S`, and then only at each tick."""
+"""Number of times that a failed coordinator task is retried after `RETRY_S`. Later retries come every `TICK_S`."""
 
 CoordinatorJob = Callable[[ControlStore], Awaitable[None]]
 
@@ -73,11 +73,11 @@ class CoordinatorDriver:
         self._problems: dict[str, str] = {}
         """The last error message of each coordinator activity that is currently failing, such as the election or a job."""
         self._early: dict[NodeId, tuple[NodeReport, float]] = {}
-        """The reports that arrived before this node was ready to coordinate, with their times of arrival."""
+        """The latest status report of each node, with its arrival time, from before this node was ready to act as coordinator."""
         self._wake_step = asyncio.Event()
         self._wake_jobs = asyncio.Event()
         self.wake = self._wake_step.set
-        """Runs the election and the leader assignment now instead of at the next tick."""
+        """Call this to run the coordinator election and leader assignment now, instead of at the next periodic run."""
 
     @property
     def is_coordinator(self) -> bool:
@@ -107,7 +107,7 @@ class CoordinatorDriver:
         return core.moves_from(report.node_id, lambda partition: assignments[partition].leader)
 
     async def run(self, jobs: Sequence[CoordinatorJob] = ()) -> None:
-        """Run leader assignment, the etcd probe and `jobs` until cancelled, in separate tasks so that jobs delay no failover."""
+        """Run leader assignment, the etcd probe and `jobs` until cancelled. Separate tasks keep jobs from delaying failover."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._repeat("step", self.step, WRITE_S, self._wake_step))
             group.create_task(self._repeat("probe", self.probe, PROBE_S, asyncio.Event()))
@@ -198,6 +198,6 @@ class CoordinatorDriver:
 
 
 async def _within(timeout_s: float | None, work: Callable[[], Awaitable[None]]) -> None:
-    """Run `work` with a timeout. Before Python 3.12, `asyncio.wait_for` can lose a cancellation, which would block a shutdown."""
+    """Run `work` with a timeout. Avoids `asyncio.wait_for`, which can lose a cancellation and block shutdown on Python < 3.12."""
     async with asyncio.timeout(timeout_s):
         await work()
