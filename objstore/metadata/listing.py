@@ -1,7 +1,7 @@
-"""Listing pagination: a pure walk over ordered rows, with common prefixes and skips. Independent of SQL.
+"""Listing pagination: builds S3 listing pages from ordered rows, and groups keys into common prefixes. Independent of SQL.
 
-A *cursor* is any object with `scan(start, upper, limit)`, which returns rows in order from a position, each starting with its
-key. The walk
+A *cursor* is any object with `scan(start, upper, limit)`, which returns rows in order from a position. The first column of a row
+is its object key. The function `walk`
 
     1. starts after the marker; a marker inside a common prefix skips that whole prefix (s3 rule 5.2.1),
     2. takes rows, or their common prefix where the delimiter occurs after the prefix (5.1.2), until the page is full,
@@ -35,11 +35,11 @@ __all__ = [
 ]
 
 KEY_END: Final = b"\xff"
-"""Larger than every key: UTF-8 has no such byte."""
+"""A value that sorts after every object key, because the byte 0xFF never occurs in UTF-8."""
 STEP_FIRST: Final = 64
 STEP_MIN: Final = 4
 _REACH_MAX: Final = 8_000
-"""The most rows that one scan of a sparse cursor passes over."""
+"""The approximate limit on the rows that one scan examines, if the cursor filters rows out (as for a bucket snapshot)."""
 
 Row: TypeAlias = tuple[Any, ...]
 """A database row in a bucket listing. Its first column is the object key."""
@@ -63,9 +63,9 @@ class Cursor(Protocol):
         ...
 
     def horizon(self, key: bytes, upper: bytes, rows: int) -> bytes:
-        """Return the bound, above `key` and at most `upper`, up to which a scan passes over about this many rows.
+        """Return the key at which a scan from `key` must stop in order to examine only about `rows` rows.
 
-        A cursor that returns every row that it reads returns `upper`.
+        The result is above `key` and at most `upper`. A cursor that filters out no rows needs no such bound, and returns `upper`.
         """
         ...
 
@@ -124,7 +124,10 @@ def walk(cursor: Cursor, start: Position, *, prefix: bytes, delimiter: bytes, li
 def _fetch(
     cursor: Cursor, start: Position, upper: bytes, limit: int
 ) -> Generator[None, None, list[Row]]:
-    """Return `limit` rows, or all that remain. A snapshot hides any number of rows, so each scan has a horizon."""
+    """Return the next `limit` rows with keys below `upper`, or all that remain.
+
+    A cursor over a bucket snapshot may filter out any number of rows, so the work is split into scans of bounded key ranges.
+    """
     rows: list[Row] = []
     reach = 2 * limit
     while True:

@@ -1,7 +1,7 @@
 """`Catalog` on SQLite files: routes calls to partitions and files, and merges pages. See `objstore.metadata.catalog`.
 
-Point reads and pages run on the event loop: they take tens of microseconds to a millisecond, so a thread hop would not pay off. A
-page that needs many scans yields to other tasks between them.
+Point reads and listings run in the caller's thread, because they take only tens of microseconds to a millisecond. A page that
+needs many scans yields to other tasks between them.
 """
 
 from __future__ import annotations
@@ -476,7 +476,7 @@ class SqlCatalog:
     def _check_cuts(
         self, bucket: BucketRecord, partitions: Sequence[PartitionId], cursor: Cursor
     ) -> None:
-        """Reject a page of a snapshot that was deleted, or whose rows were replaced, between the page's scans."""
+        """Raise an error if the bucket snapshot being listed was deleted, or its replica replaced, while the page was read."""
         if isinstance(cursor, SnapshotCursor):
             cuts = self._reader(partitions).cuts(bucket.bucket_id, partitions, bucket.snapshot)
             if cuts != cursor.cuts:
@@ -493,7 +493,7 @@ class SqlCatalog:
         return reader
 
     def _by_file(self, bucket: BucketRecord) -> list[list[PartitionId]]:
-        """Return the bucket's partitions in groups, each of which one SQL statement on one catalog file can list."""
+        """Group the bucket's partitions by catalog file. Split large groups, so that one SQL statement can list each group."""
         files: dict[CatalogReader, list[PartitionId]] = {}
         for partition in self._among or partitions_of(bucket.bucket_id, bucket.spread):
             files.setdefault(self._stores.at(partition).reader, []).append(partition)
@@ -514,7 +514,10 @@ async def submit_to_each(
     make: type[Command],
     fields: Mapping[str, Any],
 ) -> None:
-    """Submit a command to each partition of a bucket. Operation IDs derive from `fields["op_id"]`, so a retry reuses them."""
+    """Build a command of type `make` from `fields` for each partition of a bucket, and submit them all.
+
+    Each command's operation ID is derived from `fields["op_id"]` and its partition, so a retry uses the same IDs.
+    """
     pending = []
     for partition in partitions_of(bucket.bucket_id, bucket.spread):
         op_id = OpId(xxhash.xxh3_128_digest(fields["op_id"] + partition.to_bytes(2, "big")))

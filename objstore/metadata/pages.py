@@ -60,7 +60,7 @@ class PageKind(Generic[P]):
     key_of: Callable[[Any], bytes]
     id_of: Callable[[Any], Any]
     resume_at: Callable[[_Marker], Any]
-    """Converts a truncated listing page's last marker to the start of the next request. None means: read the page again."""
+    """Converts the last marker of a truncated page to the next request's `after`, or to None if the page must be read again."""
 
 
 CURRENT_PAGES: Final = PageKind[ListPage](
@@ -104,7 +104,10 @@ async def merged_page(
     after: object,
     limit: int,
 ) -> P:
-    """Merge the listings of several sources (nodes or catalog files) into one page. `weights` are their partition counts."""
+    """Merge the listings of several sources (nodes or catalog files) into one page.
+
+    `weights` has the number of partitions that each source serves. `fetch` reads the requested pages from the sources.
+    """
     if len(weights) == 1:
         return (await fetch([PageRequest(0, after, limit)]))[0]
     total = sum(weights)

@@ -1,9 +1,9 @@
 """Key partitioning: maps an object key to its partition of the metadata ring. Pure.
 
-The hash space is divided into `PARTITIONS_COUNT` equal ranges, fixed when the cluster is created. The keys of a bucket spread
-over `BucketRecord.spread` of them, a power of two. The hash of the key selects one of the bucket's slots. The slots are evenly
-spaced around the ring, starting at the hash of the bucket ID, so no two slots of a bucket share a partition. Hashes are xxh3-64,
-never Python's `hash`, which differs between processes.
+The hash space is divided into `PARTITIONS_COUNT` equal ranges, fixed when the cluster is created. Each range is a partition. A
+bucket uses `BucketRecord.spread` partitions (a power of two), called its slots, and the hash of an object key selects one of
+them. The slots are evenly spaced around the ring, starting at the hash of the bucket ID, so no two slots of a bucket share a
+partition. Hashes are xxh3-64, never Python's `hash`, which differs between processes.
 """
 
 from __future__ import annotations

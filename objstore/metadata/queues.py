@@ -1,4 +1,4 @@
-"""A merge of per-partition queues that returns the oldest entries and reads little more than it returns. Pure.
+"""Merges per-partition queues to find the oldest entries, while reading few more entries than it returns. Pure.
 
 With hundreds of buckets, hundreds of partitions have entries. Reading a full page from each, and discarding most of it, would
 delay all requests.

@@ -83,7 +83,10 @@ class ElectionControl(Protocol):
 
 
 class TermStore:
-    """A `ControlStore` that accepts writes only while this node is the coordinator. Later writes raise `OperationAborted`."""
+    """A `ControlStore` that accepts writes only during one coordinator term of this node.
+
+    After that term has ended, writes raise `OperationAborted`.
+    """
 
     generation = 0
 
@@ -130,7 +133,10 @@ class Election:
         """The coordinator term that this process has won, identified by the revision of the coordinator record in etcd."""
 
     async def term(self) -> Precondition | None:
-        """Try to become or stay the coordinator. Return the term, or None if another node holds it. Raises `Unavailable`."""
+        """Try to become or stay the coordinator. Raises `Unavailable`.
+
+        Return this node's term, as a precondition for its control store writes, or None if another node is the coordinator.
+        """
         item = await self._control.get(COORDINATOR_KEY)
         revision = 0 if item is None else item.revision
         if self._held is not None and self._held.revision == revision:

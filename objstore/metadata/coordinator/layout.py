@@ -22,10 +22,10 @@ class Layout:
     electorate: frozenset[NodeId]
     """The nodes that elect the coordinator: those in the newest metadata ring that have not been removed.
 
-    With three or more zones, some nodes of a large zone are left out, so that the other zones keep a majority.
+    With three or more zones, some nodes of a large zone are left out, so that a majority remains if that zone fails.
     """
     homes: Mapping[ReplicaId, NodeId]
-    """The node of each replica in any metadata ring version. Old versions count, as a dropped replica votes until replaced."""
+    """The node of each replica in any metadata ring version, because a replica that left the ring votes until it is replaced."""
     wanted: Mapping[PartitionId, tuple[ReplicaId, ...]]
 
     @classmethod
@@ -42,7 +42,10 @@ class Layout:
 
 
 def _electorate(ring: Ring, removed: Collection[NodeId]) -> frozenset[NodeId]:
-    """Keep at least as many nodes as a partition has replicas, so that the electorate survives as many node losses."""
+    """Return the nodes that elect the coordinator. With three or more zones, trim any zone that has half of them or more.
+
+    Trimming stops at a partition's replica count, so that the election survives as many node losses as a partition does.
+    """
     zones = {member.node: member.zone for member in ring.members if member.node not in removed}
     while len(zones) > ring.width and len(counts := Counter(zones.values())) > 2:
         zone, count = counts.most_common(1)[0]

@@ -6,8 +6,8 @@ unavailable, the node is not ready:
 * at once, if it reaches no majority of the metadata nodes;
 * after 10 seconds (the time allowed for a failover), if it can use no partition or another node can use more partitions.
 
-If the same partitions are unavailable everywhere, the node stays ready and reports a warning. If it did not, a load balancer
-would remove every node and turn a partial outage into a full one.
+If the same partitions are unavailable everywhere, the node stays ready and reports a warning, because a load balancer would
+otherwise remove every node and turn a partial outage into a full one.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ POLL_S: Final = 2.0
 RETRY_S: Final = 0.5
 """The interval between availability polls of the leader nodes while any partition is unavailable."""
 FAILOVER_S: Final = 10.0
-"""A partition may be unavailable for this long without affecting readiness. Requests wait longer than that for a leader."""
+"""How long a partition may be unavailable before that affects this node's readiness. Requests wait even longer for a leader."""
 
 _REMEDY: Final = (
     "start the missing nodes and check that etcd works. If nodes or drives were lost, emptied or restored from snapshots, "
@@ -97,7 +97,7 @@ class AvailabilityMonitor:
         served = {peer.node_id: set(each.served) for peer, each in results.responses.items()}
         served[self._map.node_id] = set(self._host.served_with_quorum())
         for peer, error in results.errors.items():
-            if is_unknown_method(error):  # An older node: rely on its assignments.
+            if is_unknown_method(error):  # An older node: assume that it serves what it leads.
                 served[peer.node_id] = set(partitions)
         now = self._clock()
         self._unavailable_since = {

@@ -1,8 +1,8 @@
 """Bootstrap of the metadata partitions: every node creates its replicas, then the coordinator records completion.
 
 No leader is assigned before that. A replica store (one drive's catalog file) that is added later starts empty and receives its
-replicas from the leaders. It must not bootstrap: it may replace a lost store, and would then vote without knowing the votes that
-the lost store had cast.
+replicas from the leaders. Such a store must not bootstrap, because it may be replacing a lost store, and would then vote without
+knowing the votes that the lost store had cast.
 """
 
 from __future__ import annotations

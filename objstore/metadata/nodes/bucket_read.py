@@ -23,7 +23,10 @@ __all__ = ["BucketRead", "NodeRead"]
 T = TypeVar("T")
 
 NodeRead = Callable[[Mapping[str, Any], Sequence[Claim]], Coroutine[Any, Any, tuple[T, Votes]]]
-"""A function that reads from one leader node. It takes a `Catalog` method's arguments and the leaders to confirm."""
+"""A function that runs a `Catalog` read on one node. It takes the read's arguments and the leaders that the caller expects.
+
+It returns the result, and which of those leaders the node's replicas still follow.
+"""
 
 
 class BucketRead(Generic[T]):
@@ -39,7 +42,10 @@ class BucketRead(Generic[T]):
         self._confirmed: dict[PartitionId, set[ReplicaId]] = {c.partition: set() for c in claims}
 
     async def call(self, arguments: Mapping[int, Mapping[str, Any]]) -> list[T]:
-        """Read from several nodes concurrently. `arguments` maps a node's index to its arguments; the results keep that order."""
+        """Read from several nodes concurrently, and return the results in the order of `arguments`.
+
+        `arguments` maps a node's position in the constructor's `nodes` to the `Catalog` method arguments for that node.
+        """
         results = await self._round(arguments, self._claims)
         for _, votes in results.values():
             for replica, partitions in votes.confirmed.items():

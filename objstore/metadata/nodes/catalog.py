@@ -53,7 +53,7 @@ RETRY_S: Final = 0.05
 RPC_BYTES_MAX: Final = 256 * 1024
 """A catalog request above this size uses the bulk transport, because it would delay heartbeats on the RPC connection."""
 FRAMED_ROWS_MAX: Final = {"list_current": 400, "list_versions": 400, "list_uploads": 16}
-"""The largest page of each listing that is sure to fit into an RPC frame. The row of an upload includes its metadata."""
+"""For each listing method, the most rows that are sure to fit into one RPC frame. Upload rows are large: they hold metadata."""
 
 
 class ClusterCatalog(RoutedCatalog):
@@ -169,7 +169,7 @@ class ClusterCatalog(RoutedCatalog):
         by_node: dict[RemoteNode | None, list[PartitionId]] = {}
         for group in by_replica.values():
             by_node.setdefault(self._leader(group[0]), []).extend(group)
-        # If at most one node is left out, the responses include a majority of every three voters.
+        # The responses cover a majority of any three voters only if the read calls all nodes, or all but one.
         if ring is None or len({member.node for member in ring.members}) > len(by_node) + 1:
             claims = []
         nodes = [partial(self._gather, node, read, group) for node, group in by_node.items()]
@@ -205,7 +205,10 @@ class ClusterCatalog(RoutedCatalog):
     async def _unless_moved(
         self, partitions: Iterable[PartitionId], call: Coroutine[Any, Any, T]
     ) -> T:
-        """Await an RPC to a leader. Abort with `NotLeader` if the leader changes, because an isolated node may never respond."""
+        """Await the RPC `call` to the leader of `partitions`. Raise `NotLeader` as soon as any of them gets a new leader.
+
+        Waiting for the old leader could be futile, because its node may be isolated and never respond.
+        """
         task = asyncio.get_running_loop().create_task(call)
         self._map.cancel_on_leader_change(partitions, task)
         try:
@@ -237,7 +240,10 @@ class ClusterCatalog(RoutedCatalog):
 
 
 def _framed_bytes_max(read: Read, arguments: Mapping[str, Any]) -> int:
-    """Return the size up to which a request uses the framed connection: 0 if its response may be too large for a frame."""
+    """Return the largest request size, in bytes, that this read may send over the RPC connection instead of the bulk transport.
+
+    Return 0, which forces the bulk transport, if the response may be too large for an RPC frame.
+    """
     rows_max = FRAMED_ROWS_MAX.get(read.name)
     is_large = read.is_large if rows_max is None else arguments["limit"] > rows_max
     return 0 if is_large else RPC_BYTES_MAX

@@ -32,7 +32,7 @@ __all__ = ["REJOINED", "Coordination"]
 
 REPORT_S: Final = 0.5
 REJECTED_S: Final = 3.0
-"""A node considers the coordinator down if its status reports fail for this long, even if heartbeats still succeed."""
+"""A node considers the coordinator down if sending status reports to it fails for this long, even if heartbeats succeed."""
 
 _FLAG: Final = Codec[bool](lambda is_set: bytes([is_set]), lambda data: data == b"\x01")
 _Transfers = Mapping[PartitionId, ReplicaId]
@@ -89,14 +89,14 @@ class Coordination:
         router.register(REJOINED, self._rejoined)
 
     async def run(self, duties: Sequence[CoordinatorJob] = ()) -> None:
-        """Send status reports to the coordinator, and act as the coordinator when elected. Runs until cancelled."""
+        """Send status reports to the coordinator until cancelled. While elected, also coordinate and run the jobs in `duties`."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.driver.run((self.finish_bootstrap, *duties)))
             group.create_task(_repeat(self.report, self._report_now))
             group.create_task(_repeat(self._announce, asyncio.Event()))
 
     def wake(self) -> None:
-        """Act on a new verdict of the failure detector now instead of at the next tick."""
+        """Send a status report and wake the coordinator loop now, because the failure detector has changed a node's health."""
         self._report_now.set()
         self.driver.wake()
 

@@ -1,7 +1,7 @@
 """The check that a damaged partition has an intact replica elsewhere, before its catalog file is discarded.
 
-A row can be damaged in every replica. A new file could then not be filled, because a snapshot transfer verifies each row. In that
-case the damaged file stays in service, and the scrub repairs the row or marks it as lost.
+If a row is damaged in every replica, no replica can fill a new file, because a snapshot transfer verifies each row. In that case
+the damaged file stays in service, and the scrub repairs the row or marks it as lost.
 """
 
 from __future__ import annotations
@@ -26,12 +26,15 @@ from objstore.rpc.router import Router, is_unknown_method
 __all__ = ["INTACT_REPLICAS", "CopySources"]
 
 RESULT_S: Final = 15.0
-"""How long after the last poll a replica's checksum scan keeps running, or its successful result stays cached."""
+"""A replica's checksum scan is aborted, or its successful result is forgotten, if no caller has polled it for this long."""
 RESCAN_FACTOR: Final = 10
-"""A failed checksum scan of a replica stays cached for this multiple of its duration, so that rescans do not hog the drive."""
+"""If a checksum scan fails, the failure is cached for this many times the scan's run time, so rescans do not hog the drive."""
 
 INTACT_REPLICAS: Final = Method[PartitionId, list[ReplicaId]]("replicas.intact", 3.0)
-"""The RPC that returns a node's replicas of a partition with valid checksums. The first call starts the scans; callers poll."""
+"""The RPC that returns those of a node's replicas of a partition in which every row has a valid checksum.
+
+The first call only starts the checksum scans in the background, so callers must poll.
+"""
 
 
 class _Scan:

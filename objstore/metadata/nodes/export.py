@@ -1,6 +1,6 @@
 """Partition export for backups: the leader serves one snapshot of a partition in pages.
 
-An export holds a read transaction on the leader's file, so all its pages show the state after one log entry. A quorum read
+An export holds a read transaction on the leader's file, so all its pages show the partition at the same log index. A quorum read
 check before the first page guarantees that this state has every acknowledged write. An export that its client abandons is closed
 after `IDLE_S`, because an open snapshot keeps the WAL growing.
 """
@@ -30,7 +30,7 @@ __all__ = ["EXPORT_PARTITION", "ExportPage", "ExportRequest", "PartitionExport"]
 
 IDLE_S: Final = 60.0
 PAGE_BYTES: Final = MIB
-"""An export page ends with the batch of rows that takes it above this size."""
+"""The target size of an export page. Batches of rows are added until the page reaches or exceeds this size."""
 
 _Pages = Generator[list[bytes], None, None]
 

@@ -33,13 +33,19 @@ __all__ = ["NodeHost"]
 
 TICK_S: Final = 0.1
 IDLE_TICK_S: Final = 0.5
-"""The tick while no store is busy or full. A stall or a full drive counts only after a longer time, so it is noticed as soon."""
+"""The interval between checks for stalled or full drives while no local replica store is busy or full.
+
+It is shorter than the time that a drive must be stalled or full to count as such, so it does not delay detection.
+"""
 RECONCILE_S: Final = 0.4
 """The shortest interval between two attempts to move partitions toward their target members."""
 RESIGN_S: Final = 5.0
-"""How long a read that found a damaged row waits for another leader."""
+"""How long a read that found a damaged row keeps retrying, after the leader has asked the coordinator to replace it."""
 RESIGN_AGAIN_S: Final = 600.0
-"""A replica resigns at most once in this time, so that a row that is damaged in all replicas does not keep leaders moving."""
+"""The minimum interval between a leader replica's requests to be replaced because of a damaged row.
+
+Without this limit, a row that is damaged in all replicas would cause endless leader changes.
+"""
 
 
 class NodeHost(ReplicaHost):
@@ -54,7 +60,7 @@ class NodeHost(ReplicaHost):
         self._node_id = node_id
         self._down: frozenset[NodeId] = frozenset()
         self._resigned: dict[tuple[ReplicaId, PartitionId], tuple[Epoch, float]] = {}
-        """The epoch in which a local leader last asked to be replaced because of a damaged row, and when."""
+        """For each local replica and partition, the epoch and time of its last request to give up leadership due to damage."""
         self.quorum_reads = QuorumReadCheck(partitions.remote_node_of, self.promises_of)
         self.board = SettledBoard()
         self.on_change_to_report: Callable[[], None] = lambda: None
@@ -83,7 +89,7 @@ class NodeHost(ReplicaHost):
         return store
 
     def _show_healthy(self) -> None:
-        """Allow local reads from the stores that respond and are not known to be damaged. A full drive can still be read."""
+        """Allow local reads only from the replica stores that respond and are not known to be damaged, even on full drives."""
         self.board.show(
             [
                 store
@@ -145,9 +151,10 @@ class NodeHost(ReplicaHost):
     def _mark_unreadable(
         self, store: ReplicaStore, partition: PartitionId, error: Exception
     ) -> bool:
-        """Also ask the coordinator for another leader, and return whether the read should wait for one.
+        """Record that a read found the local leader's replica damaged, and return whether the read should be retried.
 
-        This leader serves the other rows until it is replaced, which may take long if etcd is down.
+        If only another node can take over, ask the coordinator for a new leader. That may take long if etcd is down, so the
+        damaged replica keeps serving its intact rows until it is replaced.
         """
         if super()._mark_unreadable(store, partition, error):
             return True
@@ -243,7 +250,7 @@ class NodeHost(ReplicaHost):
         self.on_change_to_report()
 
     def _on_reconfigured(self, _store: ReplicaStore, report: Reconfigured) -> None:
-        """Record the membership in a local follower's log. The coordinator needs it to choose the partition's next leader."""
+        """Record a membership change that a local follower reports, because the coordinator needs it to choose a leader."""
         if report.partition not in self._serving:
             self._members.hear(report.partition, report.membership)
 

@@ -1,4 +1,4 @@
-"""The partitions that this node leads, as served to its own gateway and to those of other nodes.
+"""Serves catalog requests for the partitions that this node leads. They come from the S3 gateway of any node.
 
 A request for any other partition fails at once, and the caller retries. Every read requires a majority of the voters to confirm
 the leader. This node normally runs that check. For the multi-partition read RPC `GATHER`, the caller runs it

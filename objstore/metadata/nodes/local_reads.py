@@ -1,9 +1,10 @@
 """Local reads: a process reads a partition from a replica on its own node, without calling the leader.
 
-This works if a majority of the voters, including the local one, are settled at the same log index after the read began. Every
-acknowledged write is stored on a majority, which overlaps this one, so no write above that index was acknowledged. A membership
-change does not break the overlap, because it is itself a log entry and adds or removes one voter. The local file contains only
-committed entries. The read is therefore linearizable, and depends on no clock, lease or leader.
+This works if a majority of the voters, including the local one, are *settled* at the same log index after the read began: their
+logs end at that index and are known to be committed. Every acknowledged write is stored on a majority, which overlaps the settled
+majority, so no write above that index was acknowledged. A membership change does not break the overlap, because it is itself a
+log entry and adds or removes one voter. The local file contains only committed entries. The read is therefore linearizable, and
+depends on no clock, lease or leader.
 
 One RPC returns a node's indexes for all partitions, so concurrent reads share it. With three replicas, a process calls one other
 node. If the indexes differ, as they do while a partition is being written, the caller reads from the leader instead.
@@ -35,9 +36,9 @@ from objstore.rpc.shared_page import Words
 __all__ = ["UNREAD", "LocalReads"]
 
 UNREAD: Final = object()
-"""The result of a read that must go to the leader."""
+"""The sentinel that `LocalReads.read` returns if the local replicas cannot serve a read, so the caller must use the leader."""
 AVOID_S: Final = 1.0
-"""How long a node is not asked for its indexes after it failed to respond in time, or did not know the RPC."""
+"""How long local reads avoid a peer after a request for its log indexes failed, such as by a timeout or an unknown RPC."""
 
 
 class LocalReads:
@@ -51,7 +52,10 @@ class LocalReads:
         file_of: Callable[[int], Store | None],
         thread: ReadThread[Store],
     ) -> None:
-        """`words` is the settled board, and `file_of` returns the open catalog file for a number on the board."""
+        """`words` holds this node's `SettledBoard`: one integer per partition, with a log index and a catalog file number.
+
+        `file_of` returns the open catalog file with such a number. `thread` runs the reads.
+        """
         self._map = partitions
         self._node_id = node_id
         self._words = words
@@ -61,7 +65,7 @@ class LocalReads:
         self._nodes: dict[NodeId, _OtherNode] = {}
         self._ring: Ring | None = None
         self._holders: dict[PartitionId, list[_OtherNode]] = {}
-        """The other nodes to which the ring assigns each partition, in the order in which they are asked."""
+        """For each partition, the other nodes that the ring assigns it to, in the order in which local reads query them."""
 
     async def close(self) -> None:
         await self._calls.close()
@@ -69,7 +73,10 @@ class LocalReads:
     async def read(
         self, name: str, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
     ) -> Any:
-        """Run the `Catalog` method `name` on the local replicas of these partitions, or return `UNREAD`."""
+        """Run the `Catalog` method `name` on the local replicas of these partitions.
+
+        Return `UNREAD` if the replicas cannot be read or confirmed as current. The caller must then read from the leaders.
+        """
         files: dict[PartitionId, Store] = {}
         expected: dict[_OtherNode, list[tuple[PartitionId, int]]] = {}
         for partition in partitions:
@@ -120,17 +127,17 @@ class LocalReads:
         return self._nodes[node_id]
 
     def _ask_last(self, other: _OtherNode) -> None:
-        """Prefer the remaining nodes from now on, because this one may be catching up."""
+        """Move a peer to the end of the query order. It did not confirm the local log index, so it may be catching up."""
         other.rank = 1 + max(each.rank for each in self._nodes.values())
         self._holders = {}
 
 
 class _OtherNode:
-    """Fetches the settled indexes of another node, with one RPC in flight at a time."""
+    """Fetches the log indexes at which a peer's replicas are fully committed (*settled*), with one RPC in flight at a time."""
 
     def __init__(self, peer: Callable[[], RemoteNode | None], calls: BackgroundCalls) -> None:
         self.rank = Random().random()  # noqa: S311 - spreads the load
-        """Nodes with a lower rank are asked first. A fixed order lets reads of different partitions share an RPC."""
+        """This peer's place in the query order, lowest first. All partitions use one order, so their reads can share an RPC."""
         self.avoid_until = 0.0
         self._peer = peer
         self._calls = calls
@@ -139,7 +146,10 @@ class _OtherNode:
         self._is_fetching = False
 
     def indexes(self) -> asyncio.Future[bytes]:
-        """Return the response to an RPC that is sent after this call. It is empty if the node did not respond."""
+        """Return a future for the peer's encoded log indexes, which is set to empty bytes if the peer does not respond.
+
+        The indexes come from an RPC that is sent after this call, so they are never older than the caller's read.
+        """
         response: asyncio.Future[bytes] = self._loop.create_future()
         self._waiting.append(response)
         if not self._is_fetching:
@@ -168,7 +178,10 @@ class _OtherNode:
 
 
 class _Files:
-    """The catalog files that one read was confirmed for. It tells the read thread which file it is about to use."""
+    """Maps the partitions of one local read to their catalog files, which were confirmed to be current.
+
+    Each lookup records the file with the read thread, so that a hang or an error can be attributed to that file.
+    """
 
     def __init__(self, files: Mapping[PartitionId, Store], thread: ReadThread[Store]) -> None:
         self._files = files

@@ -78,14 +78,14 @@ class PartitionMap:
         self.has_ring = asyncio.Event()
         self.coordinator = _NO_NODE
         self.on_assignments: Callable[[Mapping[PartitionId, LeaderAssignment]], None] = _ignore
-        """Called with new leader assignments, before waiting requests are woken."""
+        """A callback that receives new leader assignments, before the requests that wait for a leader are woken."""
         self.on_ring: Callable[[Ring], None] = _ignore
         self.on_coordinator: Callable[[], None] = lambda: None
         self.node_id = node_id
         self._removed: set[NodeId] = set()
         self._peers = peers
         self._node_ids: dict[ReplicaId, NodeId] = {}
-        """The node of each replica in any metadata ring version. A replica dropped from the ring votes until it is replaced."""
+        """The node of each replica in any ring version, because a replica that left the ring votes until it is replaced."""
         self._changed = asyncio.Event()
         self._in_flight: dict[PartitionId, set[asyncio.Task[object]]] = {}
         jitter = Random()  # noqa: S311 - spreads retries

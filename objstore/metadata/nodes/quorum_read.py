@@ -54,7 +54,7 @@ class Claim(msgspec.Struct, frozen=True, array_like=True):
 _Request: TypeAlias = tuple[ReplicaId, Claim]
 
 CONFIRM: Final = Method[list[_Request], bytes]("replicas.confirm", 5.0)
-"""The RPC that asks replicas to confirm partition leaders. Its response has one byte per query, which is 1 if confirmed."""
+"""The RPC that asks replicas whether they still follow given leaders. It returns one byte per query: 1 for yes, 0 for no."""
 
 
 def confirms(promises: Promises, claim: Claim) -> bool:
@@ -71,7 +71,10 @@ def is_quorum_confirmed(voters: Collection[ReplicaId], confirming: Collection[Re
 
 
 class QuorumReadCheck:
-    """Confirms with a quorum that a local leader still leads, and answers such checks of other nodes. Use from one event loop."""
+    """Confirms with a quorum that a local leader still leads, and responds to the same checks from other nodes.
+
+    Use it from one event loop.
+    """
 
     def __init__(
         self, remote_node_of: RemoteNodeOf, promises_of: Callable[[ReplicaId], Promises | None]
@@ -146,7 +149,7 @@ class _Response:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.prompt: asyncio.Future[bool] = loop.create_future()
-        """Resolves to whether the replica confirmed the leader in time. The future `final` also waits for a late response."""
+        """Resolves to whether the replica confirmed the leader, or to False once it is overdue. `final` keeps waiting."""
         self.final: asyncio.Future[bool] = loop.create_future()
 
     def mark_late(self) -> None:

@@ -1,7 +1,7 @@
 """Replication status of the catalog: each leader reports which replicas have all committed entries.
 
-The status is checked before a catalog file is discarded, and by operators before they shut a node down.
-`replicas.discard_check` does the same on a standalone node.
+The status is checked before a catalog file is discarded, and by operators before they shut a node down. On a standalone node,
+`replicas.discard_check` makes the check before a discard.
 """
 
 from __future__ import annotations
@@ -83,9 +83,9 @@ def surviving(
 ) -> set[PartitionId]:
     """Return the partitions that would stay available to all remaining nodes after the loss of any one node.
 
-    The remaining nodes must be able to elect a coordinator. The partition needs a voter that all of them reach, and that
-    reaches a majority of the voters. Only usable replicas with all committed entries count, because a replica on a new drive
-    can be a voter before it has those entries.
+    The remaining nodes must be able to elect a coordinator. A partition must also keep a possible leader: a voter that all
+    remaining nodes can reach, and that can itself reach a majority of the voters. Only usable replicas with all committed entries
+    count, because a replica on a new drive can be a voter before it has those entries.
     """
     if not all(is_quorum(statuses.keys() - {lost}, electorate) for lost in statuses):
         return set()
@@ -165,9 +165,9 @@ class ReplicationStatusBoard:
 
 
 async def led_holders(host: ReplicaHost, partitions_count: int) -> dict[PartitionId, Holders]:
-    """Return the voters of the partitions that a host leads, after waiting up to `LAG_MAX_S` for all to store what is committed.
+    """For each partition that `host` leads, return its voters and which of them have stored all committed log entries.
 
-    The wait is needed because under load some voters are always slightly behind.
+    Waits up to `LAG_MAX_S` for the voters to catch up, because under load some of them are always slightly behind.
     """
     served = [p for p in map(PartitionId, range(partitions_count)) if host.is_serving(p)]
     before = await read_progress(host, served)

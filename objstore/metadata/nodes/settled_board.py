@@ -1,9 +1,10 @@
-"""The settled board: the log index at which each replica on this node is settled, for local reads (see `local_reads`).
+"""The settled board: a table of the last log index of each settled replica on this node. `local_reads` uses it.
 
 A replica is *settled* while its whole log is known to be committed. Other nodes get these indexes by RPC. This node's own
-processes read one word per partition, which also names the catalog file if that file has applied the whole log.
+processes read one 64-bit word per partition, which holds the index and identifies the catalog file. The word is 0 until that file
+has applied the whole log.
 
-A writer thread withdraws a replica's index before it stores another entry, so an index on the board is never outdated.
+A writer thread removes a replica's index from the board before it stores another entry, so the board is never outdated.
 """
 
 from __future__ import annotations
@@ -24,9 +25,12 @@ from objstore.rpc.router import Router
 __all__ = ["FILES_WORD", "SETTLED", "LocalReplica", "SettledBoard", "index_in", "unpack"]
 
 SETTLED: Final = Method[None, bytes]("replicas.settled", 0.3)
-"""Returns, for each partition, the index at which a voter on the node is settled, or 0. Each is 8 bytes, little endian."""
+"""The RPC that returns a node's last log index for each partition, each as 8 bytes, little endian.
+
+The index is 0 unless the node has a voter of that partition whose whole log is known to be committed.
+"""
 FILES_WORD: Final = SERVING_WORD - 1
-"""The word in shared memory that changes whenever the list of readable catalog files does."""
+"""The position in shared memory of a counter that increases whenever the list of readable catalog files changes."""
 
 _INDEX: Final = struct.Struct("<Q")
 _VOTERS_BITS: Final = 4
@@ -35,7 +39,7 @@ _INDEX_BITS: Final = 64 - _FILE_BITS - _VOTERS_BITS
 
 
 class LocalReplica(NamedTuple):
-    """A settled replica whose catalog file can be read."""
+    """A local replica that can serve reads, because its whole log is committed and applied. `file` is its catalog file's ID."""
 
     log_index: int
     file: int
@@ -48,7 +52,7 @@ def unpack(word: int) -> LocalReplica:
 
 
 def _pack(replica: LocalReplica) -> int:
-    """Return the word for a replica, or 0 if a field is too large for it."""
+    """Pack a `LocalReplica` into one 64-bit word. Return 0, which means no readable replica, if a field does not fit."""
     index, file, voters_count = replica
     if index >> _INDEX_BITS or file >> _FILE_BITS or voters_count >> _VOTERS_BITS:
         return 0
@@ -56,19 +60,22 @@ def _pack(replica: LocalReplica) -> int:
 
 
 def index_in(response: bytes, partition: PartitionId) -> int:
-    """Return a partition's index in a response to `SETTLED`, or 0 if the response is too short."""
+    """Return a partition's log index from a response to the `SETTLED` RPC, or 0 if the response is too short."""
     start = partition * _INDEX.size
     return int.from_bytes(response[start : start + _INDEX.size], "little")
 
 
 class SettledBoard:
-    """Collects the settled replicas of this node's stores. Writer threads update it; all methods are for the event loop."""
+    """Publishes the last log index of each local replica whose whole log is known to be committed (a *settled* replica).
+
+    Writer threads update it through a callback. Call its public methods only from the event loop.
+    """
 
     def __init__(self) -> None:
         self.words = [0] * (SERVING_WORD + PARTITIONS_COUNT)
-        """The same words that the workers see in shared memory."""
+        """This process's copy of the board that workers see in shared memory. Each partition has one packed `LocalReplica`."""
         self._files: dict[int, ReplicaStore] = {}
-        """The stores on the board, by file number. A number is never reused."""
+        """The healthy replica stores, by the number that identifies their catalog file to readers. Numbers are never reused."""
         self._numbers = count(1)
         self._indexes = bytearray(PARTITIONS_COUNT * _INDEX.size)
         self._page: WritableWords = self.words
@@ -81,13 +88,13 @@ class SettledBoard:
         router.register_immediate(SETTLED, lambda _request: bytes(self._indexes))
 
     def share(self, router: Router, page: WritableWords) -> None:
-        """Publish the board to worker processes."""
+        """Start writing the board to the shared memory `page`, and register the RPC by which workers list its catalog files."""
         router.register_immediate(FILES, self._served_files)
         self._page = page
         self._show_all()
 
     def show(self, stores: Collection[ReplicaStore]) -> None:
-        """Set the stores that are healthy. The replicas of all others leave the board."""
+        """Publish the replicas of these healthy stores for local reads, and withdraw the replicas of all other stores."""
         numbers = {store: number for number, store in self._files.items()}
         if numbers.keys() == set(stores):
             return

@@ -50,7 +50,10 @@ class NodeTransport(LocalTransport):
         self._loop = asyncio.get_running_loop()
         self._outboxes: dict[RemoteNode, _Outbox] = {}
         self.leader_commits: dict[ReplicaId, dict[PartitionId, int]] = defaultdict(dict)
-        """The last commit index that each remote replica sent as a leader. Its log can never be shorter."""
+        """For each remote replica and partition, the last commit index that the replica sent to this node as leader.
+
+        If that replica's log later ends before this index, its drive was rolled back.
+        """
 
     def register(self, router: Router) -> None:
         router.register_immediate(DELIVER, self._receive)

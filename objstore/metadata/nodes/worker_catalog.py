@@ -1,7 +1,7 @@
 """The cluster catalog of a worker process.
 
-A worker reads settled replicas directly from its node's files. It leads no partition, so it sends all other requests by RPC, even
-to leaders on its own node.
+A worker reads directly from its node's catalog files if their replicas are confirmed to be current (see `local_reads`). It leads
+no partition, so it sends all other requests by RPC, even to leaders on its own node.
 """
 
 from __future__ import annotations
@@ -71,7 +71,10 @@ class WorkerCatalog:
         page: Words,
         files: WorkerReplicas,
     ) -> None:
-        """`others` is the live list of the other nodes. `page` shows the settled board, and `files` opens the files on it."""
+        """`others` is the live list of the other nodes. `files` opens this node's catalog files for reading.
+
+        `page` is the shared memory in which the main process publishes which local replicas can be read (`SettledBoard`).
+        """
         self.map = PartitionMap(
             control, _NO_NODE, LiveSequence[RemoteNode](lambda: [main, *others])
         )
@@ -84,7 +87,7 @@ class WorkerCatalog:
         self.catalog = ClusterCatalog(self.map, host, unused, self._reads)
 
     async def follow(self) -> None:
-        """Follow the partition map and the main process's catalog files, until cancelled."""
+        """Keep the partition map current, and keep open the catalog files that the main process lists. Runs until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.map.follow())
             group.create_task(self._follow_files())

@@ -1,7 +1,8 @@
 """Applying committed log entries to the catalog tables, within a transaction of `ReplicaMachine`.
 
-A command that fails because of its own content, or because it needs a record marked as lost, gets `InvariantError` on every
-replica. Any other damaged row affects only this catalog file: that replica stops, and the others continue.
+A command that fails because of its own content, or because it needs a record that the scrub has marked as lost, gets
+`InvariantError` on every replica. Any other damaged row affects only this catalog file: that replica stops, and the others
+continue.
 """
 
 from __future__ import annotations
@@ -57,9 +58,9 @@ class EntryApplier:
         self.results: list[tuple[object, Answer]] = []
         """The result of each applied command that was submitted to this replica, with the ticket that identifies its caller."""
         self.hashes: list[tuple[PartitionReplica, int, bytes]] = []
-        """The state hashes to compare with other replicas, each with its log index."""
+        """The hashes of replica state to compare with other replicas, as (replica, log index, hash at that index)."""
         self.poisoned: set[CommandPosition] = set()
-        """The commands that raised `PoisonError` in an earlier attempt of this transaction. The retry rejects them unapplied."""
+        """The commands that raised `PoisonError` in an earlier attempt of this transaction. The retry rejects them outright."""
 
     def apply(self, replica: PartitionReplica) -> None:
         """Apply a replica's committed entries. After `PoisonError` or `DamagedError`, the caller must roll back."""

@@ -1,9 +1,9 @@
 """`Catalog` over replicas: routes each call to the leader of its partition and retries across leader changes.
 
-If the partition has no leader or the leader fails, the call is retried with the same op-id until it succeeds or its deadline
-passes, so a client sees only latency. After the deadline it raises `Unavailable`, and the outcome is unknown. `ReplicaHost`
-times out the commands that are queued in a replica store; reads bypass that queue. A lookup that finds a damaged file is
-retried on the next leader, as long as an intact replica may exist.
+If the partition has no leader or the leader fails, the call is retried with the same operation ID until it succeeds or its
+deadline passes, so a client sees only latency. After the deadline it raises `Unavailable`, and the outcome is unknown.
+`ReplicaHost` times out the commands that are queued in a replica store; reads bypass that queue. A lookup that finds a damaged
+file is retried on the next leader, as long as an intact replica may exist.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _RETRYABLE: Final = (DriveUnavailable, NotLeader, TimeoutError)
 """Errors that leave the outcome of a catalog request unknown. The request is then retried on the current leader."""
 
 RETRY_S: Final = 0.02
-"""The shortest time between two attempts of one call."""
+"""The delay before a failed catalog call is retried, if all its partitions have a serving leader."""
 
 
 class Replicas(Stores, Protocol):
@@ -92,7 +92,7 @@ class _TrackedStores:
         self._replicas = replicas
         self._lane = lane
         self.scanned: tuple[PartitionId, ...] = ()
-        """The partition that a scan over all partitions visited last. A read error is attributed to it."""
+        """The partition that a scan over all partitions visited last, as a 1-tuple. A read error is attributed to it."""
 
     def at(self, partition: PartitionId) -> Store:
         store = self._replicas.at(partition)
@@ -154,7 +154,10 @@ class ReplicatedCatalog(RoutedCatalog):
         return await self._read((), read)
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
-        """Return the lifecycle checks that are due. Skips the per-partition scan if no catalog file has any, as is usual."""
+        """Return the lifecycle checks that are scheduled at or before `until` in one work queue (`lane`).
+
+        Usually no catalog file has any, and the scan of each partition is then skipped.
+        """
 
         async def read() -> Sequence[DueItem]:
             if not any(reader.due_buckets(lane, until) for reader in self._tracked.files()):
@@ -238,8 +241,8 @@ class ReplicatedCatalog(RoutedCatalog):
 def rejection_error(error: Unavailable, *, after: Exception | None) -> Unavailable:
     """Return the error to raise when a request is rejected for overload or lack of space.
 
-    If an earlier attempt failed (`after`), its write may still commit. The error then says that the outcome is unknown, so
-    that the caller keeps the object data.
+    `after` is the error of an earlier attempt, if any. That attempt's write may still commit, so the returned error then says
+    that the outcome is unknown. This keeps the caller from deleting the object data.
     """
     return error if after is None else DriveUnavailable("the outcome is unknown")
 

@@ -1,8 +1,8 @@
 """Read-only comparison of catalog replicas. It also works while a server has the files open.
 
-Two replicas that have applied the same entries must have the same rolling hash of all results and the same rows. A replica that
-has applied fewer is lagging, which is normal because followers apply late. A replica that is up to date but not yet a voter does
-not count: until it is promoted, losing a drive may leave no majority.
+Two replicas that have applied the same entries must have the same rows, and the same rolling hash of all command results. A
+replica that has applied fewer is lagging, which is normal because followers apply late. A replica that is up to date but not yet
+a voter is reported as joining, because until it is promoted, losing a drive may leave no majority.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class ReplicaReading(NamedTuple):
     rows: bytes
     """A digest of all catalog rows of this replica."""
     damage: str = ""
-    """A description of the first damaged row that the operator has not dealt with yet. Empty if there is none."""
+    """A description of the first damaged row, or empty. Versions that the operator replaced, deleted or wrote off are ignored."""
     end: LogEnd | None = None
     """The end of the replica's log. None in an unreplicated catalog."""
 
@@ -57,9 +57,10 @@ def read_replicas(
     only: PartitionId | None = None,
     history: DamageHistory | None = None,
 ) -> dict[PartitionId, ReplicaReading]:
-    """Return the state of each partition replica in a catalog file, or of `only` one.
+    """Return the state of each partition replica in a catalog file. If `only` is given, read just that partition.
 
-    Raises `apsw.Error` or `UnknownFormat` if the file cannot be opened.
+    `history` is used to ignore damaged versions that the operator has since replaced, deleted or written off. Raises `apsw.Error`
+    or `UnknownFormat` if the file cannot be opened.
     """
     with closing(open_catalog_reader(path)) as connection:
         cursors: list[Any] = connection.execute(_CURSORS).fetchall()

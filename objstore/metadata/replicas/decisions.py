@@ -1,7 +1,7 @@
 """Leader assignments and membership changes, decided for all partitions at once. Does no I/O.
 
-Both kinds of coordinator use this module: the local coordinator, which observes its stores directly, and the cluster coordinator,
-which relies on reports. Each passes its view of the replicas as a `ReplicaView`.
+Both kinds of coordinator use this module: that of a standalone node, which observes its replica stores directly, and that of a
+cluster, which relies on the nodes' status reports. Each passes its view of the replicas as a `ReplicaView`.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class ReplicaView:
     """Returns the most recently assigned leader of a partition."""
     members: Mapping[PartitionId, Membership]
     wanted: Mapping[PartitionId, Sequence[ReplicaId]]
-    """The target members of each partition."""
+    """The replicas that the metadata ring assigns to each partition (its target members)."""
     serving: Container[PartitionId]
     """The partitions whose assigned leader is serving."""
     eligible: Callable[[PartitionId, Collection[ReplicaId]], Collection[ReplicaId]]
@@ -39,7 +39,7 @@ class MembershipSteps:
     """The next leader changes and membership changes that bring partitions closer to their target members."""
 
     moves: dict[PartitionId, ReplicaId] = field(default_factory=dict)
-    """New leaders for the partitions whose current leader is not a target member."""
+    """The new leader for each partition whose current leader is not among the replicas that the ring assigns to it."""
     aligning: dict[PartitionId, tuple[ReplicaId, ...]] = field(default_factory=dict)
     """The partitions whose leader should propose a membership change. Each maps to its permanently lost voters."""
 
@@ -52,7 +52,8 @@ def missing_leaders(
 ) -> dict[PartitionId, ReplicaId]:
     """Choose new leaders for the partitions whose leader is unusable or did not start serving in time.
 
-    A leader on a full drive stays if a majority of the voters is full too, because no other leader could write either.
+    `full` lists the replicas on full drives. Such a leader stays if a majority of the voters is on full drives, because no other
+    leader could write either.
     """
     load: dict[ReplicaId, int] = {}
     missing = []

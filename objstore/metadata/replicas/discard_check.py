@@ -1,7 +1,7 @@
 """The safety check before a catalog file is discarded: the other replicas must hold all committed entries.
 
-A store that was offline is usable as soon as it returns, but may lack hours of writes. Discarding another store at that point
-would leave a single copy of them.
+A catalog file that was offline is usable as soon as it returns, but may lack hours of writes. Discarding another file at that
+point would leave a single copy of those writes.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ __all__ = ["SAMPLE_GAP_S", "ReplicaProgress", "can_do_without", "holds_everythin
 RESPONSE_S: Final = 1.0
 """How long the discard check waits for a leader to report its replication progress. After that, the attempt fails."""
 SAMPLE_GAP_S: Final = 0.05
-"""The delay between two samples of replication progress, in which healthy followers can store the committed entries."""
+"""The delay between two samples of replication progress. It lets healthy followers store what was committed at the first."""
 RETRY_S: Final = 0.1
 
 

@@ -91,7 +91,7 @@ class TransferLeadership(msgspec.Struct, frozen=True):
 
 
 class Rejoined(msgspec.Struct, frozen=True):
-    """A peer has restarted, possibly with fewer entries than it acknowledged. The leader must probe its log again."""
+    """Tells a leader that `replica` has restarted and may have lost acknowledged entries, so its log must be probed again."""
 
     partition: PartitionId
     replica: ReplicaId
@@ -127,7 +127,7 @@ class Stage(msgspec.Struct, frozen=True):
     copy: CopyId
     piece: Slice | None
     done: Callable[[bool], None]
-    """Called after the commit. Its argument is False if the rows were discarded because a newer snapshot transfer began."""
+    """Called after the batch's transaction commits. Its argument is False if a newer transfer began and the batch was dropped."""
 
 
 class SnapshotRead(msgspec.Struct, frozen=True):
@@ -141,7 +141,7 @@ class SnapshotRead(msgspec.Struct, frozen=True):
 
 
 class InspectLogs(msgspec.Struct, frozen=True):
-    """A request to call `inspect` with the partition logs between transactions. The callback must not keep the logs."""
+    """A request to call `inspect` with the partition logs between transactions. It must keep no reference to the logs."""
 
     inspect: Callable[[Mapping[PartitionId, PartitionLog]], None]
 

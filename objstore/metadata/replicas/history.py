@@ -1,8 +1,8 @@
 """Log retention on disk, so that offline replicas can catch up.
 
-The in-memory log keeps few entries. The catalog file normally drops entries soon after the in-memory log does. While a
-replica of the partition is offline, it keeps them until that replica returns or the retention limit is reached. The replica
-then needs only the entries that it missed instead of a full snapshot.
+The in-memory log keeps few entries. The catalog file normally drops entries soon after the in-memory log does. While a replica of
+the partition is offline, the file keeps them until that replica returns or the retention limit is reached. The replica then needs
+only the entries that it missed instead of a full snapshot.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class LogHistory:
 
     def __init__(self, replica: ReplicaId, log: ReplicaLog) -> None:
         self.retained_for: frozenset[ReplicaId] = frozenset()
-        """The recently offline replicas for which log entries are retained. Other threads update it by assigning a new set."""
+        """The recently offline replicas for which log entries are retained. Other threads replace this set to update it."""
         self._replica = replica
         self._log = log
         self._surplus: dict[PartitionId, tuple[PartitionReplica, int, int]] = {}

@@ -4,7 +4,8 @@ Leaders are assigned elsewhere: by the `local_coordinator` on a standalone node,
 `metadata.nodes.host`).
 
 A store becomes suspect after an error, when its drive is full, or when a drive operation takes more than 1 second (longer on a
-busy machine: see `scheduling_lag`). Suspicion only decides which replica may try to lead. The replicated log provides safety.
+busy machine: see `scheduling_lag`). Suspicion only decides which replica may try to lead. A wrong suspicion is therefore safe:
+consistency depends only on the replicated log.
 """
 
 from __future__ import annotations
@@ -54,15 +55,15 @@ __all__ = ["RETRY_TIMEOUT_S", "AssignmentTable", "ReplicaHost"]
 RETRY_TIMEOUT_S: Final = 15.0
 """How long a catalog command may wait to be committed by a majority of the replicas before it fails."""
 STALLED_S: Final = 1.0
-"""A drive operation that takes longer than this makes the drive's replica store suspect, so that its leaders move."""
+"""If a drive operation takes longer than this, the drive counts as stalled, and its partitions get other leaders."""
 SUSPECT_S: Final = 10.0
 """How long a replica store on a stalled drive remains ineligible for leadership after the drive responds again."""
 FULL_S: Final = 0.8
-"""A replica store counts as full if its writes keep failing for this long after it has released its reserved space."""
+"""A replica store counts as full if its writes fail for lack of space for this long, even after it freed its reserved space."""
 CONDEMNED_S: Final = 15.0
 """How long the scrub's request to replace a damaged catalog file stays valid.
 
-The scrub renews the request for as long as the other replicas can take over.
+The scrub keeps renewing the request, but only while the other replicas are able to take over from that file.
 """
 
 _log = structlog.get_logger("objstore.replicas")
@@ -93,7 +94,7 @@ class ReplicaHost:
         self._trust = ReplicaTrust()
         self._retention = OfflineReplicas()
         self._ready_transfers: dict[PartitionId, ReplicaId] = {}
-        """The leadership transfers whose target replica has caught up, so that it can be assigned as leader."""
+        """For each partition whose leadership transfer is ready, the target replica. It has caught up and can be made leader."""
         self._hanging: set[ReplicaStore] = set()
         self._scheduling_lag = SchedulingLag()
         self._low = LowDrives()
@@ -186,7 +187,8 @@ class ReplicaHost:
     def condemn(self, replica: ReplicaId) -> None:
         """Request that a drive's damaged catalog file be replaced.
 
-        Until then its replicas still vote. They give up leadership, so that no snapshot is sent from the damaged file.
+        Until the file is replaced, its replicas still vote. But they give up leadership, so that no snapshot is sent from the
+        damaged file.
         """
         self._condemned_until[replica] = monotonic() + CONDEMNED_S
         self._wake.set()
@@ -207,7 +209,10 @@ class ReplicaHost:
             self._reject_growth()
 
     def _reject_growth(self) -> None:
-        """Reject new data in partitions that could commit it only by using a drive's reserve, which leader changes need."""
+        """Reject new data in the partitions that could reach a quorum only by writing into a drive's free-space reserve.
+
+        The reserve must stay free because leader changes need it.
+        """
         offline = self._offline({v for members in self._voters.values() for v in members.voters})
         lows = (low | self._low_remote for low in [*self._low.simultaneous()] or [frozenset()])
         stuck = (with_majority_in(self._voters, low.union(offline)) for low in lows if low)
@@ -258,7 +263,7 @@ class ReplicaHost:
             show(partition, store)
 
     def fault_of(self, replica: ReplicaId) -> Exception | None:
-        """Return the error that took a replica store out of service or shows damage in it, or None if it is healthy."""
+        """Return the error that took a replica store out of service or that describes its damage, or None if it is healthy."""
         store = self._stores.get(replica)
         if store is not None and store.failure is not None:
             return store.failure
@@ -487,8 +492,8 @@ class ReplicaHost:
     def _stalled(self) -> set[ReplicaStore]:
         """Return the catalog files whose drives are stalled, because a read hangs or a write takes too long.
 
-        If most drives are slow, the machine is assumed to be overloaded. A slow write then counts only on a drive that had
-        already stalled recently.
+        If most drives are slow, the machine is assumed to be overloaded. A slow write then marks a drive as stalled only if that
+        drive had already stalled recently.
         """
         now = monotonic()
         before = now - STALLED_S - self._scheduling_lag.allowance_s(now)
