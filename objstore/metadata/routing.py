@@ -1,7 +1,7 @@
 """The routing table of catalog reads, shared by the replicated catalog and the cluster catalog.
 
-Every read ends in the `SqlCatalog` method of the same name, on the leader of a partition. A row of the table names that method
-and the partitions that it needs. The row has the method's signature, so calls are type-checked.
+Every read is finally executed by the `SqlCatalog` method of the same name, on the leader of a partition. The table is the class
+`RoutedCatalog`. Each entry names such a method and the partitions it needs, and keeps its signature so calls are type-checked.
 """
 
 from __future__ import annotations
@@ -35,16 +35,16 @@ class Route(Enum):
     FIRST = auto()
     """The read goes to the bucket's first partition only."""
     CURSORS = auto()
-    """The read goes to each partition in its argument `after`, which maps partitions to change log positions."""
+    """The read goes to each partition that is a key of the read's `after` argument, a mapping to change log positions."""
     WALK = auto()
     """The read scans one partition in batches. Each call returns a batch and the position of the next one."""
     LOCAL = auto()
-    """The read stays on this node. It covers its `partition` argument if it has one, or else all partitions led here."""
+    """The read stays on this node. It covers the partition in its `partition` argument, or else all that this node leads."""
 
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """A row of the routing table: a catalog read method, the partitions that it needs, and how to merge its results."""
+    """Describes how one catalog read method is routed: which partitions it needs, and how their results are merged."""
 
     name: str
     route: Route
@@ -78,7 +78,7 @@ def _routed(
     *,
     is_large: bool = False,
 ) -> Callable[Concatenate[RoutedCatalog, P], Coroutine[Any, Any, T]]:
-    """Build a read method of `RoutedCatalog`, which passes its arguments by name to `_dispatch`."""
+    """Build the `RoutedCatalog` counterpart of a `SqlCatalog` read method. It passes its arguments by name to `_dispatch`."""
     read = Read(method.__name__, route, merge, is_large)
     _, *parameters = inspect.signature(method).parameters.values()
     names = [each.name for each in parameters]

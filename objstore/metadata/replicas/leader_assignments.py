@@ -23,7 +23,7 @@ KEY: Final = "metadata/leaders"
 
 
 class LeaderAssignment(msgspec.Struct, frozen=True, array_like=True):
-    """An epoch of a partition, and the replica assigned to lead it."""
+    """The replica that is assigned to lead a partition, and the epoch (like a Raft term) for which it is assigned."""
 
     epoch: Epoch = Epoch(0)
     leader: ReplicaId = NO_REPLICA

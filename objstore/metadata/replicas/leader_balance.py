@@ -22,11 +22,14 @@ __all__ = ["LeaderBalance", "balancing_moves"]
 STEADY_S: Final = 5.0
 STEADY_S_MAX: Final = 900.0
 FORGIVEN_S: Final = 900.0
-"""Each healthy period of this length cancels one past failure of a replica, which shortens its wait to receive leaders."""
+"""For every this many seconds that a replica stays healthy, leader balancing forgets one of its past failures.
+
+Fewer failures shorten the time for which the replica must be healthy before leadership is transferred to it.
+"""
 GAP_MIN: Final = 4
 MOVES_MAX: Final = 8
 EVERY_S: Final = 0.4
-"""The shortest interval between two plans. It is below the coordinator's tick, so that no tick is skipped."""
+"""The minimum interval between two leader balancing runs. It is below the cluster coordinator's tick, so each tick has one."""
 
 
 class LeaderBalance:
@@ -36,7 +39,7 @@ class LeaderBalance:
         self._steady_s = steady_s
         self._healthy_since: dict[ReplicaId, float] = {}
         self._failures: dict[ReplicaId, float] = {}
-        """The number of recent failures of each replica."""
+        """How often each replica has recently become unhealthy. The count decays while it is healthy, so it can be fractional."""
         self._is_moving = False
         self._next_at = 0.0
 

@@ -45,20 +45,23 @@ __all__ = ["LocalCoordinator"]
 
 TICK_S: Final = 0.1
 FULL_GRACE_S: Final = 0.2
-"""How long leaders are left in place after a drive becomes full, because the other drives may be about to fill too.
+"""How long failover is delayed after a drive becomes full, because the other drives may be about to fill too.
 
-A failover cannot finish without free space on a majority, and would leave the partition unreadable.
+If a majority of a partition's drives were full, its failover could not finish and would leave the partition unreadable.
 """
 TAKEOVER_S: Final = 1.5
 """How long an assigned leader may take to start serving before it is replaced."""
 TAKEOVER_S_MAX: Final = 24.0
-"""The failover timeout doubles with each attempt, up to this limit. With a fixed one, slow drives might never finish."""
+"""The upper limit of the time that a newly assigned leader has to start serving.
+
+That time doubles with each failover attempt, because with a fixed timeout a failover on slow drives might never finish.
+"""
 
 _log = structlog.get_logger("objstore.replicas")
 
 
 class LocalCoordinator(ReplicaHost):
-    """The `ReplicaHost` of a standalone node. It also assigns partition leaders and changes partition membership."""
+    """Hosts the catalog replicas of a standalone server, assigns their partition leaders and changes partition membership."""
 
     def __init__(
         self, control: ControlStore, wanted: Mapping[PartitionId, Sequence[ReplicaId]]
@@ -69,7 +72,7 @@ class LocalCoordinator(ReplicaHost):
         """Offline replicas that may return. They remain voters until their replacements have been promoted."""
         self.balance = LeaderBalance()
         self._last_error = ""
-        """The last leader assignment error, so that it is logged only once."""
+        """The error message of the previous coordinator tick, kept so that a repeated error is logged only once."""
         self._assigning = asyncio.Lock()
         self._takeover_s: dict[PartitionId, float] = {}
         """For each partition in failover, how long its newly assigned leader may take to start serving."""
@@ -193,7 +196,7 @@ class LocalCoordinator(ReplicaHost):
     # --- membership
 
     async def _reconcile(self) -> None:
-        """Move each partition one step toward its target members. A leader that is not a target member is replaced last."""
+        """Move each partition one step toward its target members. A leader that must leave the partition is replaced last."""
         unaligned = self.unaligned()
         if not unaligned:
             return

@@ -78,7 +78,7 @@ SLICE_ENTRIES: Final = 8_192
 
 
 class LogEnd(NamedTuple):
-    """The last entry of a replica's log. The replica with the highest (epoch, entry) is the most up to date."""
+    """The epoch and index (`entry`) of a replica's last log entry. The replica with the highest pair is the most up to date."""
 
     epoch: int
     entry: int
@@ -89,7 +89,7 @@ class LogEnd(NamedTuple):
 def log_ends(
     connection: apsw.Connection, only: PartitionId | None = None
 ) -> dict[PartitionId, LogEnd]:
-    """Return the end of each partition log in a catalog file, or of `only` one.
+    """Return the position of the last log entry of each partition in a catalog file. If `only` is set, read just that partition.
 
     Raises `apsw.Error`, `CorruptRecord` or `UnknownFormat`.
     """
@@ -116,7 +116,10 @@ class ReplicaLog:
         self._execute = connection.execute
         self._many = connection.executemany
         self.promises: dict[PartitionId, tuple[Epoch, ReplicaId]] = {}
-        """The latest vote (epoch, leader) in each partition. It is set before the vote is sent, and any thread may read it."""
+        """The latest vote (epoch, leader) of this file's replica of each partition.
+
+        An entry is set before the vote is sent to the leader. Any thread may read this dictionary.
+        """
 
     def create(self) -> None:
         """Create the log tables if they do not exist, and load each replica's latest vote (epoch and leader)."""
@@ -163,7 +166,7 @@ class ReplicaLog:
     def entries_after(
         self, partition: PartitionId, after: int, *, upto: int
     ) -> tuple[int, list[Entry]]:
-        """Read one batch of a partition's log entries from disk, starting after index `after` and ending by `upto`.
+        """Read from disk one batch of a partition's log entries whose indexes are above `after` and at most `upto`.
 
         Return the epoch of the entry at `after`, and the batch. The batch is empty if those entries have been compacted.
         """

@@ -19,10 +19,10 @@ class LowDrives:
 
     def __init__(self) -> None:
         self._spans: dict[ReplicaId, tuple[float, float]] = {}
-        """For each drive that is down to its free-space reserve, the times of the first and the latest probe that found this."""
+        """For each drive that has only its reserve space left: the times of the first and the latest probe that saw this."""
 
     def note(self, replica: ReplicaId, now: float, *, lacks_room: bool) -> None:
-        """Record whether a probe found the drive of a replica store down to its free-space reserve."""
+        """Record the result of a free-space probe. `lacks_room` means that the replica's drive has only its reserve left."""
         if not lacks_room:
             self._spans.pop(replica, None)
         else:

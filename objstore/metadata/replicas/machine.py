@@ -86,7 +86,10 @@ __all__ = ["ReplicaMachine"]
 _DIVERGED: Final = "its state differs from that of another replica"
 BEHIND_BYTES_MAX: Final = 8 * 1024 * 1024
 BEHIND_PARTITIONS: Final = 64
-"""Limits on a catalog file's backlog of committed but unapplied entries, which bound memory use and failover time."""
+"""If more partitions of a catalog file than this have committed but unapplied log entries, all those entries are applied.
+
+`BEHIND_BYTES_MAX` limits their total size in the same way. Both limits bound memory use and failover time.
+"""
 
 
 class ReplicaMachine:
@@ -120,13 +123,16 @@ class ReplicaMachine:
         self._lagging: dict[PartitionId, PartitionReplica] = {}
         self._behind_bytes = 0
         self._unannounced: dict[PartitionId, PartitionReplica] = {}
-        """The leaders that have committed entries since the file was last idle."""
+        """The leaders that have committed log entries and will send their commit index when the writer is next idle."""
         self._applying: dict[PartitionId, PartitionReplica] = {}
         """The replicas whose committed entries the next transaction applies."""
         self._backlog_scale = 1.0 + crc32(replica.encode()) % 64 / 64
-        """A factor on the follower backlog limits. It differs per drive, so that followers do not all pause to apply at once."""
+        """Multiplies the number and size of committed log entries that a follower may collect before it applies them.
+
+        The factor differs per drive, so that the followers of a partition do not all pause to apply at the same time.
+        """
         self.clock: Clock | None = None
-        """The clock with which a leader timestamps log entries. Set only in a cluster, where the gateways' clocks differ."""
+        """The clock with which a leader timestamps log entries. Only a cluster sets it, because its nodes' clocks differ."""
         self._handlers: dict[type[object], Callable[..., None]] = {
             Proposal: self._on_proposal,
             Deliver: self._on_deliver,
@@ -154,14 +160,14 @@ class ReplicaMachine:
         return min(self._deadlines.values(), default=None)
 
     def handle_timers(self, now: Instant) -> None:
-        """Fire the expired timers of the logs, which retransmit unacknowledged messages."""
+        """Fire the expired timers of the partition logs, so that the logs retransmit unacknowledged consensus messages."""
         for partition, deadline in list(self._deadlines.items()):
             if now >= deadline:
                 self._replicas[partition].log.handle_timer(now)
                 self._mark_dirty(self._replicas[partition])
 
     def replicas(self) -> dict[PartitionId, PartitionLog]:
-        """Return the open partition logs, for inspection."""
+        """Return the in-memory consensus log of each partition replica that has been loaded, for inspection."""
         return {partition: replica.log for partition, replica in self._replicas.items()}
 
     def snapshot_point(self, partition: PartitionId) -> Snapshot | None:
@@ -181,7 +187,7 @@ class ReplicaMachine:
 
     @property
     def has_idle_work(self) -> bool:
-        """Whether `use_idle_time` has something to do."""
+        """Whether a replica has committed log entries left to apply, or a leader has yet to send its new commit index."""
         return bool(self._lagging or self._unannounced)
 
     # --- one round
@@ -213,7 +219,7 @@ class ReplicaMachine:
             self._applying[partition] = self._lagging[partition]
 
     def use_idle_time(self, now: Instant) -> None:
-        """Let the replicas settle: leaders send their commit index, and one follower applies its backlog in the next round."""
+        """Do deferred work: leaders send their commit index, and one replica is scheduled to apply its committed entries."""
         leaders, self._unannounced = self._unannounced, {}
         for replica in leaders.values():
             replica.log.send_commit_index(now)
@@ -394,7 +400,7 @@ class ReplicaMachine:
         self._mark_dirty(replica)
 
     def _compare_hashes(self) -> None:
-        """Pass the new state hashes to the partition logs, and stop any replica whose hash differs from that of a peer."""
+        """Give each partition log the hash of its newly applied state, and stop any replica whose hash differs from a peer's."""
         hashes, self._applier.hashes = self._applier.hashes, []
         for replica, index, digest in hashes:
             replica.log.report_state_hash(index, digest)
@@ -414,7 +420,7 @@ class ReplicaMachine:
             self._outlet.report(SteppedDown(replica.partition, log.epoch))
 
     def _on_reads(self, replica: PartitionReplica, ready: Ready) -> None:
-        """Report `Serving` once a new leader has applied every write that earlier leaders acknowledged."""
+        """Report that a new leader can serve requests, once it has applied every write that earlier leaders acknowledged."""
         for read in ready.reads:
             if isinstance(read.context, int):
                 replica.opening = (Epoch(read.context), read.index)
@@ -437,7 +443,7 @@ class ReplicaMachine:
             self._stage.add(stage.partition, stage.copy, stage.piece)
             return
         self._stage.begin(stage.partition, stage.copy)
-        # The new transfer takes over the staging area, so cleanup must no longer purge it as left over from an earlier run.
+        # The new transfer reuses the staging partition number, so cleanup must no longer delete the rows under that number.
         self._leftovers = [n for n in self._leftovers if n != staged(stage.partition)]
 
     def _install(self, replica: PartitionReplica, snapshot: Snapshot) -> None:

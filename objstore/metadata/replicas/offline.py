@@ -9,13 +9,13 @@ from objstore.consensus import ReplicaId
 __all__ = ["OfflineReplicas"]
 
 RETAIN_S: Final = 3_600.0
-"""How long log entries are retained for an offline replica. After that it needs a full snapshot."""
+"""How long the other replicas retain log entries for an offline replica. If it returns later, it needs a full snapshot."""
 CATCH_UP_S: Final = 600.0
 """How long log entries are still retained for a replica after it is back online, so that it can catch up."""
 
 
 class OfflineReplicas:
-    """The replicas for which log entries are retained, each until a deadline. Times are monotonic seconds."""
+    """Tracks the offline replicas for which the others retain log entries, and until when. Times are monotonic seconds."""
 
     def __init__(self) -> None:
         self._until: dict[ReplicaId, float] = {}

@@ -56,17 +56,20 @@ class _Stamped(msgspec.Struct, frozen=True, array_like=True):
 _STAMPED: Final = RecordCodec(_Stamped, version=2)
 BEHIND_ENTRIES: Final = 64
 BEHIND_BYTES: Final = 1024 * 1024
-"""A follower applies its backlog of committed entries once that reaches this size, or `BEHIND_ENTRIES` entries.
+"""A follower applies its committed log entries once they total this many bytes, or once there are `BEHIND_ENTRIES` of them.
 
 Both limits are multiplied by a factor between 1 and 2 that differs per drive.
 """
 COMPACT_EVERY: Final = 16
 COMPACT_BYTES: Final = 4 * 1024 * 1024
-"""The number of appended bytes after which the on-disk log is compacted early, instead of waiting for `COMPACT_EVERY`."""
+"""A partition's on-disk log is compacted once this many bytes were appended since its last compaction.
+
+Otherwise it is compacted only after the in-memory log has been compacted `COMPACT_EVERY` times.
+"""
 RETAINED_BYTES: Final = 64 * 1024
-"""The size of the applied entries that each log keeps in memory for lagging followers: 16 MiB for a file with 256 logs."""
+"""How many bytes of applied entries each partition log keeps in memory for lagging followers. 256 logs keep 16 MiB in all."""
 SNAPSHOT_MS: Final = 15_000
-"""A snapshot is sent again if the follower has not responded for this long, unless the transfer is still running."""
+"""How long a leader waits for a follower's response to a snapshot before it retries. A running transfer is not restarted."""
 TRANSFER_MS: Final = 500
 """How long a leadership transfer may block writes before the leader abandons it."""
 
@@ -132,7 +135,7 @@ def commands_in(entries: Sequence[Entry]) -> list[Command]:
 
 
 class Pending(NamedTuple):
-    """A proposed log entry that is not applied yet, with the tickets that identify the callers waiting for it."""
+    """A log entry that was proposed but is not applied yet. Each item of `tickets` identifies a caller that awaits a result."""
 
     epoch: Epoch
     tickets: list[object]
@@ -145,13 +148,13 @@ class PartitionReplica:
     partition: PartitionId
     log: PartitionLog
     membership: Membership
-    """The partition's membership as last reported to the `ReplicaHost`."""
+    """The partition's voters and learners as last reported to the `ReplicaHost`. It is kept to detect membership changes."""
     applier: Applier | None = None
     pending: dict[int, Pending] = field(default_factory=dict)
     opening: tuple[Epoch, int] | None = None
-    """For a new leader: its epoch, and the index that it must apply before it serves."""
+    """For a new leader that does not serve requests yet: its epoch, and the log index that it must apply first."""
     behind: list[Entry] = field(default_factory=list)
-    """The committed log entries that the consensus layer has released, but that are not applied to the catalog tables yet."""
+    """The log entries that are known to be committed, but that this replica has not applied to the catalog tables yet."""
     behind_bytes: int = 0
     compact_to: int = 0
     """Log entries up to this index may be deleted from the catalog file once they have been applied to its tables."""
@@ -173,7 +176,7 @@ class PartitionReplica:
             self.added_bytes += sum(payload_size(entry.payload) for entry in ready.entries)
 
     def note_applied(self) -> None:
-        """Clear the list of committed entries after they have been applied and their results delivered."""
+        """Forget the committed log entries and their waiting callers, once the entries are applied and the results delivered."""
         for entry in self.behind:
             self.pending.pop(entry.index, None)
         self.behind = []

@@ -17,7 +17,10 @@ from objstore.model.names import PartitionId
 __all__ = ["PartitionMembers"]
 
 _FROM_LEADER: Final = (2**63, 0)
-"""A log position above all real ones, so that a membership reported by a leader overrides those found on drives."""
+"""A fake log position (epoch, index) above all real ones, given to a membership that a leader has reported.
+
+The membership with the highest position wins, so a leader's report overrides any membership read from a replica's log.
+"""
 
 
 class PartitionMembers:
@@ -27,11 +30,11 @@ class PartitionMembers:
         self.known: dict[PartitionId, Membership] = {}
         """The current membership of each partition. Read-only for callers."""
         self.wanted: dict[PartitionId, tuple[ReplicaId, ...]] = {}
-        """The target members of each partition. To change them, call the `want` method."""
+        """The replicas that each partition should have. To change them, call the `want` method."""
         self._ends: dict[PartitionId, tuple[int, int]] = {}
-        """For each partition, the last position of the replica log from which its current membership was taken."""
+        """For each partition, the last (epoch, index) of the replica log from which its current membership was read."""
         self._are_aligned = False
-        """True once all partitions were found to have their target members. Cached, as `unaligned` runs ten times per second."""
+        """Whether the last check found that all partitions have their target members. Cached, as checks run every 100 ms."""
         self.want(wanted)
 
     def want(self, wanted: Mapping[PartitionId, Sequence[ReplicaId]]) -> None:

@@ -26,9 +26,9 @@ def next_change(
 ) -> MembershipChange | None:
     """Return the next membership change toward the target voters in `wanted`, or None if no change is needed or possible yet.
 
-    Replicas are added before others are removed, so that no step reduces redundancy. Two kinds are removed first: a learner
-    outside the target, because nothing depends on it, and a permanently lost voter, because it raises the quorum without
-    contributing to it. The leader is never removed; it must transfer leadership first.
+    Replicas are added before others are removed, so that no step reduces redundancy. There are two exceptions among the replicas
+    outside `wanted`. A learner is removed first, because nothing depends on it. So is a permanently lost voter (one in `gone`),
+    because it raises the quorum without contributing to it. The leader is never removed; it must transfer leadership first.
     """
     unwanted = [voter for voter in membership.voters if voter not in wanted and voter != leader]
     removable = [learner for learner in membership.learners if learner not in wanted]
@@ -49,7 +49,7 @@ def next_change(
 def keeps_quorum(
     membership: Membership, change: MembershipChange, offline: Collection[ReplicaId]
 ) -> bool:
-    """Return whether most voters would be online after a membership change. If not, the change would halt the partition."""
+    """Return whether a majority of the voters would be online after a membership change. If not, the partition would halt."""
     voters = (change.applied_to(membership) or membership).voters
     return 2 * sum(voter in offline for voter in voters) < len(voters)
 
@@ -62,10 +62,10 @@ def choose_leader(
     wanted: Collection[ReplicaId],
     avoid: ReplicaId,
 ) -> ReplicaId | None:
-    """Choose a leader among the usable voters, or None. Prefer a target member, and then the one that leads the fewest
-    partitions.
+    """Choose a partition's leader among the voters that are in `usable`. Return None if there is no such voter.
 
-    `avoid` is the previous leader, which failed to respond. It is chosen only if there is no alternative.
+    Prefer a target member (`wanted`), and then the replica that leads the fewest partitions (`load`). `avoid` is the previous
+    leader, which failed to respond, so it is chosen only if there is no alternative.
     """
     candidates = [voter for voter in voters if voter in usable]
     if not candidates:

@@ -1,7 +1,7 @@
 """A dedicated thread for catalog lookups, so that a hung drive blocks only its own readers and never the event loop.
 
-A read of a catalog file can hang in the kernel even if all its data is cached. A reader writes its read mark to the shared WAL
-index, and a hung filesystem blocks writes to mapped pages.
+A read of a catalog file can hang in the kernel even if all its data is cached, because a reader writes its read mark to the
+memory-mapped WAL index, and a hung filesystem blocks writes to mapped pages.
 
 One thread serves all files, because most lookups take less time than waking a thread. The lookups of one event loop iteration
 are handed over together, and the loop then blocks for up to `BLOCK_S`. If it kept running, the two threads would exchange the GIL
@@ -37,7 +37,10 @@ WATCH_EVERY_S: Final = 0.2
 BLOCK_S: Final = 0.002
 """The longest time for which the event loop blocks to wait for lookup results. Later results arrive asynchronously."""
 TURN_S: Final = 0.05
-"""After this long, a lookup that yields goes to the back of the queue. It has made progress, so it does not count as hung."""
+"""The time slice of a catalog lookup on the read thread.
+
+A lookup that yields after running this long is queued again. It has made progress, so its hang timeout starts over.
+"""
 
 _FAULTS: Final = (Corrupt, apsw.Error)
 
@@ -84,9 +87,9 @@ class ReadThread(Generic[S]):
         self._scheduling_lag = SchedulingLag()
 
     def run(self, call: Callable[[], Awaitable[T]]) -> asyncio.Future[T]:
-        """Run `call` on the read thread. It may only read catalog files, and must never wait for the event loop.
+        """Run `call` on the read thread. `call` may only read catalog files, and must never wait for the event loop.
 
-        The future fails with `DriveUnavailable` if the call hangs, and with `FileFault` if its file is damaged or unreadable.
+        The future fails with `DriveUnavailable` if the call hangs, and with `FileFault` if a file is damaged or unreadable.
         """
         loop = asyncio.get_running_loop()
         if self._loop is not loop:
@@ -118,7 +121,7 @@ class ReadThread(Generic[S]):
         self._collected.clear()
 
     def _dispatch(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Pass the collected lookups to the read thread. If it was idle, block for up to `BLOCK_S` to get their results."""
+        """Queue the collected lookups for the read thread. If that thread was idle, block up to `BLOCK_S` for their results."""
         self._is_blocking = self._state.since is None and self._queue.empty()
         self._enqueue()
         if self._is_blocking:
@@ -213,7 +216,7 @@ _thread_local = threading.local()
 
 
 class _Unfinished:
-    """A lookup whose turn is over."""
+    """A catalog lookup that was suspended because it used up its time slice (`TURN_S`). Awaiting it resumes the lookup."""
 
     def __init__(self, steps: Generator[Any, None, Any], file: object) -> None:
         self._steps = steps
@@ -228,7 +231,10 @@ class _Unfinished:
 
 
 def _run_lookup(state: _ThreadState[Any], item: _Item) -> _Result | _Unfinished:
-    """Run a coroutine without an event loop. The coroutine may use `sleep(0)`, but must not await a future."""
+    """Run a lookup's coroutine without an event loop, until it ends or uses up its time slice.
+
+    The coroutine may yield with `sleep(0)`, but must not await a future.
+    """
     future, call = item
     try:
         steps = call().__await__()

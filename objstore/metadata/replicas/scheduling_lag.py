@@ -1,8 +1,8 @@
 """Scheduling lag of this process, measured so that an overloaded machine is not mistaken for slow drives.
 
-Drives are assessed by the duration of their operations, which includes scheduling delays. A timer that fires late measures those
-delays alone, because no drive is involved. An operation has to be scheduled several times, so it is allowed a multiple of the
-lag.
+A drive counts as slow if its operations take too long, but their duration includes scheduling delays. The lateness of a timer
+measures those delays alone, because no drive is involved. A drive operation has to be scheduled several times, so its time limit
+is extended by a multiple of the lag.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class SchedulingLag:
         self._seen_at = 0.0
 
     def allowance_s(self, now: float) -> float:
-        """Return the extra time that a drive operation is allowed because of the current scheduling lag."""
+        """Return the seconds to add to the time limit of a drive operation, to allow for the current scheduling lag."""
         return WAITS_PER_OPERATION * self._decayed_s(now)
 
     def note(self, late_s: float, now: float) -> None:

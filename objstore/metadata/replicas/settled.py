@@ -1,4 +1,4 @@
-"""The settled replicas of one catalog file: those whose whole log is known to be committed."""
+"""Tracking of the *settled* replicas of one catalog file. A replica is settled if its whole log is known to be committed."""
 
 from __future__ import annotations
 
@@ -12,31 +12,34 @@ __all__ = ["Settled", "SettledReplicas"]
 
 
 class Settled(NamedTuple):
-    """The state of a settled voter."""
+    """The state of a voting replica whose whole log is known to be committed."""
 
     log_index: int
-    """The index of its last log entry."""
+    """The index of the replica's last log entry, which is known to be committed."""
     voters_count: int
     is_applied: bool
-    """Whether the catalog tables contain the whole log. A follower applies entries with a delay."""
+    """Whether the replica has also applied its whole log to the catalog tables. A follower does so only after a delay."""
 
 
 class SettledReplicas:
-    """Tracks which replicas of a catalog file are settled. The writer thread updates it, and any thread may read it."""
+    """Tracks which replicas in a catalog file are settled, meaning that their whole log is known to be committed.
+
+    The file's writer thread updates this object, and any thread may read it.
+    """
 
     def __init__(self) -> None:
         self._settled: dict[PartitionId, Settled] = {}
         self.get = self._settled.get
         self.on_change: Callable[[PartitionId], None] = lambda _partition: None
-        """Called on the writer thread."""
+        """Called on the writer thread with a partition's ID whenever the state that is tracked for its replica changes."""
 
     def withdraw(self, partition: PartitionId) -> None:
-        """Mark a replica as not settled. Call this before its log changes on disk."""
+        """Record that a replica's log may no longer be fully committed. Call this before the log changes on disk."""
         if self._settled.pop(partition, None) is not None:
             self.on_change(partition)
 
     def update(self, replica: PartitionReplica) -> None:
-        """Record a replica's state after a committed transaction."""
+        """Record whether a replica is now settled (its whole log is known to be committed). Call this after a transaction."""
         log = replica.log
         if not log.is_settled:
             self.withdraw(replica.partition)

@@ -1,4 +1,4 @@
-"""Receivers of a partition snapshot. The one here writes to a local catalog file; `metadata.nodes.copies` has the remote one."""
+"""The interface for receiving a partition snapshot, and its local implementation. `metadata.nodes.copies` has the remote one."""
 
 from __future__ import annotations
 

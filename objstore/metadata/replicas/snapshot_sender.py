@@ -1,8 +1,8 @@
 """Background snapshot transfers of partitions, from a local catalog file to other replicas.
 
-The read transaction begins on the leader's writer thread, between two write transactions, so it sees exactly the index that the
-log specifies. Reading, sending and verifying then run on a separate thread. Only a few transfers run at a time, and a queued one
-takes its snapshot when it starts. A snapshot whose digest differs at the target is discarded.
+A transfer's read transaction begins on the leader's writer thread, between two write transactions, so it sees exactly the state
+at the snapshot's log index. Reading, sending and verifying then run on a separate thread. Only a few transfers run at a time, and
+a queued one takes its snapshot when it starts. A snapshot is discarded if the target computes a different digest than the sender.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ __all__ = ["SnapshotSender"]
 
 TRANSFERS_MAX: Final = 2
 DAMAGE_RETRY_S: Final = 1.0
-"""The pause after repeated snapshot transfers hit a damaged row. Without it, the leader would retry in a tight loop."""
+"""The pause after a snapshot transfer hits damage in a partition for the second time or later. It prevents a tight retry loop."""
 
 _NUMBERS: Final = count()
 """The source of snapshot transfer IDs. It is process-wide, so that a reopened replica store never reuses an ID."""
@@ -102,7 +102,10 @@ class SnapshotSender:
         target: ReplicaId,
         point_of: Callable[[PartitionId], Snapshot | None],
     ) -> None:
-        """Record that a snapshot transfer has ended, and start the next queued one."""
+        """Record that a snapshot transfer has ended, and start the next queued one.
+
+        `point_of` returns the metadata for a new snapshot of a partition. If it returns None, that queued transfer is dropped.
+        """
         self._running.discard((partition, target))
         while self._waiting and len(self._running) < TRANSFERS_MAX:
             partition, target = self._waiting.popleft()

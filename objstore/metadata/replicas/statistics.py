@@ -13,7 +13,7 @@ from objstore.model.names import PartitionId
 __all__ = ["NO_REPLICAS", "STATES", "ReplicaStatistics", "replica_statistics"]
 
 STATES: Final = ("leader", "follower", "learner", "offline", "unreadable")
-"""The replica states in metrics. An unreadable replica is also counted as a leader, a follower or offline."""
+"""The replica states that metrics report. They overlap: an unreadable replica also counts as leader, follower or offline."""
 
 
 class ReplicaStatistics(NamedTuple):
@@ -24,7 +24,7 @@ class ReplicaStatistics(NamedTuple):
     """The number of partitions that each in-service replica store leads."""
     partitions: int
     writable: int
-    """The number of partitions with a serving leader and a quorum in service. Free space is not considered."""
+    """The number of partitions that have a serving leader and a majority of their voters in service, even if drives are full."""
     unaligned: int = 0
     """The number of partitions whose replicas differ from those that the metadata ring assigns."""
     snapshot_rows: int = 0
@@ -41,7 +41,11 @@ def replica_statistics(
     in_service: Collection[ReplicaId],
     unreadable_count: int,
 ) -> ReplicaStatistics:
-    """Count replicas by state. `leaders` maps each served partition to its leader. Voters not in `usable` count as offline."""
+    """Count the replicas in each state, the leaders on each drive, and the writable partitions.
+
+    `leaders` has only the leaders that are serving. A voter that is not in `usable` counts as offline. `in_service` also includes
+    replicas on full drives, and decides whether a partition has a quorum.
+    """
     counts = dict.fromkeys(STATES, 0)
     for membership in members_of.values():
         counts["learner"] += len(membership.learners)

@@ -96,7 +96,7 @@ class ReplicaStore:
         self.full_since: float | None = None
         """The monotonic time at which writes began to fail because the drive is full. None while they succeed."""
         self.at_reserve: frozenset[PartitionId] = frozenset()
-        """Partitions in which most voters' drives are down to their free-space reserve. Commands that add data are rejected."""
+        """The partitions that reject commands which add data, because a majority of their voters has only reserve space left."""
         self.stuck: frozenset[PartitionId] = frozenset()
         """Partitions that reject all commands, including deletes, because drives are completely full."""
         self.busy_since: float | None = None
@@ -109,12 +109,12 @@ class ReplicaStore:
             self._ballast, lambda: open_catalog_writer(path, vfs=vfs)
         )
         self.identity = identity_of(path)
-        """The filesystem identity of the open catalog files. A later mismatch shows that they were deleted or replaced."""
+        """The device and inode numbers of the catalog's files when they were opened, to detect their deletion or replacement."""
         free_pages = FreePages(self._connection, path)
         self._wal = WalLimiter(self._connection, self.stats, self._ballast, free_pages)
         self._machine = ReplicaMachine(self._connection, replica, self)
         self.promises = self._machine.promises
-        """This replica's latest vote (epoch, leader) in each partition. Any thread may read it."""
+        """This replica's latest vote (epoch, leader) in each partition. Any thread may read this dictionary."""
         self.settled = self._machine.settled
         self.log_ends = log_ends(self._connection)
         """The last log position and the membership of each partition at the time when the catalog file was opened."""
@@ -122,7 +122,7 @@ class ReplicaStore:
         self.copies = SnapshotSender(path, replica, transport, self.post)
         self._queue: SimpleQueue[Event | None] = SimpleQueue()
         self._batch_lock = threading.Lock()
-        """Guards adding a batch of commands to the event queue and draining it, so that the writer never sees half a batch."""
+        """Held while a batch of commands is queued and while the writer drains the queue, so that a batch is not split midway."""
         self._waiting: dict[_Future, tuple[Proposal, float]] = {}
         """The submitted commands that have no result yet, each with its submission time, oldest first."""
         self._queued_bytes = 0
@@ -133,7 +133,7 @@ class ReplicaStore:
         self._failure: Exception | None = None
         self._is_closing = False
         self._cleanup_at = 0.0
-        """The earliest time to retry idle cleanup after it failed on a full drive."""
+        """The earliest time to try again to delete obsolete snapshot rows and log entries, after a full drive prevented it."""
         self._outgoing: dict[ReplicaId, list[tuple[PartitionId, Message]]] = {}
         self._results: list[tuple[object, Answer]] = []
         self._reports: list[Report] = []
@@ -147,13 +147,13 @@ class ReplicaStore:
         return self
 
     def stamp_by(self, clock: Clock | None) -> None:
-        """Set the clock with which leaders timestamp log entries. A cluster needs it, because the gateways' clocks differ."""
+        """Set the clock with which leaders timestamp log entries. A cluster needs one, because its nodes' clocks differ."""
         self._machine.clock = clock
 
     def retain_for(self, replicas: frozenset[ReplicaId]) -> None:
-        """Set the offline replicas for which log entries are retained.
+        """Set the offline replicas for which this store retains log entries.
 
-        If a replica has left the set, wake the writer thread so that it deletes the entries that are no longer needed.
+        If one of the previous replicas is no longer listed, wake the writer thread so that it deletes the unneeded entries.
         """
         history = self._machine.history
         is_over = not history.retained_for <= replicas
@@ -262,7 +262,10 @@ class ReplicaStore:
         self.log_ends = created | self.log_ends
 
     async def force(self, epochs: Mapping[PartitionId, Epoch]) -> None:
-        """Durably make this replica the only voter of the given partitions. Raises `DriveUnavailable` if any change fails."""
+        """For disaster recovery, durably make this replica the only voter of each partition in `epochs`, at the given new epoch.
+
+        Raises `DriveUnavailable` if that fails for any partition.
+        """
 
         def ends(logs: Mapping[PartitionId, PartitionLog]) -> dict[PartitionId, LogEnd]:
             return {
@@ -280,7 +283,7 @@ class ReplicaStore:
             raise DriveUnavailable("a replica could not be made the only voter", drive=self.replica)
 
     async def inspect_logs(self, inspect: Callable[[Mapping[PartitionId, PartitionLog]], T]) -> T:
-        """Call `inspect` with the partition logs on the writer thread and return its result. Hangs if that thread has exited."""
+        """Run `inspect` on the writer thread with the partition logs, and return its result. Hangs if the thread has exited."""
         done = asyncio.Event()
         loop = asyncio.get_running_loop()
         found: list[T] = []
@@ -426,7 +429,7 @@ class ReplicaStore:
             self._flush()
 
     def _wait_for_space(self) -> None:
-        """Try to free space on a full drive. If that fails, reject commands and drop messages until the next retry."""
+        """Try to free space on a full drive. If that fails, wait `FULL_RETRY_S`, rejecting commands and dropping other events."""
         if self._wal.free_space():
             return
         self.full_since = self.full_since or monotonic()
@@ -516,7 +519,7 @@ class ReplicaStore:
             return None if event is None else [event]
 
     def _has_events(self) -> bool:
-        """Return whether events are queued for the writer thread, in which case WAL maintenance should stop early."""
+        """Return whether events are queued for the writer thread. WAL maintenance stops early if there are any."""
         return not self._queue.empty()
 
     @property

@@ -1,11 +1,12 @@
 """Stripe balancing: spreads the partition leaders of each multi-partition bucket evenly over the nodes. Does no I/O.
 
-Such a bucket uses every eighth partition (`objstore.metadata.partitioning`), so there are eight *stripes* of partitions, and each
-bucket lies on one of them. Even leader counts per drive do not imply even counts per stripe: by chance, one of six nodes leads
-twice its share of some stripe.
+Such a bucket uses every eighth partition (`objstore.metadata.partitioning`). The partitions thus form eight groups, called
+*stripes*, and each bucket lies on one of them. Even leader counts per drive do not imply even counts per stripe: with six nodes,
+chance alone makes one of them lead twice its share of some stripe.
 
-Two drives therefore swap the leadership of two partitions of different stripes. A swap keeps the leader count of every drive, so
-it never undoes `leader_balance`. Every swap lowers the sum of the squared counts per node and stripe, so swapping ends.
+To correct this, two drives swap the leadership of two partitions of different stripes. A swap keeps the leader count of every
+drive, so it never undoes `leader_balance`. Swapping terminates, because every swap lowers the sum of the squared leader counts
+per node and stripe.
 """
 
 from __future__ import annotations
@@ -22,7 +23,10 @@ from objstore.model.names import NodeId, PartitionId
 __all__ = ["stripe_swaps"]
 
 TOLERANCE: Final = 1.2
-"""A node may lead up to this multiple of its fair share of a bucket's partitions, or its share plus one if that is more."""
+"""Leaders are swapped once a node leads more than this multiple of its fair share of a bucket's partitions.
+
+A node may always lead one partition more than its share.
+"""
 SWAPS_MAX: Final = 4
 
 
@@ -32,7 +36,10 @@ def stripe_swaps(
     fit: Collection[ReplicaId],
     node_of: Mapping[ReplicaId, NodeId],
 ) -> dict[PartitionId, ReplicaId]:
-    """Return leadership swaps that spread each bucket's leaders evenly over nodes. Only replicas listed in `fit` take part."""
+    """Return the new leader of each partition that should change leaders to spread every bucket's leaders evenly over nodes.
+
+    The changes come in pairs, in which two replicas swap partitions. Only the healthy replicas, given in `fit`, take part.
+    """
     movable = {p: leader for p, leader in leaders.items() if leader in fit and leader in node_of}
     counts = Counter((node_of[leader], p % STRIPES) for p, leader in movable.items())
     limits = {

@@ -1,8 +1,8 @@
-"""Transactions on a replica file, with as few SQLite calls as possible.
+"""Transactions on a catalog file that holds replicas, with as few SQLite calls as possible.
 
-SQLite releases the GIL, and after each call the thread has to reacquire it from a busy event loop. That takes longer than most
-statements. So a single statement runs as its own transaction, and `BEGIN` is deferred: the first statement that needs the file
-locks takes them. This is safe because the file has no other writer.
+Calls are costly because each one releases the GIL, and reacquiring it from a busy event loop takes longer than most statements.
+So a single statement runs without `BEGIN` and `COMMIT`. Other transactions use a deferred `BEGIN`, so the file locks are taken by
+the first statement that needs them. Deferring is safe because the file has no other writer.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ class Transaction:
         self._is_synced = True
 
     def begin(self, *, is_synced: bool, is_one_statement: bool = False) -> None:
-        """Begin a transaction. If `is_synced` is False, its commit skips fsync and is durable after the next synced commit."""
+        """Begin a transaction. With `is_one_statement`, skip `BEGIN`, so that SQLite commits the next statement by itself.
+
+        If `is_synced` is False, the commit skips fsync, and the transaction becomes durable with the next synced commit.
+        """
         if is_synced is not self._is_synced:
             level = "FULL" if is_synced else "NORMAL"
             # This pragma takes effect when it is compiled, so a cached statement would do nothing.

@@ -1,7 +1,7 @@
 """In-process message transport between replica stores. `metadata.nodes` adds transport between nodes.
 
-Messages are frozen values and are passed between queues without encoding. A message to a missing store or a full queue is
-dropped; the logs tolerate lost messages.
+Messages are immutable, so they are passed between queues without encoding. A message to a missing store or a full queue is
+dropped, which is safe because the consensus protocol tolerates lost messages.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Damage tracking, which decides the replicas that may lead. Used by `ReplicaHost`; does no I/O.
+"""Tracks damaged catalog replicas, and decides which replicas may lead. Used by `ReplicaHost`; does no I/O.
 
     * A replica is *damaged* if it found a damaged row while applying, or its history has diverged. It stops participating.
     * A replica is *unreadable* if a lookup found a damaged row or page. It keeps voting, and leads only as a last resort.
@@ -6,7 +6,7 @@
 
 A replica stays unreadable until it is repaired or its store is replaced. The replacement waits until lookups have had time to try
 all other replicas, because a discarded store cannot be rebuilt if the same row is damaged everywhere. An unrecoverable partition
-is served as it is, so its other rows stay available, and is reassessed after 10 minutes.
+keeps serving requests despite the damage, so that its other rows stay available. It is reassessed after 10 minutes.
 """
 
 from __future__ import annotations
@@ -50,12 +50,12 @@ class ReplicaTrust:
     def __init__(self) -> None:
         self._damaged: set[tuple[ReplicaId, PartitionId]] = set()
         self._unreadable: dict[tuple[ReplicaId, PartitionId], tuple[float, Exception]] = {}
-        """When each replica was first found unreadable, and the error."""
+        """For each replica in which a lookup found damage: the time and the error of the first such lookup."""
         self._unrecoverable_until: dict[PartitionId, float] = {}
 
     @property
     def has_unreadable(self) -> bool:
-        """Whether any replica is unreadable."""
+        """Whether any replica is marked as unreadable because a lookup found a damaged row or page in it."""
         return bool(self._unreadable)
 
     @property
@@ -63,7 +63,7 @@ class ReplicaTrust:
         return len(self._unreadable)
 
     def note_damaged(self, replica: ReplicaId, partition: PartitionId) -> None:
-        """Record that a replica has stopped because of damage."""
+        """Record that a partition's replica has stopped taking part in consensus because its data is damaged."""
         self._damaged.add((replica, partition))
 
     def note_resumed(self, replica: ReplicaId, partition: PartitionId) -> None:
@@ -121,15 +121,15 @@ class ReplicaTrust:
         return set()
 
     def damaged_of(self, replica: ReplicaId) -> Iterator[PartitionId]:
-        """Yield the partitions in which the given replica has stopped because of damage."""
+        """Yield the partitions in which the given replica has stopped taking part in consensus because its data is damaged."""
         return (partition for holder, partition in self._damaged if holder == replica)
 
     def unreadable_of(
         self, replica: ReplicaId, now: float
     ) -> Iterator[tuple[PartitionId, Exception]]:
-        """Yield the partitions in which a replica has been unreadable for at least `SETTLED_S`, each with the read error.
+        """Yield the partitions in which a lookup found `replica` unreadable at least `SETTLED_S` ago, each with the read error.
 
-        An I/O error is reported as `CorruptRecord`, because an unreadable sector also requires a rebuild.
+        An I/O error is converted to `CorruptRecord`, because an unreadable sector requires a rebuild just as corruption does.
         """
         for (holder, partition), (since, cause) in self._unreadable.items():
             if holder == replica and since + SETTLED_S <= now:

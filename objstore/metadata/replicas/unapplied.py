@@ -4,8 +4,8 @@ A replica logs an entry before it applies it. The catalog files of a running, cr
 that appear in no table yet, and that the next leader may commit. Code that reads these files without a leader has to treat the
 data of such writes as referenced.
 
-The result is an upper bound: the next leader may drop an entry that only a minority has logged, and applying a command can reject
-it.
+This module may report extents that never become referenced, because the next leader may drop an entry that only a minority has
+logged, and a command may be rejected when it is applied.
 """
 
 from __future__ import annotations
@@ -116,8 +116,8 @@ class UnappliedWrites:
     def resolve(self, lost: Collection[DataId]) -> tuple[list[Owner], set[DataId]]:
         """Find the objects that are affected by the loss of the extents whose data IDs are in `lost`.
 
-        Return the affected objects among the unapplied writes, and the data IDs under which to find the others in the catalog
-        tables. If a lost extent is an unapplied replacement, those IDs include that of the extent that it replaces.
+        Return the affected objects that unapplied commands write, and the data IDs to search for in the catalog tables to find
+        the other objects. If an unapplied command replaces an old extent with a lost one, those IDs include the old extent's.
         """
         ids = {*lost, *(old for new, old in self._replaces.items() if new in lost)}
         return [owner for data_id, owner in self._owners.items() if data_id in ids], ids

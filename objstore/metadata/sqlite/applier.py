@@ -1,8 +1,8 @@
-"""The command applier of one partition: updates its state and its stored results within the open transaction.
+"""Applies catalog commands to one partition, and stores their results, within the caller's open transaction.
 
-The replicated and the unreplicated catalog share it. A command is looked up by operation ID, applied if it is new, and its result
-is staged. After the last command of a log entry, the staged results are written as one row, and the applied index and the rolling
-hash of all results are updated. The error of a rejected command is stored like any other result.
+The replicated and the unreplicated catalog share this code. A command is applied only if its operation ID has no stored result,
+and its result is then buffered. After the last command of a log entry, the buffered results are written as one row, and the
+applied index and the rolling hash of all results are updated. The error of a rejected command is stored like any other result.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class Applier:
     ) -> None:
         self.state = SqlState(connection, partition, inline_ids, is_replicated=is_replicated)
         self.is_cluster_entry = False
-        """Whether the current log entry is also applied by other cluster nodes, which may run a different release."""
+        """Whether other cluster nodes also apply the current log entry. Their results must match even on an older release."""
         self._results = OpResults(connection, partition)
 
     def read_ahead(self, commands: Sequence[Command]) -> None:

@@ -4,7 +4,7 @@ The columns of a table are part of the snapshot format, which older nodes must r
 multi-partition bucket is therefore encoded in two existing columns instead of new ones. Single-partition buckets never use the
 extra values.
 
-    is_open      1 open, 0 closed, -N open, but the DeleteBucket attempt with ID N blocks writes
+    is_open      1 open (in use), 0 closed for deletion, -N open, but the DeleteBucket attempt with ID N blocks writes
     versioning   the versioning state, followed by "/N" if N, the counter that orders versioning changes, is 1 or more
 """
 

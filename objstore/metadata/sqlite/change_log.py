@@ -1,4 +1,4 @@
-"""Reads of the tables `change_logs` and `changes`, for the catalog's writer and its readers."""
+"""Queries on the per-bucket change logs (tables `change_logs` and `changes`), used by the catalog's writer and its readers."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _LOGS: Final = (
 
 
 def load_log(connection: apsw.Connection, number: int) -> ChangeLog | None:
-    """Load the change log of a bucket partition, or return None if it never had one."""
+    """Load the change log state of the bucket partition whose row ID is `number`. Return None if it never had a change log."""
     if format_of(connection) < CHANGES_FORMAT:
         return None
     record = connection.execute(_STATE, (number,)).get
@@ -46,7 +46,7 @@ def load_log(connection: apsw.Connection, number: int) -> ChangeLog | None:
 
 
 def active_logs(connection: apsw.Connection) -> list[LogPage]:
-    """Return the state of each change log that is enabled or still has changes, as a `LogPage` without changes."""
+    """Return the state of each change log that is enabled or still holds entries, as a `LogPage` that omits the entries."""
     if format_of(connection) < CHANGES_FORMAT:
         return []
     rows: list[Any] = connection.execute(_LOGS).fetchall()
@@ -57,9 +57,10 @@ def active_logs(connection: apsw.Connection) -> list[LogPage]:
 def read_page(
     connection: apsw.Connection, number: int, location: Any, after: int, limit: int
 ) -> LogPage:
-    """Return the change log entries that follow the entry number `after`. `location` is (bucket ID, partition).
+    """Return up to `limit` entries of a bucket partition's change log, starting after the entry at position `after`.
 
-    If the log has been trimmed beyond `after`, the page starts at the oldest remaining entry.
+    `number` is the bucket partition's row ID, and `location` is its (bucket ID, partition). If the log has been trimmed beyond
+    `after`, the page starts at the oldest remaining entry.
     """
     with connection:  # read from one snapshot
         log = load_log(connection, number) or ChangeLog(LogState())

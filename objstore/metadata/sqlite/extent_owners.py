@@ -40,7 +40,10 @@ class Owner(NamedTuple):
 def owners_of(
     path: Path, partitions: Collection[PartitionId], data_ids: Collection[DataId]
 ) -> Iterator[tuple[Owner, DataId]]:
-    """Yield (owner, data ID) for each version or upload that refers to one of `data_ids`. This full scan skips damaged rows."""
+    """Yield (owner, data ID) for each object version or upload that refers to one of `data_ids`.
+
+    This scans the given partitions of the catalog file at `path` in full, and skips damaged rows.
+    """
     with closing(open_catalog_reader(path)) as connection:
         for partition in partitions:
             with suppress(apsw.CorruptError, UnicodeDecodeError):

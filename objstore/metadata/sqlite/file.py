@@ -33,13 +33,13 @@ FileIdentity = tuple[tuple[int, int], ...]
 
 CATALOG_FILE_NAME: Final = "catalog.sqlite"
 APPLICATION_ID: Final = 0x6F626A63
-"""SQLite's application ID, `objc` in ASCII. file(1) shows it, and every startup checks it."""
+"""The SQLite application ID of a catalog file, `objc` in ASCII. The `file` command shows it, and every startup checks it."""
 BASE_FORMAT: Final = 1
 """The format version of a new catalog file, stored in `user_version`."""
 SETTINGS_FORMAT: Final = 2
 """The format version that adds the bucket settings and lifecycle schedule tables. A file is upgraded when it first needs them."""
 CHANGES_FORMAT: Final = 3
-"""Format version that adds the change log and the restore window. A file is upgraded when either is first used."""
+"""The format version that adds bucket change logs and point-in-time restore. A file is upgraded when either is first used."""
 TOMBSTONES_FORMAT: Final = 4
 """The format version that adds the tombstones of bucket replication. A file is upgraded when it stores the first one."""
 SNAPSHOTS_FORMAT: Final = 5
@@ -62,11 +62,11 @@ FORMAT: Final = FileFormat(
     },
 )
 WRITER_CACHE_KIB: Final = 4 * 1024
-"""The size of the writer's page cache. It is small because every commit scans it, and most written pages are not read again."""
+"""The writer's SQLite page cache size. It is small because each commit scans the cache, and few written pages are read again."""
 WRITER_SPILL_KIB: Final = 32 * 1024
-"""Dirty pages stay in memory up to this size, so that applying a batch writes nothing before COMMIT."""
+"""How many KiB of dirty pages SQLite keeps in memory, so that applying a batch of commands writes nothing before COMMIT."""
 READER_CACHE_KIB: Final = 2 * 1024
-"""The size of a reader's page cache. It is small because each process has one per file, and every commit invalidates it."""
+"""A reader's SQLite page cache size. It is small because each process has one cache per file, and every commit invalidates it."""
 
 
 def open_catalog_writer(path: Path, *, vfs: str | None = None) -> apsw.Connection:

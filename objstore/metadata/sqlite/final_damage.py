@@ -1,7 +1,7 @@
-"""Handling of *final damage* by readers: a corrupt record with no intact copy (`objstore.metadata.state_machine.removal`).
+"""How readers handle *final damage*, which is a corrupt catalog record of which no replica has an intact copy.
 
 Scans continue past such a record, so that one lost object does not stop a listing or a job. They raise `CorruptRecord` for
-any other damage, which makes the catalog try another replica.
+any other damage, which makes the catalog try another replica. See also `objstore.metadata.state_machine.removal`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _IS_REPLICATED: Final = "SELECT 1 FROM sqlite_schema WHERE name='replicas'"
 def decode_unless_lost(
     execute: Callable[..., Any], codec: RecordCodec[T], record: bytes
 ) -> T | None:
-    """Decode a catalog record. If it is damaged, raise `CorruptRecord`, or return None if no replica has an intact copy."""
+    """Decode a catalog record. If it is damaged, return None if no intact copy can exist, or else raise `CorruptRecord`."""
     try:
         return codec.decode(record)
     except CorruptRecord:

@@ -1,16 +1,16 @@
-"""Partition snapshots: reading the rows of one partition, staging them in another file, and their digest.
+"""Partition snapshots: reading the rows of one partition, staging them in another file, and computing their digest.
 
-A snapshot is read in one read transaction, so it is the state after one log entry. It is sent in slices. The target stores
-the rows under a hidden partition number (`staged`), while its replica keeps voting with the log and the state that it has.
-Installing is one short transaction that swaps numbers: the old rows become `doomed`, and the staged rows become the
-partition. Doomed rows are deleted in slices. A crash leaves either the old or the new state, plus rows that the next start
-deletes.
+A snapshot is read in one read transaction, so it is the state after one log entry. It is sent in batches of rows (`Slice`). The
+target stores the rows under a hidden partition number (`staged`), while its replica keeps voting with its old log and state.
+Installing is one short transaction that renumbers rows: the old rows get another hidden number (`doomed`), and the staged rows
+get the partition's number. The old rows are then deleted in batches. A crash leaves either the old or the new state, plus hidden
+rows that are deleted after the next startup.
 
 Tables and columns come from the schema. A table with a `shard` column is copied per bucket, and one with only a `partition`
 column per partition. Row IDs are local to a file, so a snapshot carries the bucket ID and the inline bytes instead.
 
-An empty table yields no slice. A snapshot therefore depends only on the rows, not on the format of the file, and a target is
-extended to a later format only by a slice that needs it.
+An empty table yields no batch. A snapshot therefore depends only on the rows, not on the format version of the file, and the
+target file is upgraded to a later format only when it receives rows that need it.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ __all__ = [
 ]
 
 ROWS_MAX: Final = 250
-"""Maximum number of rows in one batch of a snapshot. That is 32 MiB with the largest inline objects, and usually far less."""
+"""The maximum number of rows in one batch of a snapshot. With the largest inline objects that is 32 MiB, but usually far less."""
 PURGED_ROWS: Final = 500
 
 
@@ -71,7 +71,7 @@ class _Table(msgspec.Struct, frozen=True, array_like=True):
         return "inline_id" in self.columns
 
     def select(self, owner: str) -> str:
-        """Return the SQL query that reads this table for a snapshot. It selects rows by the column whose name is in `owner`."""
+        """Return the query that reads this table for a snapshot. `owner` is the column to filter on: "shard" or "partition"."""
         columns = ", ".join(
             "i.digest, i.data" if name == "inline_id" else f't."{name}"' for name in self.copied
         )
@@ -100,7 +100,7 @@ _OF_PARTITION: Final = [
 
 
 CopyId: TypeAlias = tuple[ReplicaId, int]
-"""Identifies one snapshot transfer: the sending replica and its attempt number."""
+"""Identifies one snapshot transfer: the ID of the sending replica, and a serial number that is unique in the sender's process."""
 
 
 class Slice(NamedTuple):
@@ -117,7 +117,7 @@ def staged(partition: int) -> PartitionId:
 
 
 def doomed(partition: int) -> PartitionId:
-    """Return the temporary partition number under which the rows that a snapshot replaced are stored until they are deleted."""
+    """Return the temporary partition number that holds a partition's old rows after a snapshot has replaced them."""
     return PartitionId(-1_000_000 - partition)
 
 
@@ -254,7 +254,7 @@ class SnapshotStage:
         return int(found or 0)
 
     def leftovers(self) -> list[PartitionId]:
-        """Return the temporary partition numbers that still hold rows of an uninstalled snapshot or of a replaced state."""
+        """Return the temporary partition numbers that still hold rows: uninstalled snapshot rows, or rows a snapshot replaced."""
         found: set[int] = set()
         for table in _present(self._connection, _NUMBERED):
             rows: list[Any] = self._execute(
@@ -264,7 +264,7 @@ class SnapshotStage:
         return sorted(PartitionId(number) for number in found)
 
     def purge(self, number: int) -> bool:
-        """Delete one batch of the rows that are stored under a partition number. Return False once no rows are left."""
+        """Delete one batch of the rows of the temporary partition `number`. Return False once no rows are left."""
         bucket = self._execute("SELECT number FROM shards WHERE partition=? LIMIT 1", (number,)).get
         if bucket is not None:
             return self._purge_bucket(bucket)

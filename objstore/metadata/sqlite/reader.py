@@ -79,7 +79,7 @@ _NO_BLOCKS: Final = Extent(DataId(bytes(16)), 0, 0, 1, Scheme(1, 0), 1)
 
 
 class BucketPartitionView(NamedTuple):
-    """The state of a bucket in one partition, as read from a catalog file: its row number, versioning state and usage."""
+    """The state of a bucket in one partition, as read from a catalog file: its row ID (`number`), versioning state and usage."""
 
     number: int
     versioning: Versioning
@@ -96,12 +96,12 @@ class CatalogReader:
         self._has_snapshots = False
 
     def close(self) -> None:
-        """Close the connection. If another thread is still using it, it closes when it is garbage-collected."""
+        """Close the SQLite connection. If another thread is still using it, leave it to be closed by garbage collection."""
         with suppress(apsw.ThreadingViolationError):
             self._connection.close()
 
     def bucket(self, bucket_id: BucketId, partition: PartitionId) -> BucketPartitionView:
-        """Return a bucket partition. Raises `NoSuchBucket` if it is missing or closed."""
+        """Return the state of a bucket in one partition. Raises `NoSuchBucket` if it is missing there or closed for deletion."""
         row = self._execute(sql.SELECT_BUCKET, (bucket_id, partition)).get
         if row is None or not row[1]:
             raise NoSuchBucket
@@ -110,7 +110,10 @@ class CatalogReader:
     def buckets(
         self, bucket_id: BucketId, partitions: Sequence[PartitionId]
     ) -> list[BucketPartitionView]:
-        """Return several partitions of a bucket from one snapshot. Raises `NoSuchBucket` if one is missing or closed."""
+        """Return the state of a bucket in each of the given partitions, read from one database snapshot.
+
+        Raises `NoSuchBucket` if the bucket is missing or closed for deletion in any of them.
+        """
         found: dict[Any, Any] = {
             row[0]: row for row in self._execute(sql.READ_BUCKETS, (bucket_id,))
         }
@@ -124,9 +127,9 @@ class CatalogReader:
         ]
 
     def bucket_numbers(self, bucket_id: BucketId, partitions: Sequence[PartitionId]) -> list[int]:
-        """Return the IDs by which this catalog file's tables refer to the given partitions of a bucket.
+        """Return the row IDs by which this catalog file's tables refer to the given partitions of a bucket.
 
-        Raises `NoSuchBucket` if one of the partitions is missing or closed.
+        Raises `NoSuchBucket` if the bucket is missing or closed for deletion in any of them.
         """
         rows: list[Any] = self._execute(sql.READ_BUCKET_NUMBERS, (bucket_id,)).fetchall()
         return _each_of(dict(rows), partitions)
@@ -142,7 +145,7 @@ class CatalogReader:
         *,
         with_data: bool = True,
     ) -> tuple[Versioning, ObjectVersion | None]:
-        """Return the bucket's versioning state, and the given version of a key or else its latest. See `Catalog.find`."""
+        """Return the bucket's versioning state and an object version: `version_id`, or the key's latest. See `Catalog.find`."""
         query = sql.FIND_CURRENT if with_data else sql.FIND_CURRENT_HEAD
         row = self._execute(query, (key, bucket_id, partition)).get
         if row is None or not row[0]:
@@ -180,7 +183,7 @@ class CatalogReader:
         key: ObjectKey,
         version_id: VersionId | None,
     ) -> tuple[Versioning, ObjectVersion | None]:
-        """Find a version in the tables `objects` and `versions`, in one transaction, as a commit may move it between them."""
+        """Find a version in the table `objects` or `versions`. One transaction reads both, because a write may move the row."""
         self._execute("SAVEPOINT look_up")
         try:
             row = self._execute(sql.FIND_CURRENT, (key, bucket_id, partition)).get
@@ -213,7 +216,10 @@ class CatalogReader:
     def cuts(
         self, bucket_id: BucketId, partitions: Sequence[PartitionId], snapshot: int
     ) -> list[Cut]:
-        """Return the cut of a snapshot in each bucket partition. Raises `NoSuchSnapshot`."""
+        """Return, for each partition, the sequence number at which a bucket snapshot was taken. Raises `NoSuchSnapshot`.
+
+        The snapshot contains only object versions with a lower sequence number.
+        """
         found = {}
         if self._supports_snapshots():
             query, terms = (
@@ -241,7 +247,7 @@ class CatalogReader:
     def find_in_snapshot(
         self, bucket_id: BucketId, partition: PartitionId, key: ObjectKey, snapshot: int
     ) -> tuple[Versioning, ObjectVersion | None]:
-        """Return the bucket's versioning state, and the object that a key held in a snapshot."""
+        """Return the bucket's versioning state, and the version that a key had in the given bucket snapshot, or None."""
         self._execute("SAVEPOINT in_snapshot")
         try:
             ((number, cut, _),) = self.cuts(bucket_id, [partition], snapshot)
@@ -273,7 +279,10 @@ class CatalogReader:
     def scan_current(
         self, buckets: Sequence[int], start: Position, upper: bytes, limit: int
     ) -> list[Row]:
-        """Return rows of current objects, shaped as `ListRow`."""
+        """Return up to `limit` listing rows (`ListRow`) of current objects, in key order from `start` to just before key `upper`.
+
+        `buckets` has the row IDs of the bucket partitions to scan.
+        """
         # Keys are unique in `objects`, so continuing after a row means continuing after its key.
         key = start.key if start.sub is None else start.key + b"\x00"
         terms = (key, None, upper, limit, *buckets)
@@ -302,7 +311,7 @@ class CatalogReader:
     def scan_arrivals(
         self, buckets: Sequence[int], start: Position, upper: bytes, limit: int
     ) -> list[Row]:
-        """Like `scan_versions`, but the size column holds the time at which this server or cluster received the version."""
+        """List object versions like `scan_versions`, but replace each size with the time at which the version was stored here."""
         rows = self.scan_versions(buckets, start, upper, limit, sql.RECORD_COLUMNS)
         return [(*row[:3], _arrival(row[3]), *row[4:]) for row in rows]
 
@@ -322,7 +331,7 @@ class CatalogReader:
         return key, record, upload_id
 
     def sequence_of(self, bucket: int, key: bytes, version_id: VersionId) -> int | None:
-        """Return the sequence number of a version, or None if it does not exist."""
+        """Return an object version's sequence number, which orders the versions of its key, or None if the version is missing."""
         found: int | None = self._execute(sql.SEQUENCE_OF, (bucket, key, version_id)).get
         return found
 
@@ -333,7 +342,7 @@ class CatalogReader:
         return None if record is None else UPLOAD_CODEC.decode(record)
 
     def parts(self, bucket: int, upload_id: UploadId, after: int, limit: int) -> list[Part]:
-        """Return an upload's parts after a part number, in order and without inline data."""
+        """Return up to `limit` parts of a multipart upload with part numbers above `after`, in order and without inline data."""
         rows: list[Any] = self._execute(
             sql.READ_PARTS, (bucket, upload_id, after, limit)
         ).fetchall()
@@ -360,7 +369,10 @@ class CatalogReader:
         return [self._garbage(*row) for row in rows]
 
     def _garbage(self, sequence: int, since: int, is_part: int, record: bytes) -> Garbage:
-        """Decode a GC queue entry. A damaged one gets an empty extent so that GC drops it; the orphan sweep frees its data."""
+        """Decode a garbage collection (GC) queue entry.
+
+        An entry that is damaged beyond repair gets an empty extent, so that GC just drops it. The orphan sweep frees its data.
+        """
         extent = garbage_extent(self._execute, is_part, record)
         return Garbage(sequence, Instant(since), extent or _NO_BLOCKS)
 
@@ -409,7 +421,10 @@ class CatalogReader:
     def due_buckets(
         self, lane: int, until: Instant
     ) -> dict[PartitionId, list[tuple[int, BucketId]]]:
-        """Return the number and ID of each open bucket partition that has a lifecycle check scheduled by `until`."""
+        """Return, by partition, the (row ID, bucket ID) of each bucket that has a lifecycle check due by `until`.
+
+        `lane` selects the work queue: transitions that copy data, or all other checks. Buckets closed for deletion are skipped.
+        """
         found: dict[PartitionId, list[tuple[int, BucketId]]] = {}
         if format_of(self._connection) >= SETTINGS_FORMAT:
             rows: list[Any] = self._execute(sql.READ_DUE_BUCKETS, (lane, until)).fetchall()
@@ -418,7 +433,7 @@ class CatalogReader:
         return found
 
     def due(self, bucket: int, lane: int, until: Instant, limit: int) -> list[DueEntry]:
-        """Return the lifecycle checks of a bucket partition that are scheduled at or before `until`, earliest first."""
+        """Return a bucket partition's lifecycle checks that are due by `until` in the work queue `lane`, earliest first."""
         rows = self._execute(sql.READ_DUE, (lane, bucket, until, limit))
         return [DueEntry._make(row) for row in rows]
 

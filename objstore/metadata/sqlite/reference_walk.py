@@ -3,11 +3,11 @@
     for each bucket partition, by bucket ID:   objects and versions by key, then parts of open and finished uploads
     then the GC queue
 
-A walk is many short reads with concurrent writers, so it would miss a reference that moved from the unvisited part to the visited
-part. That cannot happen. A version moves only between `objects` and `versions` *under the same key*, and one batch reads both
-tables over the same key range in one snapshot. Parts do not move, and a version that is kept for point-in-time restore moves to a
-key that sorts later. Anything that leaves these tables goes to the GC queue, which is read last. So every reference that exists
-during the whole walk is returned at least once; some are returned twice.
+A walk consists of many short reads while writes continue, so it would miss a reference that moved from an unvisited row to a
+visited one. No reference moves that way, for these reasons. A version moves only between `objects` and `versions` *under the same
+key*, and one batch reads both tables over the same key range in one snapshot. Parts do not move, and a version that is kept for
+point-in-time restore moves to a key that sorts later. Anything that leaves these tables goes to the GC queue, which is read last.
+So every reference that exists during the whole walk is returned at least once; some are returned twice.
 
 A record that is damaged beyond repair normally yields no reference. For the orphan sweep, the walk decodes it without verifying
 its checksum and returns the extent that it appears to name, so that this data is kept. If the record is that of a current object,
@@ -100,8 +100,8 @@ def _of_versions(
 ) -> _Step:
     """Read the extent references of the current and noncurrent versions in one key range.
 
-    If the scan resumes in the middle of a key's versions, it reads that key's current object again. A version that the scan had
-    not yet reached may have become current in the meantime.
+    If the scan resumes in the middle of a key's versions, it reads that key's current object again, because a version that the
+    scan had not yet reached may have become current in the meantime.
     """
     row = execute(sql.WALK_NEXT_BUCKET, (partition, position.bucket_id)).fetchone()
     if row is None:

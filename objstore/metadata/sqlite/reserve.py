@@ -1,6 +1,6 @@
 """The free-space check of an unreplicated catalog.
 
-On a nearly full drive it rejects small objects, whose data is stored in the catalog, to leave space for committing deletes.
+On a nearly full drive the catalog rejects small objects, whose data it stores inline, so that deletes can still commit.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class Reserve:
     """Tracks whether the drive of an unreplicated catalog has reached its free-space reserve."""
 
     def __init__(self, directory: Path, reserve_bytes: int | None, wal: WalLimiter) -> None:
-        """`reserve_bytes` is the free space to keep for deletes. None selects the default of `objstore.storage.headroom`."""
+        """`reserve_bytes` is the space to keep free so that deletes can commit. None means the `storage.headroom` default."""
         self._directory = directory
         self._reserve_bytes = reserve_bytes
         self._wal = wal

@@ -1,10 +1,10 @@
 """Command deduplication: stores each command's result by operation ID, so that a retry returns it and is not applied again.
 
 A row holds the packed results of one log entry. An in-memory index, rebuilt on the first use of a partition, maps operation IDs
-to entries. The last `RECENT_COUNT` results are retained, and older ones up to an age of `RETENTION_MS`. That covers the 15 s for
-which a call is retried: without its result, a command would run twice and could bring back old data. Age is measured between
-entry timestamps, so every replica drops the same results. `RETAINED_COUNT_MAX` bounds memory if the clock is set back. It is
-three times the highest measured number of results in one `RETENTION_MS` period.
+to entries. The last `RECENT_COUNT` results are retained, and older ones up to an age of `RETENTION_MS`. That age exceeds the 15 s
+for which a call is retried, because a retry that found no result would run again and could bring back old data. Age is measured
+between entry timestamps, so every replica drops the same results. `RETAINED_COUNT_MAX` bounds memory if the clock is set back.
+That limit is three times the highest measured number of results in one `RETENTION_MS` period.
 """
 
 from __future__ import annotations

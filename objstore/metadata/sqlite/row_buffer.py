@@ -24,7 +24,7 @@ from objstore.metadata.state_machine.records import ChangeRow, VersionRow
 __all__ = ["RowBuffer"]
 
 _RowKey = tuple[int, bytes]
-"""A row's primary key: the bucket partition's number and the object key."""
+"""The primary key of a row in the table `objects`: the row ID of the bucket partition, and the object key."""
 _UNREAD: Final = object()
 _T = TypeVar("_T")
 
@@ -50,7 +50,7 @@ class RowBuffer:
         self._changes.clear()
 
     def select(self, query: str, terms: tuple[Any, ...]) -> list[VersionRow]:
-        """Run a query for version rows. Invalid UTF-8 is replaced, so that a damaged version can still be deleted."""
+        """Run a query for object version rows. Invalid UTF-8 is replaced, so that a damaged version can still be deleted."""
         try:
             return list(map(VersionRow._make, self._execute(query, terms)))
         except UnicodeDecodeError:
@@ -90,7 +90,7 @@ class RowBuffer:
         self._added[inline_id] = data
 
     def remove_inline(self, inline_id: int) -> None:
-        """Delete the inline data of an object or part. Data that was added in this transaction is dropped from the buffer."""
+        """Buffer the deletion of an object's or part's inline data. If the data itself is still buffered, just drop it."""
         if self._added.pop(inline_id, None) is None:
             self._removed.append(inline_id)
 

@@ -37,7 +37,10 @@ _Finding: TypeAlias = Extent | DamagedRow
 
 
 def scan_partition(connection: apsw.Connection, partition: PartitionId) -> Iterator[_Finding]:
-    """Yield the extent of each intact version and part, and each damaged row. The caller holds the read transaction."""
+    """Verify a partition's rows. Yield a `DamagedRow` for each damaged one, and the data extent of each intact version or part.
+
+    The caller must hold a read transaction.
+    """
     try:
         verifier = RowVerifier(connection, partition)
         for bucket_id, number in verifier.buckets():
@@ -53,7 +56,7 @@ def scan_partition(connection: apsw.Connection, partition: PartitionId) -> Itera
 
 def _scan(verifier: RowVerifier, scopes: list[Scope]) -> Iterator[_Finding]:
     damaged_parts: dict[str, str] = {}
-    """The errors of damaged parts by upload ID. Each is reported when the scan reaches the part's version or upload."""
+    """The errors of damaged multipart parts, by upload ID. Each is reported once the scan reaches the part's object or upload."""
     for scope in scopes:
         try:
             for row in verifier.scan(scope):

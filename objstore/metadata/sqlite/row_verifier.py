@@ -1,7 +1,8 @@
 """Verification of catalog rows, for the scrub and the commands `check`, `backup` and `restore`. Its calls block.
 
-A row is intact if its record matches its checksum, and if its columns, its index entry, its inline data and its parts match
-the record. Damage can change the type of a value or make text undecodable, so text is read as bytes.
+A row is intact if its `record` column, which encodes the whole item, matches its checksum, and if the other columns, the index
+entry, the inline data and the parts match that record. Text is read as bytes, because damage can change a value's type or make
+text undecodable.
 """
 
 from __future__ import annotations
@@ -98,12 +99,12 @@ class Table(msgspec.Struct, frozen=True, array_like=True):
         return tuple(row[name] for name in self.primary_key[1:])
 
     def at(self, key: tuple[Any, ...]) -> tuple[str, tuple[Any, ...]]:
-        """Return the SQL condition, and its parameters, that selects the row with this sort key."""
+        """Return the SQL condition that selects the row whose sort key (see `key_of`) is `key`, with its bound values."""
         condition = "".join(f' AND "{name}"=?' for name in self.primary_key[1:])
         return condition, (key[0], -key[1]) if self.name == "versions" else key
 
     def after(self, key: tuple[Any, ...]) -> Iterator[tuple[str, tuple[Any, ...]]]:
-        """Yield the SQL conditions, and their parameters, that select the rows after this sort key in scan order."""
+        """Yield the SQL conditions, each with its parameters, that together select the rows after `key` in scan order."""
         names = ", ".join(f'"{name}"' for name in self.primary_key[1:])
         if self.name == "versions":
             order = " ORDER BY key, sequence DESC"
@@ -133,12 +134,12 @@ class Scope(NamedTuple):
 
     table: Table
     owner: int
-    """The value of the first primary key column in these rows: a bucket partition's row number, or a partition ID."""
+    """The ID that these rows have in their first primary key column: the row ID of a bucket partition, or a partition ID."""
     bucket_id: bytes
 
 
 class Verified(NamedTuple):
-    """The result of verifying an intact row. For a version or a part, it has the decoded record and any inline data."""
+    """The result for a row that passed verification. For an object version or part, it has the decoded record and inline data."""
 
     record: ObjectVersion | Part | None = None
     inline: bytes | None = None
@@ -166,7 +167,7 @@ class RowVerifier:
         self.applied: int = self.execute(_APPLIED, (partition,)).get or 0
 
     def buckets(self, first: bytes = b"", only: bytes = b"") -> list[tuple[bytes, int]]:
-        """Return (bucket ID, row number) for each bucket in this partition, sorted by bucket ID."""
+        """Return (bucket ID, row ID) of this partition's buckets in ID order: those from `first` on, or just `only` if set."""
         found: list[Any] = self.execute(_BUCKETS, (self.partition, first, only)).fetchall()
         return found
 
@@ -187,10 +188,10 @@ class RowVerifier:
                 yield ScannedRow(row, key, result)
 
     def select(self, scope: Scope, condition: str, values: tuple[Any, ...]) -> Iterator[Any]:
-        """Yield the matching rows as dictionaries. A value to which damage has given the wrong type is replaced by -1."""
+        """Yield the rows in `scope` that match an SQL condition, as dictionaries. A value with a corrupted type becomes -1."""
         table = scope.table
         if table.name not in self._text:
-            return  # A file of an earlier format must give the same slices as one in which the table is empty.
+            return  # An older file format lacks this table, which must give the same result as an empty table.
         names, text = table.compared, self._text[table.name]
         columns = ", ".join(
             f"CASE typeof([{name}]) WHEN 'text' THEN CAST([{name}] AS BLOB) WHEN 'null' THEN NULL ELSE -1 END"
@@ -296,7 +297,7 @@ def _key_after(
 
 
 def intact_version(row: Mapping[str, Any]) -> ObjectVersion | None:
-    """Decode the object version in a row's `record` column. Return None if that is damaged or the row is not a version."""
+    """Decode the object version in a row's `record` column. Return None if the record is damaged or is not an object version."""
     try:
         return VERSION_CODEC.decode(row["record"]) if "is_delete_marker" in row else None
     except READ_ERRORS:
@@ -304,7 +305,7 @@ def intact_version(row: Mapping[str, Any]) -> ObjectVersion | None:
 
 
 def name_of(row: Mapping[str, Any]) -> tuple[bytes, str]:
-    """Return the object key and version ID of a possibly damaged row: from its record if intact, else from its columns."""
+    """Return a row's object key and version ID. Take them from its encoded record if that is intact, else from its columns."""
     if version := intact_version(row):
         return version.key, version.version_id
     key = row.get("key")

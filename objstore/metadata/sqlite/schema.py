@@ -357,7 +357,10 @@ def ddl(tables: Iterable[Table], *, if_not_exists: bool = False) -> str:
 
 
 def generated_files() -> dict[Path, str]:
-    """Return the content of the SQL files and of `tables.json`, which lists only the tables that snapshots copy."""
+    """Return the content of each file that is generated from the schema: the SQL scripts, and `tables.json`.
+
+    `tables.json` lists only the tables that partition snapshots copy.
+    """
     tables = [
         json.dumps(
             [table.name, table.columns.keys(), table.primary_key.columns.keys(), _format(table)]
