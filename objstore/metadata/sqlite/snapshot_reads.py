@@ -1,6 +1,7 @@
-"""Listings of a bucket snapshot, which merge the current objects with the snapshot's entries in one SQL statement.
+"""Listings of a bucket snapshot. One SQL statement merges the current objects with the snapshot's entries.
 
-`objstore.metadata.state_machine.snapshot_entries` has the rule for what a snapshot shows.
+An entry records the object that a key held before it changed. `objstore.metadata.state_machine.snapshot_entries` defines which
+object a snapshot shows for each key.
 """
 
 # ruff: noqa: S608 - text is put together from constants of this module only
@@ -32,7 +33,7 @@ _HORIZON: Final = (
 
 
 class Cut(NamedTuple):
-    """The cut of a snapshot in one bucket partition."""
+    """A snapshot's boundary in the bucket partition with the ID `number`: it contains only versions older than `sequence`."""
 
     number: int
     sequence: int
@@ -40,16 +41,16 @@ class Cut(NamedTuple):
 
 
 class Selection(Enum):
-    """What a cursor lists: the columns, and the conditions on the current objects and on the entries."""
+    """The kind of snapshot listing. Each value is SQL: (columns, filter on `objects`, filter on `snapshot_entries`)."""
 
     OBJECTS = (LIST_COLUMNS, "sequence<{cut}", "sequence<{cut}")
     VERSIONS = (f"{LIST_COLUMNS}, version_id, 0, sequence", "sequence<{cut}", "sequence<{cut}")
     CHANGES = (LIST_COLUMNS, "sequence>={cut}", "TRUE")
-    """The keys that were written or deleted since the snapshot."""
+    """Selects the keys that were written or deleted after the snapshot was taken."""
 
 
 class SnapshotCursor:
-    """A listing cursor (`objstore.metadata.listing`) over the partitions of a snapshot that are in one file."""
+    """A cursor (`objstore.metadata.listing`) that lists a snapshot across the bucket partitions in one catalog file."""
 
     def __init__(
         self,
@@ -73,7 +74,10 @@ class SnapshotCursor:
         return self._execute(self._statement, terms).fetchall()
 
     def horizon(self, key: bytes, upper: bytes, rows: int) -> bytes:
-        """Keys are hashed to partitions, so one partition stands for all."""
+        """Return an end key, at most `upper`, such that a scan from `key` to that end key reads about `rows` rows.
+
+        Only the first partition is sampled, because hashing spreads the keys evenly over the partitions.
+        """
         terms = (self.cuts[0].number, key, upper, _REACH_MIN + rows // len(self.cuts))
         found: bytes = self._execute(_HORIZON, terms).get
         return found

@@ -1,6 +1,6 @@
-"""The tables of bucket snapshots: their statements, and the encoding of their rows.
+"""SQL statements and row encoding for the two tables that store bucket snapshots.
 
-The column `record` repeats all other columns in a checksummed envelope. Only listings read the plain columns.
+The column `record` holds a checksummed copy of the row's fields. Listings read the plain columns; other reads decode `record`.
 """
 
 # ruff: noqa: S608 - text is put together from constants of this module only
@@ -22,7 +22,7 @@ R = TypeVar("R", SnapshotRow, SnapshotEntry)
 
 
 class SnapshotTable(Generic[R]):
-    """One of the two tables. Every method takes the number of a bucket partition."""
+    """Access to the table `snapshots` or `snapshot_entries`. Callers identify a bucket partition by `BucketPartition.number`."""
 
     def __init__(self, name: str, kind: type[R], key: str) -> None:
         self.name = name
@@ -35,7 +35,10 @@ class SnapshotTable(Generic[R]):
         self._remove = f"DELETE FROM {name} WHERE shard=? AND {key}"
 
     def select(self, connection: apsw.Connection, clauses: str, *terms: Any) -> list[R]:
-        """Run a query. The columns stand in for a record of which no intact copy exists."""
+        """Return the rows that match the SQL `clauses`, with `terms` as the bound parameters.
+
+        If a row's checksummed record is damaged and no replica has an intact copy, the row is built from its plain columns.
+        """
         rows: list[Any] = connection.execute(f"{self._select} {clauses}", terms).fetchall()
         return [
             decode_unless_lost(connection.execute, self.codec, row[-1])

@@ -5,7 +5,7 @@ if
 
 * the current version has the same ETag and size;
 * the scrub found the damage first, and the version was then replaced or deleted; or
-* the operator has dismissed it.
+* the operator has dismissed the alarm (`objstore-node scrub dismiss`).
 
 A current version and an open upload are never superseded.
 """
@@ -27,7 +27,7 @@ from objstore.model.restore_window import object_key_of, parse_retired_id
 __all__ = ["DISMISSED", "DamageHistory", "former_name", "has_released_upload"]
 
 DISMISSED: Final = Instant(0)
-"""Stored in place of the detection time when the operator dismisses a damaged version."""
+"""Replaces the time at which the scrub found a version damaged, once the operator has run `scrub dismiss` for that version."""
 
 _OF_KEY: Final = (
     "shard IN (SELECT number FROM shards WHERE bucket_id=?1 AND partition>=0) AND key=?2"
@@ -49,7 +49,7 @@ class DamageHistory(NamedTuple):
     now: Instant = Instant(0)
 
     def is_superseded(self, connection: apsw.Connection, owner: Owner) -> bool:
-        """Return whether the operator has already replaced, deleted or dismissed a damaged version.
+        """Return whether the damaged version `owner` needs no alarm, because the operator has replaced, deleted or dismissed it.
 
         The check uses plain table columns and decodes no version records, because those may be damaged.
         """
@@ -75,7 +75,10 @@ class DamageHistory(NamedTuple):
 
 
 def former_name(key: bytes, version_id: str) -> tuple[bytes, str]:
-    """Return the original key and version ID of a version kept for restore or by a snapshot. Otherwise return the input."""
+    """Return the key and version ID that a version had before it was removed and retained for a restore window or a snapshot.
+
+    Such a version is stored under an internal key and ID. For any other version, the arguments are returned unchanged.
+    """
     if object_key_of(key) != key:
         with suppress(ValueError):
             return object_key_of(key), parse_retired_id(version_id)[1]
@@ -83,5 +86,5 @@ def former_name(key: bytes, version_id: str) -> tuple[bytes, str]:
 
 
 def has_released_upload(connection: apsw.Connection, owner: Owner, upload_id: str) -> bool:
-    """Return whether a version no longer refers to a multipart upload's parts, because the version was overwritten or deleted."""
+    """Return whether the version `owner` was overwritten or deleted, and thus no longer refers to the parts of `upload_id`."""
     return not connection.execute(_REFERS, (*owner, upload_id.encode())).fetchall()

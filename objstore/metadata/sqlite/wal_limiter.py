@@ -31,7 +31,7 @@ CHECKPOINT_STEP_BYTES: Final = 4 * MIB
 """After a passive checkpoint, the WAL must grow by this much before the next attempt."""
 TRUNCATE_BYTES: Final = 256 * MIB
 BUSY_BALLAST_BYTES: Final = 2 * CHECKPOINT_BYTES
-"""The size of the ballast once the WAL has been large: enough for one checkpoint of new pages, and for the deletes after it."""
+"""The size to which the ballast file (reserved disk space) grows under write load. It covers one checkpoint and later deletes."""
 IDLE_S: Final = 0.5
 """Idle time after which the WAL is fully checkpointed."""
 
@@ -95,13 +95,13 @@ class WalLimiter:
 
     @property
     def growth_bytes(self) -> int:
-        """The most space that a checkpoint would add to the database file; negative if its free pages exceed the WAL's size."""
+        """The most that a checkpoint can grow the database file: the WAL's size minus the file's free pages. Can be negative."""
         return self._pages * self._page_bytes - self._free_pages.reclaimable_bytes
 
     def maintain(self, has_writes: Callable[[], bool]) -> None:
-        """Run idle-time maintenance. Raises `apsw.Error`.
+        """Checkpoint the WAL, return free pages to the filesystem and reallocate the ballast file. Raises `apsw.Error`.
 
-        It checkpoints the WAL, returns free pages to the filesystem until a write arrives, and reallocates the ballast file.
+        The writer calls this when it is idle. The release of free pages stops as soon as `has_writes` reports a waiting write.
         """
         self.restart()
         self.reclaim(has_writes)
@@ -128,17 +128,20 @@ class WalLimiter:
     def truncate(self) -> None:
         """Checkpoint the whole WAL and truncate it, unless a reader blocks that. Raises `apsw.Error`.
 
-        On a full drive the WAL keeps its blocks, because it might not get them back.
+        On a full drive the WAL is normally not truncated, because another program could take the space that later commits need.
         """
         keeps = self._ballast.is_short and not self.is_oversized
         self._reset(apsw.SQLITE_CHECKPOINT_RESTART if keeps else apsw.SQLITE_CHECKPOINT_TRUNCATE)
 
     def restart(self) -> bool:
-        """Checkpoint the whole WAL, so that commits reuse its blocks. Return False if empty or blocked. Raises `apsw.Error`."""
+        """Checkpoint the whole WAL, so that later commits reuse its disk space. Raises `apsw.Error`.
+
+        Return False if the WAL is empty, or if a reader or a full drive prevents the checkpoint.
+        """
         return not self.is_empty and self._reset(apsw.SQLITE_CHECKPOINT_RESTART)
 
     def free_space(self) -> bool:
-        """Make space on a full drive by checkpointing the WAL or, if that fails, by releasing some of the ballast.
+        """Make space on a full drive by checkpointing the WAL or, if that fails, by shrinking the ballast file (reserved space).
 
         Return whether a retry of the failed write may succeed. Raises `apsw.Error`.
         """

@@ -3,8 +3,8 @@
     apply(state, command) -> result      or raises the error that rejects the command
 
 The same command on the same state gives the same result and the same rows on every replica. A command is fully validated before
-its first write, so a rejected command changes nothing and needs no savepoint. The log driver handles deduplication by op-id,
-cursors and transactions.
+its first write, so a rejected command changes nothing and needs no savepoint. The caller handles transactions, the applied log
+index, and deduplication by operation ID.
 """
 
 from __future__ import annotations

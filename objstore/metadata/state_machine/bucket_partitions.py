@@ -49,7 +49,7 @@ DONE = Done()
 
 
 def open_bucket(state: CatalogState, command: OpenShard) -> Done:
-    """Create a bucket partition. An existing one is left unchanged, even if it is closed."""
+    """Create the bucket's record in this partition. An existing record is left unchanged, even if DeleteBucket has closed it."""
     if state.bucket(command.bucket_id) is None:
         state.add_bucket(command.bucket_id)
     return DONE
@@ -81,7 +81,7 @@ def _check_empty(bucket: BucketPartition, *, spares_uploads: bool) -> None:
 
 
 def reopen_bucket(state: CatalogState, command: ReopenShard) -> Done:
-    """Reopen a closed bucket partition. Does nothing if it is open or does not exist."""
+    """Accept requests again in a bucket partition that DeleteBucket has closed. Does nothing if it is open or missing."""
     bucket = state.bucket(command.bucket_id)
     if bucket is not None and not bucket.is_open:
         bucket.is_open = True
@@ -151,8 +151,8 @@ def advance_versioning(
 ) -> Done:
     """Set a bucket partition's versioning state, unless it already has a later one.
 
-    All partitions of the bucket thus converge, in whatever order the commands arrive. With object lock, the partition stores
-    "enabled" even if the command suspends versioning. That state then outranks the suspension in the other partitions.
+    All partitions of the bucket thus converge, in whatever order the commands arrive. If the bucket has object lock, this
+    partition stores "enabled" even if the command says "suspended". "Enabled" wins a tie, so it overrides the other partitions.
     """
     versioning = Versioning.ENABLED if has_object_lock(bucket) else command.versioning
     rank = versioning_rank(command.generation, versioning)

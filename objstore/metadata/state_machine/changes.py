@@ -92,7 +92,10 @@ def follow_settings(
     before: BucketSettings | None,
     settings: BucketSettings,
 ) -> None:
-    """Apply new bucket settings to the change log: new consumers start at its end, and removed consumers lose their cursors."""
+    """Update the change log's consumers after the bucket settings changed from `before` to `settings`.
+
+    A new consumer gets a cursor at the end of the log, and the cursor of a removed consumer is deleted.
+    """
     paused = _paused_rules(bucket, before, settings)
     consumers = (*settings.consumers, *map(consumer_name, paused.values()))
     is_enabled = bool(consumers or settings.feed)
@@ -169,7 +172,7 @@ def advance_log(state: CatalogState, command: AdvanceLog) -> Done:
 def _trim_point(
     state: CatalogState, bucket: BucketPartition, log: ChangeLog, command: AdvanceLog
 ) -> int:
-    """Return the number of the last change log entry that can be trimmed."""
+    """Return the entry number up to which the change log can be trimmed, inclusive."""
     stored = log.state
     last = min(log.end, stored.trimmed + TRIMMED_ROWS_MAX)
 
@@ -187,7 +190,7 @@ def _trim_point(
 
 
 def check_delivered(bucket: BucketPartition) -> None:
-    """Reject the deletion of a bucket while a consumer has not yet received all its changes."""
+    """Raise `BucketNotEmpty` if a change log consumer has undelivered changes, so that DeleteBucket does not discard them."""
     if bucket.log is not None:
         for name, cursor in bucket.log.state.cursors.items():
             if cursor.position < bucket.log.end or _owes_deletions(bucket, name, cursor):
@@ -195,10 +198,10 @@ def check_delivered(bucket: BucketPartition) -> None:
 
 
 def _owes_deletions(bucket: BucketPartition, name: str, cursor: Cursor) -> bool:
-    """Return whether a replication destination may still lack deletions that its change log cursor has already passed.
+    """Return whether the replication destination `name` may have missed deletions that lie before its change log cursor.
 
-    The cursor skips changes after a gap in the log, after a failed delivery and while a rule is paused. Only a scan of the
-    tombstones then finds the skipped deletions.
+    This can happen because the cursor skips changes after a gap in the log, after a failed delivery and while a rule is paused.
+    Only a scan of the tombstones then finds the skipped deletions.
     """
     if not keeps_tombstones(bucket) or name.partition(":")[0] != CONSUMER_KIND:
         return False

@@ -4,9 +4,9 @@ A command carries every value that `apply` must not choose itself: the time, new
 has an operation ID, and a duplicate returns the first result. All commands of one bucket partition go through one
 partition log, so their order is the commit order.
 
-A *bucket partition* is the part of a bucket that one partition holds. Command names call it `Shard`, and cannot change because
-they are stored. Its record has the versioning state, and says whether the partition accepts writes to the bucket. DeleteBucket
-turns that off, so that no write can commit to a deleted bucket.
+A *bucket partition* is the part of a bucket that one partition holds. Command names use the older term `Shard`, and cannot
+change because they are stored. A bucket partition's record has the versioning state and an "open" flag. DeleteBucket clears the
+flag, so that no write can commit to a deleted bucket.
 
 A command returns `Done` unless its docstring names another result.
 """
@@ -102,7 +102,7 @@ class Command(msgspec.Struct, frozen=True, array_like=True, tag=True, kw_only=Tr
     at: Instant
     """The time at which the gateway proposed the command. It does not determine the order of commands.
 
-    A new version gets it as Last-Modified, unless the key's previous version is at least as recent.
+    A new version gets this time as Last-Modified, or 1 ms after the key's previous version if that is later.
     """
     bucket_id: BucketId
 
@@ -115,7 +115,7 @@ class CloseShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Close an empty bucket partition to writes, and abort its open uploads. Can raise `BucketNotEmpty`."""
 
     spares_uploads: bool = False
-    """If True, open multipart uploads cause `BucketNotEmpty`. If False, they are aborted."""
+    """If True, the command raises `BucketNotEmpty` while multipart uploads are in progress. If False, it aborts those uploads."""
 
 
 class ReopenShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -159,7 +159,7 @@ class DropFencedShard(Command, frozen=True, array_like=True, tag=True, kw_only=T
 
 
 class AdvanceVersioning(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Set the versioning state in one partition of a multi-partition bucket, unless that partition has a later state."""
+    """Set the versioning state in one partition of a multi-partition bucket, unless it has applied a later versioning change."""
 
     versioning: Versioning
     generation: int
@@ -185,7 +185,7 @@ class PutVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     conditions: Conditions = Conditions()
     quota: Quota | None = None
     trusted_at: Instant | None = None
-    """An upper bound on the current time, from which a default retention period is counted. Set only under object lock."""
+    """An upper bound on the current time, used as the start of the default retention period. Set only if object lock is on."""
     actor: Actor | None = None
 
 
@@ -197,20 +197,21 @@ class MergeVersion(PutVersion, frozen=True, array_like=True, tag=True, kw_only=T
     """
 
     is_update: bool = False
-    """Whether the command only updates the tags and lock settings of a version. If that is missing, it raises `NoSuchVersion`."""
+    """If True, only update the tags and lock settings of an existing version, and raise `NoSuchVersion` if it does not exist."""
     bypass_governance: bool = False
 
 
 class CopyVersion(PutVersion, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Write an object together with its parts, which have a new upload ID. Returns `Written`."""
+    """Write a copy of an object. If it is multipart, also store its `parts` under a new upload ID. Returns `Written`."""
 
     parts: tuple[Part, ...] = ()
 
 
 class RenameKey(CopyVersion, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Write a copy of the object at `source` and delete that key. Returns `Written`, or `Done` if the token was used before.
+    """Rename an object: write a copy under the new key, and delete the key `source`. Returns `Written`.
 
-    Raises `PreconditionFailed` unless the source still has `source_sequence` and the attributes of the copy.
+    Returns `Done` instead if an earlier request with the same idempotency `token` did the rename. Raises `PreconditionFailed` if
+    the source has changed, that is, if its sequence number is not `source_sequence` or its attributes differ from the copy's.
     """
 
     source: ObjectKey
@@ -218,11 +219,11 @@ class RenameKey(CopyVersion, frozen=True, array_like=True, tag=True, kw_only=Tru
     marker_id: VersionId
     """The version ID for the source's delete marker in a versioned bucket."""
     token: UploadId
-    """Identifies the request across the client's retries. It is remembered like the ID of a completed upload."""
+    """An idempotency token that is the same in all retries of a rename request. The catalog stores it for 7 days."""
     parameters: bytes
-    """A digest of the request. The same token with another digest raises `IdempotencyParameterMismatch`."""
+    """A digest of the rename request's parameters. Reusing `token` with another digest raises `IdempotencyParameterMismatch`."""
     trusted_earliest: Instant | None = None
-    """A lower bound on the current time, used to decide whether the source's retention has expired. If None, it has not."""
+    """A lower bound on the current time, for checking the source's retention. If None, any retention counts as still running."""
 
 
 class DeleteKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -243,13 +244,13 @@ class DeleteVersion(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
     etag: str | None = None
     """The ETag that the version must have, for a conditional DeleteObjects."""
     trusted_at: Instant | None = None
-    """A lower bound on the current time, used to decide whether object lock retention has expired. If None, it has not."""
+    """A lower bound on the current time, for checking object lock retention. If None, any retention counts as still running."""
     bypass_governance: bool = False
     actor: Actor | None = None
 
 
 class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Replace the tags or the ACL of a version (None for the current one). Returns `Written`.
+    """Replace the tags or the ACL of a version (the current one if `version_id` is None). Returns `Written`.
 
     Gateways send it instead of `UpdateAttributes` while the cluster feature level is too low for that command. An ACL change also
     carries the version's present tags, because older releases ignore `acl` and always store `tags`.
@@ -270,7 +271,7 @@ class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
 
 
 class UpdateAttributes(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Replace attributes of a version (None for the current one). Returns `Written`.
+    """Replace attributes of a version (the current one if `version_id` is None). Returns `Written`.
 
     Each field after `version_id` replaces the field of `ObjectAttributes` with the same name, unless its value is None.
     """
@@ -290,7 +291,7 @@ class SetRetention(Command, frozen=True, array_like=True, tag=True, kw_only=True
     version_id: VersionId
     retention: Retention | None
     trusted_at: Instant | None = None
-    """A lower bound on the current time, used to decide whether object lock retention has expired. If None, it has not."""
+    """A lower bound on the current time, for checking object lock retention. If None, any retention counts as still running."""
     bypass_governance: bool = False
     actor: Actor | None = None
 
@@ -305,9 +306,9 @@ class SetLegalHold(Command, frozen=True, array_like=True, tag=True, kw_only=True
 
 
 class RewrapKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Replace the encryption record of a version (None for the current one) or an upload. Can raise `OperationAborted`.
+    """Replace the encryption record, which holds the wrapped data key, of a version or an upload. Repeating it changes nothing.
 
-    The command is rejected unless the stored wrapped data key equals the field `expected`. Repeating it changes nothing.
+    If both IDs are None, it targets the current version. Raises `OperationAborted` unless the stored wrapped key is `expected`.
     """
 
     key: ObjectKey
@@ -360,7 +361,10 @@ class CompleteUpload(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
     trusted_at: Instant | None = None
     """An upper bound on the current time, from which the bucket's default retention period is counted."""
     provenance: Provenance | None = None
-    """The original identity of an imported or replicated upload. If set, the object is stored as by `MergeVersion`."""
+    """The version ID, date and ETag that an imported or replicated object had at its source.
+
+    If set, the completed object keeps them, and is inserted into the key's version history as by `MergeVersion`.
+    """
     actor: Actor | None = None
 
 
@@ -391,15 +395,16 @@ class MoveShards(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     part: int
     misplaced: tuple[Misplaced, ...]
     placed_by: int = 0
-    """A precondition: the command raises `OperationAborted` unless the extent has this data ring version. 0 skips the check."""
+    """The version of the data placement ring that the extent must have, or the command raises `OperationAborted`. 0 means any."""
     ring_version: int = 0
-    """The data ring version that the extent's shard locations now refer to; 0 to keep the current version."""
+    """The version of the data placement ring by which the shards are placed after the move. 0 keeps the extent's ring version."""
 
 
 class ReplaceExtent(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Replace an extent with a rewritten copy of the same data, such as one with another redundancy scheme.
 
-    The extent is identified as in `MoveShards`. The old one is queued for GC; if it no longer exists, the new one is.
+    The fields identify the old extent as in `MoveShards`. The old extent is queued for GC. If nothing refers to it any more, the
+    new extent is not needed and is queued instead.
     """
 
     key: ObjectKey
@@ -411,7 +416,7 @@ class ReplaceExtent(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
 
 
 class RaiseFence(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Prepare the orphan sweep: from now on, reject commits of data created before `stamp`, which the sweep may delete."""
+    """From now on, reject commits of data created before `stamp`, because the orphan sweep may delete such uncommitted data."""
 
     stamp: Instant
 
@@ -427,7 +432,7 @@ class ApplyLifecycle(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
     marker_id: VersionId
     """The version ID to use if the lifecycle action adds a delete marker."""
     has_failed_rewrite: bool = False
-    """Whether the lifecycle job failed to copy the data for a storage class transition. If so, a due expiration runs instead."""
+    """True if the lifecycle job failed to copy the data for a transition. The version is then expired instead, if that is due."""
 
 
 class TransitionVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -485,39 +490,42 @@ class MarkReplication(Command, frozen=True, array_like=True, tag=True, kw_only=T
 
     destination: str
     versions: tuple[tuple[ObjectKey, VersionId, bool | None], ...]
-    """(object key, version ID, outcome). The outcome is True for failed, False for not failed, and None for not to be sent."""
+    """(key, version ID, outcome) triples. True: replication failed. False: it has not failed. None: do not send this version."""
 
 
 class MarkDeletions(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Record in tombstones which version deletions one replication destination still needs, and which it has acknowledged.
 
-    The command also turns on tombstones for the bucket partition, which keeps them while the bucket replicates deletions.
+    The command also enables tombstones in the bucket partition. They are then recorded while the bucket replicates deletions.
     """
 
     destination: str
     pending: tuple[tuple[ObjectKey, VersionId], ...] = ()
-    """Deletions in the change log that have no tombstone for this destination yet."""
+    """The (key, version ID) of deletions that the destination still needs, and that so far only the change log records."""
     acknowledged: tuple[tuple[ObjectKey, VersionId, int], ...] = ()
-    """Each with its tombstone's `origin.change`, so that a later deletion of the same version stays pending."""
+    """The deletions that the destination has acknowledged, as (key, version ID, `origin.change` of the tombstone).
+
+    The last value must match the stored tombstone, so that a later deletion of the same version stays pending.
+    """
 
 
 class BeginSnapshot(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Take the cut of a bucket snapshot. Can raise `SnapshotAlreadyExists`, `TooManySnapshots` or `OperationAborted`."""
+    """Create a bucket snapshot in this partition. Can raise `SnapshotAlreadyExists`, `TooManySnapshots` or `OperationAborted`."""
 
     snapshot: int
     name: str
     holds_writes: bool
-    """If True, changes of objects get `OperationAborted` with the detail `held_by_snapshot` until `CommitSnapshot`."""
+    """If True, puts and deletes fail with `OperationAborted` (detail `held_by_snapshot`) until `CommitSnapshot` is applied."""
 
 
 class CommitSnapshot(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Resume the writes that `BeginSnapshot` held. Raises `NoSuchSnapshot` if the snapshot was cancelled."""
+    """Mark a snapshot as ready, and allow the writes that `BeginSnapshot` blocked. Raises `NoSuchSnapshot` if it was dropped."""
 
     snapshot: int
 
 
 class DropSnapshot(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Make a bucket snapshot unreadable, and free one batch of what it keeps. Returns `SnapshotDropped`."""
+    """Delete a bucket snapshot in steps: mark it unreadable, and remove one batch of its entries. Returns `SnapshotDropped`."""
 
     snapshot: int
     only_if_holding: bool = False
@@ -561,12 +569,12 @@ class LifecycleApplied(msgspec.Struct, frozen=True, array_like=True, tag=True):
     action: str = ""
     """The lifecycle action that the command performed, as a value of the enum `Action`; empty if it did nothing."""
     rewrite_class: str = ""
-    """Set if a transition is due but the lifecycle job must first copy the data in `extents`: the target storage class."""
+    """The target storage class of a due transition for which the lifecycle job must first copy `extents`. Otherwise empty."""
     extents: tuple[Extent, ...] = ()
 
 
 class SnapshotDropped(msgspec.Struct, frozen=True, array_like=True, tag=True):
-    """The result of `DropSnapshot`. The command must be repeated until the snapshot is gone."""
+    """The result of `DropSnapshot`. Each command deletes one batch, so the caller repeats it until `is_gone` is True."""
 
     is_gone: bool
 

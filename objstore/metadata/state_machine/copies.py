@@ -1,7 +1,7 @@
 """Commands for copies with parts and for renames, built from the ordinary put and delete. Pure.
 
-A rename never moves a row to another key: the walks of the sweep and the rebalancer could miss such a row. The new version has
-its own extents, and those of the source are released like the data of any deleted object.
+A rename never moves a row to another key, because the orphan sweep and the rebalancer scan in key order and could miss it. The
+new version has its own extents, and those of the source are released like the data of any deleted object.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ __all__ = ["copy_version", "rename_key"]
 
 
 def copy_version(state: CatalogState, bucket: BucketPartition, command: CopyVersion) -> Written:
-    """Write an object and the rows of its parts."""
+    """Write a copied object and, if it is a multipart object, one row for each of its parts."""
     version = command.version
     if type(version.body) is not PartsBody:
         return put_version(state, bucket, command)
@@ -69,7 +69,7 @@ def copy_version(state: CatalogState, bucket: BucketPartition, command: CopyVers
 
 
 def rename_key(state: CatalogState, bucket: BucketPartition, command: RenameKey) -> Written | Done:
-    """Write the new name and delete the old one. Every check of the deletion precedes the first write."""
+    """Write the object under its new key and delete the source key. The deletion is validated before anything is written."""
     if (finished := state.finished(bucket, command.token)) is not None:
         return _repeated(command, finished)
     row = _unchanged_source(state, bucket, command)
@@ -106,7 +106,11 @@ def rename_key(state: CatalogState, bucket: BucketPartition, command: RenameKey)
 
 
 def _repeated(command: RenameKey, finished: Finished) -> Written | Done:
-    """Tell a replay of the command, whose data is in use, from a client's retry, whose data the gateway must discard."""
+    """Return the result for a rename whose idempotency token was already used by the rename recorded in `finished`.
+
+    A replay of the same command gets `Written`, because its data is in use. A client's retry is a new command with its own copy
+    of the data. It gets `Done`, so that the gateway discards that copy.
+    """
     if finished.parts_digest != command.parameters:
         raise IdempotencyParameterMismatch
     first = finished.result
@@ -118,7 +122,10 @@ def _repeated(command: RenameKey, finished: Finished) -> Written | Done:
 def _unchanged_source(
     state: CatalogState, bucket: BucketPartition, command: RenameKey
 ) -> VersionRow:
-    """Tags, the ACL, the storage class and the master key change in place, so the sequence alone is not enough."""
+    """Return the row of a rename's source, or raise `PreconditionFailed` if it has changed since the gateway read it.
+
+    Attributes are compared too, because tags, the ACL, the storage class and the master key change without a new sequence number.
+    """
     row = state.current(bucket, command.source)
     if row is not None and row.sequence == command.source_sequence:
         source = removable_version(bucket, row, command.trusted_earliest)
@@ -128,7 +135,10 @@ def _unchanged_source(
 
 
 def _attributes(version: ObjectVersion) -> list[object]:
-    """The lock does not move with a rename, and the gateway has wrapped the data key again."""
+    """Return the attributes that must be equal in a rename's source and its copy.
+
+    Object lock settings are omitted because a rename does not copy them, and the wrapped data key because the gateway rewraps it.
+    """
     found = version.encryption
     names = (
         name for name in ObjectAttributes.__struct_fields__ if name not in {"lock", "encryption"}

@@ -58,7 +58,7 @@ REWRITE_LANE: Final = 1
 REDUCED: Final = "REDUCED_REDUNDANCY"
 _NO_TIME: Final = Instant(0)
 WALK_START: Final = DueEntry(ObjectKey(b""), WALK, "", METADATA_LANE, _NO_TIME, sequence=2**62)
-"""The lifecycle schedule entry that starts a rebuild of the schedule. It sorts after overdue actions, so they run first."""
+"""The entry that starts a rebuild of the lifecycle schedule. It sorts after overdue lifecycle actions, so those run first."""
 
 
 def update_due_index(
@@ -106,9 +106,9 @@ class KeySchedule:
     def __init__(
         self, state: CatalogState, bucket: BucketPartition, key: ObjectKey, now: Instant = _NO_TIME
     ) -> None:
-        """`now` is the current time according to `objstore.model.trusted_time`.
+        """`now` is the current time from the clock in `objstore.model.trusted_time`, which ignores jumps of the system clock.
 
-        Commands from S3 clients omit it. The earliest lifecycle action is then scheduled.
+        Commands from S3 clients omit `now`. No action then counts as overdue, so the one with the earliest due time is scheduled.
         """
         self._state = state
         self._bucket = bucket
@@ -179,7 +179,7 @@ class KeySchedule:
         entry = DueEntry(self._key, VERSION, row.version_id, METADATA_LANE, self._now, row.sequence)
         try:
             due = self.next_action(row)
-        except Corrupt:  # A damaged record must not fail a write or a walk. The lifecycle command for it reports the damage.
+        except Corrupt:  # Damage must not fail a write or a schedule rebuild. The version's lifecycle check reports it later.
             self._state.put_due(self._bucket, entry)
             return
         if due and due.action is Action.TRANSITION and needs_rewrite(row, due.storage_class):
@@ -206,5 +206,6 @@ class KeySchedule:
         if due is None:
             self._state.remove_due(self._bucket, entry.key, entry.kind, entry.id)
         else:
-            # Overdue versions share one time, so the oldest goes first. Removing its successor first would postpone it.
+            # Overdue versions all get the time `now`, so that the oldest is handled first. If its successor were removed first,
+            # its own expiration would be postponed.
             self._state.put_due(self._bucket, entry._replace(at=max(due.at, self._now)))

@@ -23,7 +23,7 @@ from objstore.model.restore_window import RESERVED, RETIRED
 __all__ = ["WALK_ROWS", "walk_bucket"]
 
 WALK_ROWS: Final = 200
-"""Maximum number of rows per table that one `WalkBucket` command visits."""
+"""Maximum number of rows per table that one step (`WalkBucket`) of a lifecycle schedule rebuild visits."""
 
 
 class _Position(msgspec.Struct, frozen=True, array_like=True):

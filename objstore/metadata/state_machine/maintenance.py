@@ -39,7 +39,7 @@ def forget_garbage(state: CatalogState, command: ForgetGarbage) -> Done:
 
 
 def raise_fence(state: CatalogState, command: RaiseFence) -> Done:
-    """Prepare the orphan sweep: from now on, reject commits of data created before `command.stamp`, which it may delete."""
+    """From now on, reject commits of data created before `command.stamp`, because the orphan sweep may delete such data."""
     if command.stamp > state.fence:
         state.raise_fence(command.stamp)
     return DONE
@@ -68,7 +68,7 @@ def replace_extent(state: CatalogState, bucket: BucketPartition, command: Replac
     """
     check_fence(state, command.extent)
     if _refers_to_new_extent(state, bucket, command):
-        # The release fadf873 uses up a sequence number here. Later results contain one, and replicas compare them.
+        # Release fadf873 consumes a sequence number here. Do the same, because replicas compare results that contain them.
         state.next_sequence()
         return DONE
     old = _change(state, bucket, command, lambda _extent: command.extent)

@@ -175,12 +175,13 @@ def _with_later_attributes(stored: ObjectVersion, other: ObjectVersion) -> Objec
 
 
 def _revival(command: MergeVersion, tombstone: ObjectVersion) -> MergeVersion:
-    """Handle a replicated copy of a version that this site has deleted: return the command that re-creates the version.
+    """Return the command that re-creates a version which this site has deleted, when another site replicates it back.
 
-    Raises `BadRequestError` unless the copy is protected by an object lock that was not released before the deletion.
+    Only a version under object lock is re-created. Raises `BadRequestError` if the copy has no lock in force, or if this site
+    released that lock before it deleted the version.
     """
     merged = _with_later_attributes(command.version, tombstone)
-    # A streamed replica has no stamps. The update that precedes it has them, and has passed this check.
+    # A large replica is streamed without change timestamps. The update sent before it has them, and has passed this check.
     judged = merged if is_small(merged) else command.version
     if not is_protected(judged.lock, command.at):
         raise BadRequestError(_DELETED)
@@ -263,13 +264,13 @@ def _insert(
 def _admitted(
     state: CatalogState, bucket: BucketPartition, command: MergeVersion, replaced: VersionRow | None
 ) -> ObjectVersion:
-    """Run the checks for new objects on an imported or replicated version, and return it with the default retention applied."""
+    """Validate an imported or replicated version like any new object, and return it with the default retention applied."""
     version = command.version
     if version.is_delete_marker:
         return version
     if type(version.body) is ExtentBody:
         check_fence(state, version.body.extent)
-    # Already checked at creation; its parts count toward the quota..
+    # A multipart upload's encryption was checked when it was created, and its parts already count toward the quota.
     is_upload = type(version.body) is PartsBody
     if not is_upload:
         check_encryption(bucket.settings, version.encryption)

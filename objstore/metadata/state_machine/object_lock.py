@@ -54,7 +54,7 @@ def check_removable(
 def with_default_retention(
     bucket: BucketPartition, version: ObjectVersion, start: Instant
 ) -> ObjectVersion:
-    """Give a new version the bucket's default retention, unless it has its own retention.
+    """Give a new version the bucket's default retention, counted from the time `start`, unless it has its own retention.
 
     A version that has only a legal hold still gets the default retention.
     """
@@ -70,7 +70,7 @@ def with_default_retention(
 def changed_lock(
     bucket: BucketPartition, present: ObjectLock | None, command: SetRetention | SetLegalHold
 ) -> ObjectLock | None:
-    """Return a version's object lock settings after a command.
+    """Return the object lock settings that result from applying the command to a version's `present` settings.
 
     Raises `ObjectLocked` if the command would weaken the retention and is not allowed to.
     """

@@ -284,7 +284,7 @@ def delete_version(state: CatalogState, bucket: BucketPartition, command: Delete
     is_current = current is not None and current.version_id == command.version_id
     row = current if is_current else state.noncurrent(bucket, key, command.version_id)
     if row is None:
-        # A replicated deletion can overtake its version.
+        # A replicated deletion can arrive before the version that it deletes.
         is_replicated = command.actor is not None and command.actor.origin
         if is_replicated and (tombstone := tombstone_for(state, bucket, command, None)):
             save_tombstone(state, bucket, tombstone, command.at)
@@ -343,7 +343,7 @@ def _update(
     command: SetTags | UpdateAttributes | SetRetention | SetLegalHold,
     changes: Mapping[str, object],
 ) -> Written:
-    """Change attributes of an object version, leaving its ETag and modification time unchanged."""
+    """Apply `changes` (attribute name to new value) to an object version. Its ETag and Last-Modified stay the same."""
     row, is_current = _find(state, bucket, command.key, command.version_id)
     stored = version_of(row)
     version = with_stamps(bucket, stored, replace(stored, **changes), command.at)
@@ -424,7 +424,7 @@ def _replaced_null(
 
 
 def _after(latest: VersionRow | None, at: Instant) -> Instant:
-    """Return a new version's Last-Modified time: later than that of the key's latest version, even if the clock went back."""
+    """Return a new version's Last-Modified: the write time `at`, or 1 ms after the key's `latest` version if that is later."""
     return at if latest is None or latest.last_modified < at else Instant(latest.last_modified + 1)
 
 
@@ -473,7 +473,10 @@ def _promote(state: CatalogState, bucket: BucketPartition, key: ObjectKey) -> No
 
 
 def _finish(state: CatalogState, bucket: BucketPartition, key: ObjectKey) -> None:
-    """Save the usage counters, and flag the key's open uploads as having seen a concurrent write (s3 rule 4.5.6)."""
+    """After a write to `key`, save the usage counters and flag the key's open multipart uploads.
+
+    The flag makes a conditional CompleteMultipartUpload fail (s3 rule 4.5.6).
+    """
     if bucket.usage.uploads:
         state.touch_uploads(bucket, key)
     state.save_bucket(bucket)

@@ -17,8 +17,11 @@ __all__ = ["recording_rules", "with_destinations", "with_stamps"]
 def with_stamps(
     bucket: BucketPartition, old: ObjectVersion, new: ObjectVersion, at: Instant
 ) -> ObjectVersion:
-    """Record when a version's tags or lock settings changed, for replication. The times increase even if the clock goes back."""
-    # Either one proves that every node of the cluster supports the `origin` field.
+    """Return `new` with the time `at` recorded for each of its tags, legal hold and retention that differ from `old`.
+
+    Bucket replication resolves conflicts by these timestamps, so they increase even if the clock goes back.
+    """
+    # An existing `origin` or stored bucket settings prove that every cluster node supports the `origin` field.
     if old.origin is None and bucket.settings is None:
         return new
     origin = old.origin or NO_ORIGIN
@@ -40,7 +43,7 @@ def with_stamps(
 def with_destinations(bucket: BucketPartition, version: ObjectVersion) -> ObjectVersion:
     """Mark a version as pending for each replication destination whose rules match it.
 
-    The mark holds the number of the next change log entry, so the caller must log this version's change next.
+    The version records the next change log entry's number, so the caller must append this version's change before any other.
     """
     settings, log = bucket.settings, bucket.log
     if settings is None or settings.replication is None or log is None:

@@ -63,7 +63,7 @@ Outcome: TypeAlias = CommandResult | Refused
 
 
 class Finished(msgspec.Struct, frozen=True, array_like=True):
-    """The record of a completed multipart upload. A retried CompleteMultipartUpload gets the result that is stored here."""
+    """The stored result of a completed multipart upload or of a rename. A retry of the request is answered from this record."""
 
     key: ObjectKey
     parts_digest: bytes
@@ -71,7 +71,7 @@ class Finished(msgspec.Struct, frozen=True, array_like=True):
 
 
 class VersionRow(NamedTuple):
-    """A row of the `objects` or `versions` table, in column order, without the bucket partition's number."""
+    """A row of the `objects` or `versions` table, in column order. The column that identifies the bucket partition is omitted."""
 
     key: bytes
     sequence: int
@@ -96,7 +96,7 @@ class UploadRow(NamedTuple):
 
 
 class PartRow(NamedTuple):
-    """A row of the `parts` table, in column order after `upload_id`."""
+    """A row of the `parts` table: the columns that follow `upload_id`, in table order."""
 
     number: int
     size: int
@@ -120,7 +120,7 @@ class PartHead(NamedTuple):
 class TombstoneRow(NamedTuple):
     """A row of the table `tombstones`, which records a deleted version for bucket replication.
 
-    From the time `check_at` on, the row is removed if no replication destination still needs the deletion.
+    `check_at` is the time of the next expiry check, which removes the row unless a destination still needs the deletion.
     """
 
     key: ObjectKey
@@ -130,7 +130,7 @@ class TombstoneRow(NamedTuple):
 
 
 class ChangeRow(NamedTuple):
-    """A row of the `changes` table, in column order, without the bucket partition's number."""
+    """A change log entry as a row of the table `changes`, in column order, without the column for the bucket partition's ID."""
 
     number: int
     at: int

@@ -33,7 +33,10 @@ _UNKNOWN_LOCK: Final = (
 
 
 def version_unless_lost(bucket: BucketPartition, row: VersionRow) -> ObjectVersion | None:
-    """Decode the object version in a row. If it is damaged, raise `CorruptRecord`, or return None if no intact copy exists."""
+    """Decode the object version in a row. Return None if its record is damaged and no replica has an intact copy.
+
+    Raises `CorruptRecord` if the record is damaged but another replica may still have an intact copy.
+    """
     try:
         return version_of(row)
     except CorruptRecord:
@@ -92,10 +95,10 @@ def release_data(
 def _release_unowned_parts(
     state: CatalogState, bucket: BucketPartition, row: VersionRow, at: Instant
 ) -> None:
-    """Free the parts of a multipart object version whose record is damaged, so that its upload ID is unknown.
+    """Free the parts of a multipart version whose upload ID is unknown because its record is damaged.
 
-    The parts are found by size: they belong to a completed upload of the same size to which no other version refers. If a second
-    damaged version has that size too, the parts could belong to it, so they are freed only with the last such version.
+    The parts are found by size: they belong to a completed upload of the version's size to which no other version refers. If
+    another damaged version has the same size, it could own the parts, so they are freed only with the last such version.
     """
     unowned = set(state.completed_uploads(bucket, row.size))
     is_ambiguous = False

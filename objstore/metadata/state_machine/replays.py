@@ -33,11 +33,11 @@ __all__ = ["replayed_result"]
 def replayed_result(
     state: CatalogState, bucket: BucketPartition, command: Command, *, is_cluster_entry: bool
 ) -> CommandResult | None:
-    """Return the result of a command whose effect is already stored, or None if it has to be applied.
+    """Return the result of a command whose effect is already stored, or None if the command still has to be applied.
 
-    An older release (commit fadf873) applies such a command again, and replicas whose results differ stop serving. In a cluster,
-    replays are therefore recognized only if the bucket partition has stored settings or a versioning generation. Either one
-    proves that all nodes support cluster feature level 2.
+    In a cluster (`is_cluster_entry`), replays are detected only once all nodes are known to support cluster feature level 2.
+    Stored settings or a versioning generation in the bucket partition prove that. The reason is that an older release (commit
+    fadf873) would apply the command again, and replicas whose results differ stop serving.
     """
     if is_cluster_entry and not bucket.generation and bucket.settings is None:
         return None

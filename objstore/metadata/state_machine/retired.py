@@ -1,15 +1,15 @@
-"""Retired versions: deleted or overwritten versions that are retained for point-in-time restore
-(`objstore.model.restore_window`) or for a snapshot.
+"""Retired versions: deleted or overwritten versions that are retained for point-in-time restore or for a snapshot. Pure.
 
 A retired row keeps its inline bytes, its extent and its parts, and remains their only owner. It has an entry in the lifecycle
-schedule, so the lifecycle job frees it when the restore window has passed. That is measured with a clock that ignores jumps of
-the system clock (`objstore.model.trusted_time`). Retired rows do not count as usage.
+schedule, so the lifecycle job frees it when the restore window (`objstore.model.restore_window`) has passed. The window is
+measured with a clock that ignores jumps of the system clock (`objstore.model.trusted_time`). Retired rows do not count as usage,
+except that the bytes which snapshots retain count toward quotas.
 
 A totals row counts the retired versions, and holds the earliest time to which the partition can be restored. That time is always
 accurate, because the command that frees a version also advances it.
 
-A version that a snapshot needs, and the window does not or no longer, moves behind the prefix `KEPT` under the same version ID.
-It is freed with the last snapshot entry that refers to it. Pure.
+If only a snapshot needs a version, its row moves to a key with the prefix `KEPT` and keeps its retired version ID. The version is
+freed when the last snapshot entry that refers to it is removed.
 """
 
 from __future__ import annotations
@@ -69,10 +69,11 @@ class _Totals(NamedTuple):
 
 
 def arrival_after(latest: VersionRow | None, at: Instant) -> Instant | None:
-    """Return the arrival time to store in a new version, or None if it needs none. `at` is the time of the write.
+    """Return the value of `arrived` for a version that is written at the time `at`, or None if it needs none.
 
-    It needs one if the key's `latest` version has an arrival time and is dated `at` or later, as an imported or replicated
-    version can be. The result is `at`, or 1 ms after the arrival of `latest` if that is later.
+    `arrived` is when this store received a version whose Last-Modified follows another store's clock. A new version needs it if
+    the key's `latest` version has one and is dated `at` or later, as an imported or replicated version can be. The result is
+    `at`, or 1 ms after the arrival of `latest` if that is later.
     """
     if latest is None or latest.last_modified < at:
         return None
@@ -112,7 +113,7 @@ def retire(state: CatalogState, bucket: BucketPartition, row: VersionRow, at: In
     if not (has_window or entries):
         return False
     version = version_unless_lost(bucket, row)
-    # A successor is at least 1 millisecond newer. An earlier time would leave a gap in which the key seems deleted.
+    # A successor is dated at least 1 ms later. Retiring this version before then would make the key seem deleted in between.
     arrived = None if version is None else version.arrived
     retired_at = Instant(max(at, (arrived or row.last_modified) + 1))
     sequence = state.next_sequence()
@@ -129,7 +130,10 @@ def retire(state: CatalogState, bucket: BucketPartition, row: VersionRow, at: In
 
 
 def _moved(row: VersionRow, version: ObjectVersion | None) -> VersionRow:
-    """Return a row whose record agrees with its new name. A damaged record stays, so that reading it fails visibly."""
+    """Re-encode the record of `row` so that it has the row's new key, version ID and sequence number.
+
+    If the record is damaged (`version` is None), the row is returned unchanged, so that reading it still raises an error.
+    """
     if version is None:
         return row
     moved = replace(version, key=row.key, version_id=row.version_id, sequence=row.sequence)
@@ -139,7 +143,7 @@ def _moved(row: VersionRow, version: ObjectVersion | None) -> VersionRow:
 def release_kept(
     state: CatalogState, bucket: BucketPartition, entry: SnapshotEntry, at: Instant
 ) -> None:
-    """After the last snapshot entry of a version was removed, free the version unless the restore window needs it."""
+    """Free a deleted version after its last snapshot reference, `entry`, was removed, unless the restore window keeps it."""
     row = state.noncurrent(bucket, ObjectKey(KEPT + entry.key), VersionId(entry.retired_id))
     if row is not None:
         version = version_unless_lost(bucket, row)
@@ -190,10 +194,10 @@ def retired_owner(
     data_ids: Sequence[DataId],
     named: VersionRow | None,
 ) -> VersionRow | None:
-    """Return the retired version that owns one of `data_ids`, if any.
+    """Return the retired version (removed, but kept for restore or for a snapshot) that owns one of `data_ids`, if any.
 
-    A repair or migration targets the version that it read, which may have been deleted or overwritten since. `named` is the live
-    row that the command targets. If that row still owns the data, the result is None.
+    A repair or migration needs this because the version that it read may have been deleted or overwritten since. `named` is the
+    live row that the command targets. If that row still owns the data, the result is None.
     """
 
     def is_owner(row: VersionRow) -> bool:

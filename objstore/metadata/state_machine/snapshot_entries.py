@@ -1,15 +1,15 @@
-"""The bookkeeping of bucket snapshots when a key changes. Pure.
+"""Copy-on-write bookkeeping that preserves the contents of bucket snapshots when a key changes. Pure.
 
-A snapshot stores only a *cut*: the partition's next sequence number at its creation. The first change of a key after the newest
-snapshot records the key's previous object in an *entry* of that snapshot. A snapshot then shows, for each key,
+A new snapshot stores only a *cut*: the partition's next sequence number at that moment. When a key first changes after the newest
+snapshot, the key's previous object is recorded in an *entry* of that snapshot. To read a key in a snapshot:
 
-* the entry of that snapshot, or else of the oldest newer snapshot that has one, or else the current object,
-* provided that its sequence number is below the snapshot's cut.
+1. Take the key's entry in that snapshot, or else in the oldest newer snapshot that has one, or else the current object.
+2. Show the result only if its sequence number is below the snapshot's cut.
 
 A new key needs no entry, because its sequence number is above every cut. A noncurrent version that becomes current again keeps
-its old number, so an entry marked `ABSENT` hides it from the snapshots that lacked it.
+its old sequence number, so an entry marked `ABSENT` hides it from the snapshots in which it was not current.
 
-An entry only refers to a version. When the version leaves the bucket, a retired row takes over its data
+An entry refers to a version but owns no data. When the version is removed from the bucket, a retired row takes over its data
 (`objstore.metadata.state_machine.retired`).
 """
 
@@ -46,19 +46,19 @@ def newest_snapshot(bucket: BucketPartition, before: int = 2**63) -> SnapshotRow
 
 
 def may_be_in_snapshot(bucket: BucketPartition, row: VersionRow) -> bool:
-    """Return whether a version is older than a snapshot. This reads no rows."""
+    """Return whether a version was written before the newest snapshot, so that a snapshot may contain it. Reads no rows."""
     return bool(bucket.snapshots) and row.sequence < bucket.snapshots[-1].cut
 
 
 def record_replaced(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:
-    """Call this before the object in `row` stops being the current version of its key."""
+    """Record the current version `row` in the newest snapshot, if needed. Call this before `row` is replaced or deleted."""
     if snapshot := _unrecorded(state, bucket, row):
         entry = SnapshotEntry(row.key, snapshot.id, row.sequence, row.version_id, *row[4:11])
         state.put_entry(bucket, entry)
 
 
 def hide_promoted(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:
-    """Call this when the noncurrent version in `row` becomes current."""
+    """Hide `row` from the snapshots in which it was not current. Call this when that noncurrent version becomes current."""
     if snapshot := _unrecorded(state, bucket, row):
         state.put_entry(bucket, SnapshotEntry(row.key, snapshot.id, ABSENT))
 
@@ -66,7 +66,7 @@ def hide_promoted(state: CatalogState, bucket: BucketPartition, row: VersionRow)
 def _unrecorded(
     state: CatalogState, bucket: BucketPartition, row: VersionRow
 ) -> SnapshotRow | None:
-    """Return the newest snapshot if it would show `row` as the current object of its key."""
+    """Return the newest snapshot if `row` was written before it and it has no entry for the row's key yet. Otherwise None."""
     snapshot = newest_snapshot(bucket)
     if snapshot is None or row.sequence >= snapshot.cut:
         return None
@@ -76,7 +76,7 @@ def _unrecorded(
 def redirect_entries(
     state: CatalogState, bucket: BucketPartition, entries: list[SnapshotEntry], retired_id: str
 ) -> None:
-    """Point the entries of a version that leaves the bucket to its retired row."""
+    """Point the snapshot entries of a removed version to the row `retired_id`, which now owns its data, and count its size."""
     for entry in entries:
         state.put_entry(bucket, entry._replace(retired_id=retired_id))
     count_retained(state, bucket, entries, 1)
@@ -85,7 +85,10 @@ def redirect_entries(
 def count_retained(
     state: CatalogState, bucket: BucketPartition, entries: list[SnapshotEntry], sign: int
 ) -> None:
-    """Add or subtract the size of one retired version, given all its entries. Only the newest snapshot among them counts it."""
+    """Add (`sign` 1) or subtract (`sign` -1) a removed version's size in the count of bytes that snapshots retain.
+
+    `entries` are all snapshot entries that refer to the version. The size is charged only to the newest of their snapshots.
+    """
     if not entries:
         return
     newest = max(entries, key=attrgetter("snapshot"))

@@ -1,8 +1,8 @@
 """The commands that create and delete a bucket snapshot in one partition. Pure.
 
-Creation writes one row, whatever the number of objects (`objstore.metadata.state_machine.snapshot_entries`). Deletion visits only
-the entries of the deleted snapshot: each passes to the previous snapshot if that needs it, and is dropped otherwise.
-`objstore.service.snapshots` coordinates the partitions of a spread bucket.
+Creation writes one row, whatever the number of objects. A snapshot gains an entry only when a key changes later
+(`objstore.metadata.state_machine.snapshot_entries`). Deletion visits only those entries: each moves to the previous snapshot if
+that one needs it, and is dropped otherwise. `objstore.service.snapshots` coordinates the partitions of a multi-partition bucket.
 """
 
 from __future__ import annotations
@@ -36,11 +36,11 @@ from objstore.model.snapshots import ABSENT, SnapshotEntry, SnapshotRow, Snapsho
 __all__ = ["begin_snapshot", "check_not_held", "commit_snapshot", "drop_snapshot"]
 
 DROPPED_ENTRIES_MAX: Final = 200
-"""For one command. All replicas must use the same value."""
+"""Maximum number of snapshot entries that one `DropSnapshot` command removes. All replicas must use the same value."""
 
 
 def check_not_held(bucket: BucketPartition) -> None:
-    """Reject a write while a snapshot waits for the cuts of other partitions."""
+    """Raise `OperationAborted` if writes are blocked until a new snapshot has been taken in all partitions of the bucket."""
     if bucket.snapshots and bucket.snapshots[-1].state == SnapshotState.HOLDING:
         raise OperationAborted(held_by_snapshot=bucket.snapshots[-1].id)
 
@@ -109,7 +109,10 @@ def drop_snapshot(
 def _keepers(
     state: CatalogState, bucket: BucketPartition, entry: SnapshotEntry
 ) -> list[SnapshotEntry]:
-    """Return all entries of the retired version to which `entry` refers. A version that became current again can have several."""
+    """Return all snapshot entries that refer to the same removed version as `entry`. Empty if that version was not removed.
+
+    There can be several, because a version can become current again and then be recorded in another snapshot.
+    """
     if not entry.retired_id:
         return []
     return state.entries_of_version(bucket, entry.key, entry.version_id, entry.retired_id)
@@ -118,7 +121,7 @@ def _keepers(
 def _inherited(
     state: CatalogState, bucket: BucketPartition, entry: SnapshotEntry, previous: SnapshotRow
 ) -> SnapshotEntry | None:
-    """Return the entry that the previous snapshot needs in order to show the same without `entry`."""
+    """Return the entry to add to the snapshot `previous` so that its contents do not change when `entry` is removed, if any."""
     if state.next_entry(bucket, entry.key, previous.id) != entry:
         return None
     if entry.sequence < previous.cut:

@@ -4,8 +4,8 @@ There are two implementations: `objstore.metadata.sqlite.state` (SQLite rows, wi
 `tests.kit.fakes.memory_state` (dictionaries). A property test checks that `apply` leaves both with the same rows.
 
 Rules of use
-    * `apply` validates a command fully before it writes. A rejection after the first write is a bug, which the log
-      driver handles by removing the command from its batch.
+    * `apply` validates a command fully before it writes. A rejection after the first write is a bug, which the
+      caller of `apply` handles by removing the command from its batch.
     * A `BucketPartition` is modified in place and persisted with `save_bucket`.
     * `change_count` increases with every write.
 """
@@ -73,7 +73,7 @@ class ChangeLog(Struct):
 
 
 class BucketPartition(Struct):
-    """The state of one bucket within one metadata partition. `number` is a short ID for it, valid only in one catalog file."""
+    """The state of one bucket within one metadata partition. `number` is its integer ID, which is local to one catalog file."""
 
     number: int
     bucket_id: BucketId
@@ -91,7 +91,7 @@ class BucketPartition(Struct):
     is_replicated: bool = False
     """Whether the partition has other replicas, from which a damaged record could be repaired. This field is not persisted."""
     snapshots: list[SnapshotRow] = field(default_factory=list)
-    """Sorted by ID, which also sorts their cuts."""
+    """The bucket partition's snapshots, sorted by ID. This is also the order in which they were taken."""
 
 
 class CatalogState(Protocol):
@@ -147,9 +147,9 @@ class CatalogState(Protocol):
     def first_change(
         self, bucket: BucketPartition, *, since: Instant, above_bytes: int, last: int
     ) -> int | None:
-        """Return the number of the oldest change log entry that is within the age and size limits, if any.
+        """Return the entry number of the oldest change log entry that is within the age and size limits, if any.
 
-        The entry must be no older than `since`, have `total_bytes` above `above_bytes`, and have a number of at most `last`.
+        The entry must be no older than `since`, have `total_bytes` above `above_bytes`, and be numbered `last` or lower.
         """
         ...
 
@@ -186,7 +186,7 @@ class CatalogState(Protocol):
     def next_entry(
         self, bucket: BucketPartition, key: bytes, snapshot_id: int
     ) -> SnapshotEntry | None:
-        """Return a key's entry in this snapshot, or else in the oldest newer snapshot that has one."""
+        """Return the saved state of `key` in the snapshot `snapshot_id`, or else in the oldest newer snapshot that has one."""
         ...
 
     def entries_of_version(
@@ -196,7 +196,7 @@ class CatalogState(Protocol):
     def entries_of_snapshot(
         self, bucket: BucketPartition, snapshot_id: int, limit: int
     ) -> list[SnapshotEntry]:
-        """Return the first entries of a snapshot in key order."""
+        """Return up to `limit` entries of a snapshot, in key order. An entry is the saved state of a key that changed later."""
         ...
 
     def put_entry(self, bucket: BucketPartition, entry: SnapshotEntry) -> None: ...
@@ -308,7 +308,7 @@ class CatalogState(Protocol):
         ...
 
     def remove_uploads(self, bucket: BucketPartition, since: Instant) -> None:
-        """Abort all uploads of a bucket partition, and queue their parts for GC."""
+        """Abort all uploads of a bucket partition, and queue their parts for GC as unreferenced from the time `since`."""
         ...
 
     def part(self, bucket: BucketPartition, upload_id: UploadId, number: int) -> PartRow | None:
@@ -329,11 +329,14 @@ class CatalogState(Protocol):
         numbers: Sequence[int] | None,
         since: Instant,
     ) -> None:
-        """Delete an upload's parts, or all of them if `numbers` is None. Their extents are queued for GC in part order."""
+        """Delete the parts of an upload that have the given part `numbers`, or all its parts if `numbers` is None.
+
+        Their extents are queued for GC in part order, as unreferenced from the time `since`.
+        """
         ...
 
     def finished(self, bucket: BucketPartition, upload_id: UploadId) -> Finished | None:
-        """Return the record of a completed upload, if it has not expired."""
+        """Return the stored result of a completed upload, for answering retries. None if it is unknown or has expired."""
         ...
 
     def add_finished(
@@ -341,7 +344,7 @@ class CatalogState(Protocol):
     ) -> None: ...
 
     def forget_finished(self, before: Instant) -> None:
-        """Delete a limited batch of the records that detect retried completions, for uploads completed earlier than `before`."""
+        """Delete a limited batch of the stored results of uploads that were completed before the time `before`."""
         ...
 
     # --- queues

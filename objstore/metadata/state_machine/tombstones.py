@@ -39,9 +39,9 @@ __all__ = [
 ]
 
 GRACE_MS: Final = 3_600_000
-"""How long an acknowledged tombstone remains, because a copy of its version may still be in flight."""
+"""How long a tombstone is kept after its last acknowledgement, because a copy of the deleted version may still be in flight."""
 _PRUNED_ROWS_MAX: Final = 4000
-"""For one command. All replicas must use the same value."""
+"""Maximum number of tombstones that one `AdvanceLog` command checks for expiry. All replicas must use the same value."""
 
 
 def keeps_tombstones(bucket: BucketPartition) -> bool:
@@ -76,7 +76,7 @@ def tombstone_for(
     ):
         return known
     if removed is not None and removed.version_id == NULL_VERSION:
-        # A destination may have another version with this ID.
+        # Record which null version was deleted, because a destination may have a different one.
         tombstone = replace(tombstone, last_modified=removed.last_modified, etag=removed.etag)
     if removed is not None and has_object_lock(bucket):
         tombstone = _with_last_attributes(bucket, tombstone, removed, command)
@@ -112,8 +112,8 @@ def save_tombstone(
 def is_in_force(bucket: BucketPartition, tombstone: ObjectVersion, now: Instant) -> bool:
     """Return whether a tombstone is still needed.
 
-    It is needed during its grace period (`GRACE_MS`), and while a destination to which the rules still replicate the deletion has
-    not acknowledged it.
+    It is needed during its grace period (`GRACE_MS`). After that, it is needed while a destination has not acknowledged the
+    deletion, provided that the replication rules still send this deletion to that destination.
     """
     if now < (tombstone.arrived or 0) + GRACE_MS:
         return True
@@ -155,8 +155,8 @@ def _with_last_attributes(
 ) -> ObjectVersion:
     """Copy the deleted version's date, ETag, tags, lock settings and their change times into its tombstone.
 
-    If a replicated copy of the version arrives later, they show whether its lock is new or was released before the deletion. A
-    deletion that bypassed governance mode is recorded as a removal of the retention.
+    If a replicated copy of the version arrives later, these values show whether the copy's object lock is new or was released
+    before the deletion. A deletion that bypassed governance mode is recorded as a removal of the retention.
     """
     if removed.lock is not None and is_protected(removed.lock, command.trusted_at or Instant(0)):
         released = replace(removed, lock=replace(removed.lock, retention=None))
@@ -172,9 +172,9 @@ def _with_last_attributes(
 
 
 def _decoded(bucket: BucketPartition, row: TombstoneRow) -> ObjectVersion | None:
-    """Decode a tombstone. If it is damaged, return None, or raise `CorruptRecord` if the catalog is replicated.
+    """Decode a tombstone. If it is damaged, return None in an unreplicated catalog.
 
-    In a replicated catalog, another replica may have an intact copy.
+    In a replicated catalog, raise `CorruptRecord` instead, because another replica may have an intact copy.
     """
     try:
         return VERSION_CODEC.decode(row.record)

@@ -50,7 +50,7 @@ class Checkpointer:
         self._is_paused = False
         self.is_running = False
         self.is_finished = False
-        """Whether background checkpoints can do no more. The writer then checkpoints the remainder and calls `reset`."""
+        """True once background checkpoints have nearly caught up or are stalled. The writer then checkpoints the rest itself."""
 
     def advance(self) -> bool:
         """Start a background WAL checkpoint if one is due. The writer calls this between commits.
@@ -114,7 +114,7 @@ class Checkpointer:
             self._run()
 
     def _checkpoint(self) -> tuple[int, float]:
-        """Run a PASSIVE checkpoint. Return the number of WAL pages that are now in the database file, and the duration."""
+        """Run a PASSIVE checkpoint. Return (count of WAL pages now in the database file, seconds that the checkpoint took)."""
         started = perf_counter()
         try:
             if self._connection is None:

@@ -106,7 +106,7 @@ class Transactor:
                 self._appliers.clear()
                 raise
             self._roll_back()
-            # Rows share statements, so the faulty command is known only if it is alone.
+            # One SQL statement writes the rows of several commands, so the faulty one is known only in a batch of one.
             known = [_bug(error)] if len(self._results) == 1 else _without_results(self._results)
             raise SplitBatchError(known) from error
         self._apply_s += perf_counter() - started
@@ -136,14 +136,20 @@ class Transactor:
     def _one_by_one(
         self, batch: Sequence[tuple[PartitionId, Command]], known: Sequence[Answer | None]
     ) -> list[Answer]:
-        """Run each command in its own transaction, to isolate the one whose rows cannot be written."""
+        """Run each command in its own transaction, to isolate the one whose rows cannot be written.
+
+        `known` has one item per command. A command whose item is not None has already failed with that error, and is skipped.
+        """
         return [
             self._run_alone(item) if result is None else result
             for item, result in zip(batch, known, strict=True)
         ]
 
     def _run_alone(self, item: tuple[PartitionId, Command]) -> Answer:
-        """Run one command in its own transaction. On a full drive only this command fails; earlier ones are already durable."""
+        """Run one command of a split batch in its own transaction.
+
+        A full drive fails only this command, because the batch's earlier commands are already committed.
+        """
         try:
             return self.run([item])[0]
         except apsw.FullError:
@@ -183,9 +189,9 @@ class Transactor:
         self._unwritten.append((applier, commands))
 
     def _open(self, partition: PartitionId, position: int) -> Applier:
-        """Load a partition's state on first use, and increment its epoch and its applied log index.
+        """Load a partition's state on first use, and increment its epoch and its applied log index, as a leader election would.
 
-        A leader election does the same in a replicated catalog, so this file can later become a replica.
+        This lets the file become a replica later. `position` is the batch index of the command that fails if loading fails.
         """
         try:
             applier = Applier(self._connection, partition, self._inline_ids)

@@ -3,9 +3,9 @@
     submit -> commands that arrive in the same loop iteration, or during a commit, are queued
     event loop: apply the queue -> thread: COMMIT, with fsync -> event loop: respond to all, apply the next batch
 
-Applying takes microseconds, and a thread would have to reacquire the GIL from a busy event loop many times to do it. The thread
-does the work that waits for the drive or may be slow: commits, the end of large uploads, a full drive and the end of a
-checkpoint. Either the event loop or the thread owns the connection at any time.
+Commands are applied on the event loop because that takes microseconds, while a thread would have to reacquire the GIL many times.
+The thread does the work that waits for the drive or may be slow: commits, completing or aborting large uploads, recovery from a
+full drive, and the last step of a checkpoint. Either the event loop or the thread owns the connection at any time.
 
 Guarantees
     * A single command is committed at once. Commands that arrive during a commit, or under load shortly after it
@@ -357,7 +357,10 @@ class CatalogWriter:
         return [freed.get(item.command.op_id, full) for item in batch]
 
     def _commit_deletes(self, batch: Sequence[_Queued]) -> dict[bytes, Answer]:
-        """Commit deletes on a full drive, freeing space as needed. Return results by operation ID; empty if that fails."""
+        """Commit deletes on a full drive, retrying while WAL or ballast space can be freed.
+
+        Return the results by operation ID, or an empty dictionary if the drive stays too full.
+        """
         if not batch:
             return {}
         self._checkpointer.wait()

@@ -100,7 +100,7 @@ class WorkerReplicas:
                 yield self.at(partition).reader, partition
 
     async def wait_for_change(self, timeout_s: float) -> None:
-        """Wait one poll interval, or at most `timeout_s`, for a change of partition leaders.
+        """Sleep for one poll interval, but at most `timeout_s`, before the caller checks again for a partition leader.
 
         If a leader is in a catalog file that this worker has not opened yet, that file is opened first.
         """

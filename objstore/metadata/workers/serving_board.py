@@ -1,6 +1,6 @@
 """The serving board: a shared memory page that shows worker processes which catalog file serves each partition.
 
-Each partition has one word of the page: the number of the store that serves it, or 0 if none does. Numbers are never reused, so a
+Each partition has one word of the page: the ID of the catalog file that serves it, or 0 if none does. IDs are never reused, so a
 reopened file gets a new one. Further words mark the partitions whose drives are full, so that a worker rejects their writes
 instead of waiting for a leader.
 
@@ -42,9 +42,9 @@ __all__ = [
 Suspect: TypeAlias = Callable[[ReplicaStore, Sequence[PartitionId], Exception], Awaitable[bool]]
 
 SERVING_WORD: Final = 16
-"""The index in shared memory of an array that holds, for each partition, the number of the catalog file that serves it."""
+"""The word offset in shared memory of an array that holds, for each partition, the ID of the catalog file that serves it."""
 _FULL_WORD: Final = SERVING_WORD + PARTITIONS_COUNT
-"""The index in shared memory of the bitmap that marks the partitions whose drives are full."""
+"""The word offset in shared memory of the bitmap that marks the partitions whose drives are full."""
 _WORD_BITS: Final = 64
 
 
