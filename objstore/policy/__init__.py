@@ -1,4 +1,4 @@
 """The IAM policy language: compiles policy documents once and evaluates requests against them.
 
-Pure. The layers above supply the request and the policies that apply to it.
+This package does no I/O. Its callers supply the request and the policies that apply to it.
 """

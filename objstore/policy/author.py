@@ -11,7 +11,7 @@ __all__ = ["Author", "author_of"]
 
 
 class Author(Struct, frozen=True, array_like=True):
-    """The account, user, role or service account that saved a configuration. It stays valid after the credentials expire."""
+    """Identifies the account, user, role or service account that saved a configuration, even after its credentials expire."""
 
     account: CanonicalId
     name: str

@@ -35,7 +35,7 @@ class Temporary:
     issued: Instant
     expires: Instant
     anchors: tuple[str, ...] = ()
-    """The access key, roles and policies that these temporary credentials depend on (see `objstore.iam.anchors`)."""
+    """The access key, roles and policies that these temporary credentials depend on. Revoking any of them ends the session."""
     transitive_tags: Tags = ()
     is_service_account: bool = False
     """Whether the credentials are a service account: a stored access key that is restricted like a session but has no token."""
@@ -55,7 +55,7 @@ class Caller:
     temporary: Temporary | None = None
     """The properties of the caller's temporary credentials; None if it uses a long-term access key."""
     pin: Pin | None = None
-    """The only bucket that the caller can access, and the snapshot in which it sees it."""
+    """The bucket and snapshot to which the caller's temporary credentials are limited; None if there is no such limit."""
     has_limits: bool = field(init=False, repr=False, compare=False)
     """Whether an identity policy, a permissions boundary or a session policy applies to the caller."""
     _unconditional: dict[str, tuple[tuple[str, ...], frozenset[str]]] = field(
@@ -86,7 +86,10 @@ class Caller:
         return resource.startswith(prefixes) or resource in literals
 
     def _always_allowed(self, action: str) -> tuple[tuple[str, ...], frozenset[str]]:
-        """Return the ARN prefixes and ARNs on which the caller may always perform an action; none if a policy might deny it."""
+        """Return the resources on which the caller may perform `action` unconditionally, as (ARN prefixes, exact ARNs).
+
+        Both are empty if one of the caller's policies might deny the action.
+        """
         prefixes: list[str] = []
         literals: set[str] = set()
         statements = [statement for policy in self.policies for statement in policy.on(action)]
@@ -133,7 +136,7 @@ def user_caller(
     policies: tuple[Policy, ...],
     boundary: Policy | None,
 ) -> Caller:
-    """Build the `Caller` for an IAM user. `identity` has the account ID and the canonical ID of the user's account."""
+    """Build the `Caller` for an IAM user. The account ID and canonical ID in `identity` are those of the user's account."""
     account = identity.account_id
     arn = f"arn:aws:iam::{account}:user{path}{identity.name}"
     principal = Principal(
@@ -237,7 +240,7 @@ def _facts(
 
 
 def federated_caller(account: CanonicalId, account_id: str, *, provider: str) -> Caller:
-    """Build the `Caller` for a client that presents an OIDC token. It can do nothing but assume roles in the given account."""
+    """Build the `Caller` for a client that presents an OIDC token. This caller can only assume roles in the given account."""
     return Caller(
         identity=Identity(provider.partition("/")[2].lower(), "", account, AccountId(account_id)),
         principal=Principal(account="", names={EVERYONE: Reach.EVERYONE, provider: Reach.ITSELF}),
@@ -248,7 +251,7 @@ def federated_caller(account: CanonicalId, account_id: str, *, provider: str) ->
 def with_claims(
     caller: Caller, provider: str, values: Mapping[str, tuple[str, ...]], unknown: Sequence[str]
 ) -> Caller:
-    """Return the caller with its OIDC claims added as condition keys, named `<issuer>:<claim>`.
+    """Return the caller with the OIDC claims in `values` added as condition keys, named `<issuer>:<claim>`.
 
     `unknown` lists claims whose values are ambiguous or too large to keep. Looking one of them up raises `UnknownClaim`.
     """
@@ -261,7 +264,10 @@ def with_claims(
 
 
 class _PartialFacts(Mapping[str, tuple[str, ...]]):
-    """Condition key values that lack some OIDC claims. Looking up such a claim, or one nested in it, raises `UnknownClaim`."""
+    """A caller's condition key values, for a caller with OIDC claims that were ambiguous or too large to keep.
+
+    Looking up such a claim, or one nested in it, raises `UnknownClaim`.
+    """
 
     def __init__(self, known: Mapping[str, tuple[str, ...]], unknown: Sequence[str]) -> None:
         self._known = known

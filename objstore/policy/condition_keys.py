@@ -1,4 +1,4 @@
-"""The condition keys that this server evaluates, and the actions that supply each (`docs/s3-rules.md` rules 6.3.7, 6.3.8).
+"""The supported policy condition keys, and the actions for which each has a value (`docs/s3-rules.md` rules 6.3.7, 6.3.8).
 
 Policy validation and request evaluation read the same table. A key that is not in it is rejected when a policy is saved. A key
 has a value only for the actions listed with it, so a client cannot satisfy a condition with a parameter that the operation
@@ -115,12 +115,15 @@ _KEYS: Final[Mapping[str, frozenset[str]]] = {
 MULTIVALUED_KEYS: Final = frozenset(
     {"aws:tagkeys", "ldap:groups", "s3:requestobjecttagkeys", "sts:transitivetagkeys"}
 )
-"""Condition keys with several values, which cannot be used as policy variables."""
+"""Condition keys that can have several values in one request, and therefore cannot be used as policy variables."""
 
 _CLAIM: Final = re.compile(
     r"(?:[^:/.]*[./][^:]*|localhost|[^:/]+:[0-9]+(?:/.*)?|\[[0-9a-f:]+\].*):.+"
 )
-"""Matches the condition key `<issuer>:<claim>` of an OIDC token. Unlike a service prefix, an issuer has a dot, port or path."""
+"""Matches a condition key that names an OIDC claim, `<issuer>:<claim>`.
+
+An issuer is `localhost` or has a dot, port or path, which distinguishes it from a service prefix such as `s3`.
+"""
 
 
 def actions_with(key: str) -> frozenset[str] | None:

@@ -23,9 +23,12 @@ from objstore.policy.patterns import Lookup, Patterns, split_arn
 __all__ = ["Condition", "UnknownOperator", "compile_condition"]
 
 _Matcher: TypeAlias = Callable[[str, Lookup], bool]
-"""Returns whether a request value matches any of the condition's values."""
+"""A function that returns whether one value from the request matches any of the values that a policy condition lists."""
 _Factory: TypeAlias = Callable[[Sequence[str], bool], _Matcher]
-"""A function that compiles a condition's values into a matcher. Raises `ValueError` if one does not suit the operator."""
+"""A function that compiles a condition's values into a matcher. The boolean says whether they may contain policy variables.
+
+It raises `ValueError` if a value has the wrong type for the operator.
+"""
 _Test: TypeAlias = Callable[["tuple[str, ...] | None", Lookup], bool]
 
 _ARN_PARTS: Final = 6
@@ -53,7 +56,7 @@ class Condition(Struct, frozen=True):
 def compile_condition(
     name: str, key: str, values: Sequence[str], *, has_variables: bool
 ) -> Condition:
-    """Compile one condition. Raises `UnknownOperator`, or `ValueError` for a value of the wrong type for the operator."""
+    """Compile a condition with the operator `name`. Raises `UnknownOperator`, or `ValueError` for a value of the wrong type."""
     parts = _OPERATOR.fullmatch(name.lower())
     if parts is None:
         raise UnknownOperator(name)
@@ -168,7 +171,10 @@ def _any_key_id(matches: _Matcher, values: Sequence[str]) -> _Matcher:
 def _ordered(
     read: Callable[[str], Decimal | None], compare: Callable[[Any, Any], bool]
 ) -> _Factory:
-    """Return the matcher factory for a numeric or date operator. A request value that cannot be parsed never matches."""
+    """Return a function that compiles the values of a numeric or date condition into a matcher.
+
+    `read` parses a value, or returns None if it is invalid. An invalid value in a request never matches.
+    """
 
     def make(values: Sequence[str], _: bool) -> _Matcher:  # noqa: FBT001 - signature of the operator table
         expected = [read(value) for value in values]

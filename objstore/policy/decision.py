@@ -53,7 +53,10 @@ class ApplicablePolicies(NamedTuple):
     lists: tuple[Policy, ...] = ()
     """The resource's ACLs, converted to policies with only Allow statements (`docs/s3-rules.md` rule 7.4.3)."""
     restricts_public: bool = False
-    """`RestrictPublicBuckets`: a public bucket policy grants nothing to other accounts (`docs/s3-rules.md` rule 6.2.3)."""
+    """Whether `RestrictPublicBuckets` is on. If so, a public bucket policy grants nothing to other accounts.
+
+    See `docs/s3-rules.md` rule 6.2.3.
+    """
 
 
 class Decision(NamedTuple):
@@ -62,7 +65,7 @@ class Decision(NamedTuple):
     is_allowed: bool
     source: Source
     statement: Statement | None
-    """The policy statement that decided the request; None for an implicit deny, or for an owner's or root's implicit access."""
+    """The statement that decided the request; None if none did, as in an implicit deny or a root user's default access."""
 
 
 class _Match(Struct, frozen=True):
@@ -119,7 +122,10 @@ def _same_account(
 def _cross_account(
     request: AuthorizationRequest, resource: _Match, identity: _Match, limit: Decision | None
 ) -> Decision:
-    """Evaluate a cross-account or anonymous request that no statement explicitly denies."""
+    """Evaluate a cross-account or anonymous request that no statement explicitly denies.
+
+    `limit` is the denial that results if the permissions boundary or session policies do not allow the request; otherwise None.
+    """
     principal = request.principal
     if resource.allow is None:
         return Decision(False, Source.RESOURCE, None)

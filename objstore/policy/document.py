@@ -38,9 +38,9 @@ __all__ = [
 
 BUCKET_ARN: Final = "arn:aws:s3:::"
 ANONYMOUS_SID: Final = "ImportedFromMinioForAnonymous"
-"""A bucket policy statement whose `Sid` starts with this applies only to unsigned requests, as every statement does on MinIO.
+"""The `Sid` prefix that restricts a bucket policy statement to unsigned requests, which is how MinIO applies bucket policies.
 
-A condition could say the same, but `mc anonymous set none` does not remove statements that have one.
+A `Condition` is not used for this, because `mc anonymous set none` does not remove statements that have a condition.
 """
 _IS_ANONYMOUS: Final = Condition("aws:principaltype", lambda found, _: found == ("Anonymous",))
 
@@ -70,7 +70,10 @@ _SYNTAX: Final = "Invalid policy syntax."
 
 
 def compile_bucket_policy(text: bytes, bucket: str, *, is_list: bool = False) -> Policy:
-    """Compile a bucket policy. Raises `MalformedPolicy`. `is_list` skips the size limit, for a policy generated from an ACL."""
+    """Compile a bucket policy. Raises `MalformedPolicy`.
+
+    `is_list` means that the policy was generated from an access control list (ACL), so the size limit does not apply.
+    """
     if not is_list and len(text) > BUCKET_POLICY_BYTES_MAX:
         _fail("Policy exceeds the maximum allowed document size.", f"{len(text)} bytes")
     document = _read(text)
@@ -99,7 +102,7 @@ def compile_trust_policy(text: bytes) -> Policy:
 
 
 def require_supported(policy: Policy) -> Policy:
-    """Return a policy that is about to be saved, or raise `MalformedPolicy` if this server could not enforce all of it."""
+    """Check a policy before it is saved, and return it. Raises `MalformedPolicy` if this server cannot enforce all of it."""
     for part in policy.unsupported:
         element, _, problem = part.partition(": ")
         _fail(problem, element)

@@ -1,8 +1,8 @@
 """Enforceability checks: verify that a well-formed statement can be enforced as it is written.
 
-Each check yields the element and a message for a part that this server would ignore: a condition key, variable or principal
-that it does not evaluate, or a Deny that no request can match. Such a policy is rejected when it is saved. Older versions
-stored some, and those still load.
+Each check yields (element name, message) for a part that this server would ignore: a condition key, variable or principal
+that it does not evaluate, or a Deny that no request can match. Such a policy is rejected when it is saved. Older releases
+did store such policies, and those still load.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ _Finding: TypeAlias = tuple[str, str]
 _S3_ARN: Final = "arn:aws:s3:::"
 _STORAGE_ACTIONS: Final = BUCKET_ACTIONS | OBJECT_ACTIONS
 _ALIASED_ACTIONS: Final = frozenset(one for one in SERVED_ACTIONS if one.startswith("iam:"))
-"""The IAM actions that MinIO's `admin:` actions stand for. A statement on `admin:` actions can use their condition keys."""
+"""The IAM actions for which MinIO's `admin:` actions are aliases.
+
+A statement that names an `admin:` action may use the condition keys of these IAM actions.
+"""
 _SERVICES: Final = ("s3:", "iam:", "sts:", "objstore:")
 _NAMED_PRINCIPAL: Final = re.compile(
     r"arn:aws:(?:iam::[0-9]{12}:(?:root|(?:user|role)/[^*?$]+)|sts::[0-9]{12}:assumed-role/[^*?$/]+/[^*?$/]+)"
@@ -33,7 +36,7 @@ _OIDC_PROVIDER: Final = re.compile(r"arn:aws:iam::[0-9]{12}:oidc-provider/[^*?$]
 
 
 def listed(value: Any) -> list[Any]:
-    """Return a value as a list: the policy language allows a single value in place of any list."""
+    """Wrap a value in a list unless it is one already, because the policy language allows a single value in place of a list."""
     return value if isinstance(value, list) else [value]
 
 
@@ -56,7 +59,10 @@ def fits(action: str, resources: Sequence[str]) -> bool:
 def unenforceable_parts(
     written: Mapping[str, Any], statement: Statement, *, has_variables: bool, is_trust: bool
 ) -> Iterator[_Finding]:
-    """Yield (element name, message) for each part of a policy statement that this server could not enforce as written."""
+    """Yield (element name, message) for each part of a policy statement that this server could not enforce.
+
+    `written` is the statement's JSON, and `statement` is its compiled form. `is_trust` means that it is in a trust policy.
+    """
     yield from _principals(written, statement, is_trust=is_trust)
     yield from _actions(written, statement)
     named = frozenset().union(*map(actions_matching, _texts(written, "Action")))
@@ -98,7 +104,7 @@ def _principals(
     for kind, values in principals.items() if isinstance(principals, dict) else ():
         for value in listed(values):
             if kind == "Service":
-                # No other AWS service sends requests here, so an Allow or an exemption is correctly never used.
+                # No other AWS service sends requests here, so it is harmless that an Allow or `NotPrincipal` never matches one.
                 is_ours = not is_trust and value in {"logging.s3.amazonaws.com", "s3.amazonaws.com"}
                 is_supported = is_ours or statement.is_allow or statement.excludes_principals
             elif kind == "Federated":

@@ -1,4 +1,4 @@
-"""Records who saved a bucket replication rule, and the context of that request, so that it can be authorized again later."""
+"""Records which principal saved a bucket replication rule, so that the rule can be authorized again as that principal later."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class Grant(Struct, frozen=True, array_like=True):
 
     author: Author
     session: str
-    """The limits of its temporary credentials (`objstore.iam.sessions.limits_of`); empty for other keys."""
+    """The session policies, tags and claims of the principal that saved the rule, as JSON; empty if it used no session."""
     peer: str
     scheme: str
     tls_version: str
@@ -27,4 +27,7 @@ class RuleGrant(Struct, frozen=True, array_like=True):
     destination: str
     grant: Grant
     rule_ids: tuple[str, ...]
-    """Empty once the rules are gone. Versions that they selected can still be waiting."""
+    """The IDs of the replication rules that this principal saved; empty if all have since been removed or replaced.
+
+    The record is kept even then, because object versions that those rules selected may still be waiting for replication.
+    """

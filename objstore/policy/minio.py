@@ -28,7 +28,7 @@ __all__ = [
 ]
 
 ALLOWS_NOTHING: Final = {"Effect": "Allow", "Action": ["s3:GetObject"], "NotResource": ["*"]}
-"""A placeholder, because a policy must have a statement."""
+"""A statement that allows nothing. It is used if a conversion removes all statements, because a policy needs at least one."""
 _WITHOUT_RESOURCE: Final = ("admin:", "kms:")
 _ALL_BUCKETS: Final = "arn:aws:s3:::*"
 
@@ -83,7 +83,7 @@ def buckets_without_allow(text: str) -> list[str]:
 
 
 def _parsed(text: str) -> dict[str, Any] | None:
-    """Parse a policy document, or return None if it is malformed. The compiler reports the error later."""
+    """Parse a policy document. Return None if it is malformed, because the policy compiler will report that error later."""
     try:
         document: dict[str, Any] = json.loads(text, object_pairs_hook=_unique_members)
         written = listed(document["Statement"])

@@ -28,7 +28,7 @@ _CHECKED_FOR: Final = {
     "GetBucketTagging": "ListTagsForResource",
     "PutBucketTagging": "TagResource UntagResource",
 }
-"""Maps an action to the others whose requests or effects it controls on MinIO."""
+"""Maps an S3 action to the other actions that it also covers on MinIO, as a space-separated list."""
 _CONTROLLED_BY: Final = {
     f"s3:{other}".lower(): f"s3:{action}".lower()
     for action, others in _CHECKED_FOR.items()
@@ -38,7 +38,7 @@ _NO_EFFECT_ALONE: Final = {
     "s3:deleteobjectversion",
     *(f"s3:{verb}objectversiontagging" for verb in ("get", "put", "delete")),
 }
-"""MinIO accepts these names in an Allow, but never looks for them."""
+"""Actions that MinIO accepts in an Allow but never checks a request against, so allowing only these grants nothing there."""
 _OTHERS: Final = """
     AbortMultipartUpload BypassGovernanceRetention CreateBucket DeleteBucket DeleteBucketPolicy GetBucketCORS GetBucketLocation
     GetBucketNotification GetBucketObjectLockConfiguration GetBucketPolicyStatus GetBucketVersioning GetEncryptionConfiguration
@@ -59,7 +59,7 @@ def covered(patterns: Iterable[str]) -> frozenset[str]:
 
 
 def spelled(actions: AbstractSet[str]) -> list[str]:
-    """Convert lower-case action names to their usual spelling, such as `s3:GetObject`. Omit those with no MinIO equivalent."""
+    """Convert lower-case action names to their usual spelling, such as `s3:GetObject`. Omit actions that MinIO lacks."""
     return [_SPELLING[action] for action in sorted(actions) if action in _SPELLING]
 
 
@@ -73,10 +73,10 @@ def widened_actions(patterns: list[str]) -> list[str]:
 
 
 def narrowed_actions(patterns: list[str], also_allowed: AbstractSet[str]) -> list[str]:
-    """Return the action patterns without the actions that they cover on this server but not on MinIO.
+    """Remove from a list of action patterns the actions that they cover on this server but not on MinIO.
 
-    `also_allowed` has the actions that the policy allows with the same resources and conditions. They count because MinIO may
-    authorize a request under one of them.
+    `also_allowed` has the actions that the policy allows with the same resources and conditions. An action is kept if MinIO
+    authorizes its requests under one of those.
     """
     named = covered(patterns) | also_allowed
     explicit = {pattern.lower() for pattern in patterns} - _NO_EFFECT_ALONE

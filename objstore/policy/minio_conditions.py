@@ -23,7 +23,7 @@ _NEVER_ABSENT: Final = (
     *("aws:Referer", "aws:UserAgent", "aws:username"),
     *("s3:authType", "s3:signatureversion", "s3:versionid"),
 )
-"""On MinIO, a request without one of these has the empty string as its value."""
+"""Condition keys that are never absent on MinIO: if a request has no value for one, MinIO uses the empty string."""
 _VARIABLE: Final = re.compile(r"\$\{([^{}$]*)\}")
 _COMMON_VARIABLES: Final = (
     *("aws:username", "aws:Referer", "aws:UserAgent", "aws:SourceIp", "aws:SecureTransport"),
@@ -44,13 +44,16 @@ _SWAPPED: Final = {
     _EXISTING_TAG: (_WITH_NEW_TAGS, _REQUEST_TAG),
     _REQUEST_TAG: (_WITH_STORED_TAGS, _EXISTING_TAG),
 }
-"""MinIO fills both keys from one set of tags, which depends on the action."""
+"""Maps a tag condition key to (actions, other key): for those actions, MinIO gives the key the value of the other key.
+
+The reason is that MinIO fills both tag keys from one set of tags, either the request's or the object's, depending on the action.
+"""
 _ONLY_HERE: Final = {
     _EXISTING_TAG: OBJECT_ACTIONS - _WITH_NEW_TAGS - _WITH_STORED_TAGS,
     "s3:object-lock-legal-hold": actions_named("s3", "PutObjectLegalHold"),
     "s3:object-lock-remaining-retention-days": actions_named("s3", "PutObject"),
 }
-"""The actions for which a key has no value on MinIO."""
+"""Maps a condition key to the actions for which it can have a value on this server, but has none on MinIO."""
 _ONLY_ON_MINIO: Final = {_TAG_KEYS: _WITH_STORED_TAGS, "s3:versionid": _ON_LOCKS}
 
 
@@ -90,7 +93,7 @@ def block_of(clauses: Iterable[Clause]) -> dict[str, dict[str, list[str]]]:
 
 
 def with_minio_variables(text: str, *, grants: bool) -> str:
-    """Rewrite the policy variables in a pattern so that they mean what they do on MinIO.
+    """Rewrite the policy variables in a pattern so that this server interprets them as MinIO does.
 
     `${aws:userid}` becomes `${aws:username}`. `grants` means that matching the pattern grants access. In that case, variables
     that this server substitutes but MinIO does not are escaped, so that they match literally.
@@ -109,12 +112,13 @@ def with_minio_variables(text: str, *, grants: bool) -> str:
 def restricted(clause: Clause, *, is_allow: bool, is_anonymous: bool) -> list[Clause]:
     """Convert one condition clause into clauses that grant no more access than the original does on MinIO or on this server.
 
-    This covers the differences that apply to every action. `on_minio` covers those that depend on the action.
+    This handles the differences between the two servers that apply to every action; `on_minio` handles the action-specific ones.
+    `is_anonymous` means that the clause is in a bucket policy, which MinIO applies only to unsigned requests.
     """
     operator, key, values = clause
     grants = is_allow != ("Not" in operator)
     values = tuple(with_minio_variables(value, grants=grants) for value in values)
-    if key == "s3:x-amz-copy-source" and not grants:  # Its value has no leading slash here.
+    if key == "s3:x-amz-copy-source" and not grants:  # This server omits the leading slash.
         values = tuple(dict.fromkeys((*values, *(value.lstrip("/") for value in values))))
     clause = Clause(operator, "aws:username" if key == "aws:userid" else key, values)
     if operator.lower().endswith("ifexists") or (is_anonymous and key == "aws:principaltype"):
@@ -125,8 +129,8 @@ def restricted(clause: Clause, *, is_allow: bool, is_anonymous: bool) -> list[Cl
 def on_minio(clauses: list[Clause], action: str, *, is_allow: bool) -> tuple[Clause, ...] | None:
     """Return the clauses that MinIO effectively tests for `action`, or None if the statement never applies to that action.
 
-    If a clause tests a key that has a value only on MinIO, the stricter reading is used: an Allow does not apply, and a Deny
-    applies without that clause.
+    This server cannot evaluate a clause whose key has a value only on MinIO, so it errs toward denying: an Allow with such a
+    clause does not apply, and a Deny applies without the clause.
     """
     seen = []
     for clause in clauses:
@@ -175,13 +179,13 @@ def _for_deny(clause: Clause) -> list[Clause]:
 def _negates_whole_set(clause: Clause) -> bool:
     """Return whether a clause applies a `StringNot...` operator to tag keys or LDAP groups with `ForAllValues` or `ForAnyValue`.
 
-    MinIO negates the result for the whole set of keys, whereas AWS negates the test of each key.
+    Such a clause needs conversion, because MinIO negates the result for the whole set, whereas AWS negates each value's test.
     """
     return clause.key in (_TAG_KEYS, "ldap:groups") and ":StringNot" in clause.operator
 
 
 def _holds_if_absent(clause: Clause) -> bool:
-    """Return whether MinIO finds the clause true for a request in which this server sees no value for the condition key."""
+    """Return whether the clause is true on MinIO for a request that lacks the clause's condition key."""
     if clause.operator in ("NumericNotEquals", "DateNotEquals"):
         return False
     if clause.key in _NEVER_ABSENT:

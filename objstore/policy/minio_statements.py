@@ -32,7 +32,7 @@ from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS, SERVED_AC
 __all__ = ["Written", "actions_of", "element_of", "missing_buckets", "restricted_statements"]
 
 Written: TypeAlias = dict[str, Any]
-"""A statement as parsed JSON."""
+"""A policy statement as parsed from JSON, before it is compiled."""
 
 _ARN: Final = "arn:aws:s3:::"
 _ON_BUCKETS: Final = BUCKET_ACTIONS | {"s3:createbucket", "s3:listallmybuckets"}
@@ -84,7 +84,7 @@ def missing_buckets(resources: list[str]) -> list[str]:
 
 
 def element_of(statement: Written, name: str) -> str:
-    """Return the key under which a statement has the element `name`: for example, either `Action` or `NotAction`."""
+    """Return `name` (such as `Action`) if the statement has that element, and otherwise its negated form (`NotAction`)."""
     return name if name in statement else f"Not{name}"
 
 
@@ -122,7 +122,10 @@ def _is_on_buckets(statement: Written) -> bool:
 
 
 def _widened(statement: Written) -> Written:
-    """Extend a Deny's `Action` and `Resource`, or an Allow's `NotAction` and `NotResource`, to all that they cover on MinIO."""
+    """Extend the parts of a statement that restrict access, so that they cover everything here that they cover on MinIO.
+
+    These parts are a Deny's `Action` and `Resource`, and an Allow's `NotAction` and `NotResource`.
+    """
     is_deny = statement["Effect"] == "Deny"
     action, resource = ("Action", "Resource") if is_deny else ("NotAction", "NotResource")
     if action in statement:
@@ -134,7 +137,7 @@ def _widened(statement: Written) -> Written:
         resources = [with_minio_variables(one, grants=False) for one in listed(statement[resource])]
         if _is_on_buckets(statement):
             resources += missing_buckets(resources)
-            # On MinIO, all buckets also stand for the server itself.
+            # On MinIO, the ARN for all buckets also covers server-level actions, which need the resource `*` here.
             is_on_server = "NotAction" in statement or "*" in listed(statement["Action"])
             if is_on_server and f"{_ARN}*" in resources and "*" not in resources:
                 resources.append("*")
@@ -143,9 +146,10 @@ def _widened(statement: Written) -> Written:
 
 
 def _narrowed(statement: Written, also_allowed: AbstractSet[str]) -> Written | None:
-    """Reduce an Allow's `Action` and `Resource`, or a Deny's `NotAction` and `NotResource`, to what they also cover on MinIO.
+    """Reduce the parts of a statement that permit access, so that they cover nothing here that they do not cover on MinIO.
 
-    Return None if an Allow is left without actions or resources.
+    These parts are an Allow's `Action` and `Resource`, and a Deny's `NotAction` and `NotResource`. `also_allowed` has the actions
+    that the policy allows with the same resources and conditions. Return None if an Allow is left without actions or resources.
     """
     is_allow = statement["Effect"] == "Allow"
     action, resource = ("Action", "Resource") if is_allow else ("NotAction", "NotResource")
@@ -216,8 +220,8 @@ def _with_conditions(statement: Written) -> list[Written]:
 def _with_clauses(statement: Written, clauses: list[Clause]) -> list[Written]:
     """Replace a statement's conditions with `clauses`, and return the statement in a list.
 
-    The list is empty if the statement has no actions, or if it is an Allow and two clauses share an operator and key. A
-    `Condition` element can hold only one of those, so the Allow would grant too much.
+    The list is empty if the statement has no actions, or if it is an Allow and two clauses share an operator and key. Such an
+    Allow is dropped because a `Condition` element can hold only one of the two clauses, so it would grant too much.
     """
     if set(clauses) != set(clauses_of(statement)):
         block = {"Condition": block_of(clauses)} if clauses else {}

@@ -24,7 +24,7 @@ def no_values(_key: str) -> None:
 
 
 class _Any:
-    """The token for `*` or `?` in a parsed pattern. It is a plain object because enum members are slow to hash."""
+    """The token for `*` or `?` in a parsed pattern. This is not an enum, because enum members are slow to hash."""
 
     __slots__ = ()
 
@@ -105,7 +105,10 @@ class Patterns:
         return self._equal
 
     def allowed_prefixes(self, lookup: Lookup) -> list[str]:
-        """Return `PREFIX`, with variables filled in, for each pattern `PREFIX*`. Skips patterns with an unset variable."""
+        """For each pattern that is a prefix plus a final `*`, return the prefix with its policy variables substituted.
+
+        A pattern is skipped if `lookup` has no value for one of its variables.
+        """
         found = [template.prefix(lookup) for template in self._templates]
         return [*self._prefixes, *(text for text in found if text is not None)]
 
@@ -123,7 +126,10 @@ class _Template:
         self._folds_case = folds_case
 
     def prefix(self, lookup: Lookup) -> str | None:
-        """Return `PREFIX`, with variables filled in, if the pattern is `PREFIX*`. None otherwise, or if a variable is unset."""
+        """Return the text before the pattern's final `*`, with its policy variables substituted.
+
+        Return None unless that `*` is the only wildcard and `lookup` has a value for every variable.
+        """
         names = [token.name for token in self._tokens if type(token) is _Variable]
         if not (self._is_plain and self._is_open) or any(lookup(name) is None for name in names):
             return None
@@ -182,10 +188,10 @@ class _Piece:
 
 
 class _Glob:
-    """A wildcard pattern, split at each `*`.
+    """A wildcard pattern, split at each `*` into pieces.
 
-    Each middle piece is matched at its first occurrence, without backtracking. A later occurrence cannot help the remaining
-    pieces, and trying all of them would take polynomial time of a high degree.
+    Each middle piece is matched at its first occurrence in the text. Backtracking is unnecessary, because a later occurrence only
+    leaves less text for the remaining pieces. It would also take polynomial time of a high degree.
     """
 
     __slots__ = ("_first", "_last", "_middle")

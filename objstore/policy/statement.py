@@ -27,28 +27,28 @@ EVERYONE: Final = "*"
 
 
 _ACTIONS_MAX: Final = 256
-"""Maximum number of actions for which a policy caches its matching statements. It bounds memory if clients invent actions."""
+"""Maximum number of actions for which a policy caches its matching statements, so that made-up actions cannot fill memory."""
 
 
 class UnknownClaim(AccessDenied):
-    """Raised when a policy tests an OIDC claim whose value is unknown. Treating the claim as absent could bypass a Deny."""
+    """Raised when a policy tests an OIDC claim whose value is unknown, because treating it as absent could bypass a Deny."""
 
 
 class Reach(IntEnum):
-    """How directly a resource policy's `Principal` names the caller, from not at all to by its own identity.
+    """How specifically a resource policy's `Principal` matches the caller: from no match (`NOT`) to an exact match (`ITSELF`).
 
-    This decides which other policies must also allow the request (`docs/s3-rules.md` rule 7.4.2).
+    The level decides which other policies must also allow the request (`docs/s3-rules.md` rule 7.4.2).
     """
 
     NOT = 0
     ACCOUNT = 1
-    """The policy names the principal's account. An identity policy must allow the request as well."""
+    """The resource policy names only the caller's account, so an identity policy must allow the request as well."""
     EVERYONE = 2
-    """The policy names `*`, or the role that the caller assumed. The permissions boundary and session policy still apply."""
+    """The resource policy names `*` or the caller's assumed role. The permissions boundary and session policy still apply."""
     PARENT = 3
-    """The policy names the user or account that created the session. The permissions boundary and session policy still apply."""
+    """The resource policy names the user or account behind the caller's session. Boundary and session policies still apply."""
     ITSELF = 4
-    """The policy names the principal itself. Only an explicit Deny overrides such an Allow."""
+    """The resource policy names exactly this caller, so only an explicit Deny can override its Allow."""
 
 
 _NOT: Final = Reach.NOT
@@ -63,9 +63,9 @@ class Principal(Struct, frozen=True):
     names: Mapping[str, Reach]
     """Maps each name by which a resource policy can refer to this principal (ARN, ID, `*`) to how specific that name is."""
     is_account: bool = False
-    """The principal is the account's root user, which has full access to the account's resources."""
+    """Whether the principal is its account's root user, which has full access to the account's resources."""
     is_administrator: bool = False
-    """The principal is the server's administrator, which has full access to every account."""
+    """Whether the principal is the server's administrator, which has full access to every account."""
     has_boundary: bool = False
     """Whether the principal has a permissions boundary. If so, as on AWS, `NotPrincipal` never exempts it from a Deny."""
 
@@ -99,9 +99,10 @@ class Statement(Struct, frozen=True, kw_only=True):
     excludes_resources: bool
     conditions: tuple[Condition, ...]
     aliases: Patterns | None = None
-    """The MinIO `admin:` patterns in the statement's `Action`.
+    """The patterns in the statement's `Action` that name MinIO's `admin:` actions, which are aliases for this server's actions.
 
-    None for `NotAction`: otherwise an Allow of everything except `iam:*` would allow MinIO's equivalents of those actions.
+    Always None if the statement uses `NotAction`. Otherwise, an Allow of everything except `iam:*` would still allow the IAM
+    actions through their aliases.
     """
 
     def is_on(self, action: str, alias: str = "") -> bool:

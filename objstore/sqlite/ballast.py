@@ -4,10 +4,10 @@ On a completely full drive, the WAL cannot grow, and it cannot be checkpointed i
 Even a delete or a leader change would then fail. Releasing space lets the checkpoint finish. After that, SQLite overwrites the
 WAL's existing blocks, which no other file can take.
 
-The space is released in small steps, because the program that filled the drive takes whatever the database does not use at once.
+The space is released in small steps, because the program that filled the drive immediately takes what the database leaves free.
 
-Only the database's writer thread uses the file. It is opened once, with the database, so it is not re-created in a directory that
-was wiped meanwhile.
+Only the database's writer thread uses the ballast file. The file is opened only once, together with the database, so that it is
+not re-created in a directory that has since been wiped.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ STEP_BYTES_MIN: Final = 32 * KIB
 
 
 class BallastFile:
-    """A file that reserves free space for one database. Its methods ignore I/O errors, which the database itself will report."""
+    """A file that reserves free space for one database. Its methods ignore I/O errors, because SQLite will report them too."""
 
     def __init__(self, database: Path, size_bytes: int) -> None:
         """Open the ballast file and preallocate its space. A size of 0 disables it."""
@@ -63,12 +63,12 @@ class BallastFile:
 
     @property
     def is_allocated(self) -> bool:
-        """Whether the file holds all of its space."""
+        """Whether the ballast file is open and preallocated to its full target size."""
         return self._file >= 0 and not self.is_short
 
     @property
     def is_short(self) -> bool:
-        """Whether the file lacks some of its space, because the drive is full or was full a moment ago."""
+        """Whether the ballast file is open but below its target size, which happens when the drive is or recently was full."""
         return self._file >= 0 and self._held_bytes < self._size_bytes
 
     @property
@@ -85,14 +85,17 @@ class BallastFile:
             self._allocate(self._size_bytes)
 
     def enlarge(self, size_bytes: int) -> None:
-        """Hold at least this much space from now on, if the drive has it."""
+        """Raise the ballast file's target size to `size_bytes`, and preallocate that space if the drive has twice as much free.
+
+        The size is capped at 1/32 of the drive. Does nothing unless the file has reached its current target size.
+        """
         size_bytes = min(size_bytes, self._size_bytes_max)
         if size_bytes > self._size_bytes and self.is_allocated:
             self._size_bytes = size_bytes
             self._allocate(size_bytes)
 
     def release(self) -> bool:
-        """Give one step of the file's space back to the filesystem, durably. Return False if none is left."""
+        """Durably shrink the ballast file by a small amount, to free space on the drive. Return False if it is already empty."""
         if not self._held_bytes:
             return False
         self._attempted_at = monotonic()
@@ -123,7 +126,7 @@ class BallastFile:
 
 
 def open_with_ballast(ballast: BallastFile, open_database: Callable[[], T]) -> T:
-    """Open a database. If the drive is full, release as much of its ballast file as that takes."""
+    """Open a database. While that fails because the drive is full, shrink the ballast file and retry until the file is empty."""
     while True:
         try:
             return open_database()

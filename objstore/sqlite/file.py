@@ -50,13 +50,13 @@ PAGE_BYTES: Final = 4096
 INDEX_BYTES: Final = 128 * 1024
 """Bytes to preallocate for the WAL index (`-shm` file). This covers a 64 MiB WAL, which only a stalled checkpoint exceeds."""
 STATEMENT_CACHE_SIZE: Final = 256
-"""Size of the writer's prepared statement cache. Multi-row statements need an entry for each row count."""
+"""Capacity of the writer's prepared statement cache. It is large because multi-row statements need one entry per row count."""
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 _SYNC_ERRORS: Final = (apsw.SQLITE_IOERR_FSYNC, apsw.SQLITE_IOERR_DIR_FSYNC)
 READER_BUSY_MS: Final = 2_000
-"""Busy timeout of readers. They wait only while the WAL is being recovered or initialized."""
+"""SQLite's `busy_timeout` for read connections, in ms. A reader waits only while the WAL is being recovered or initialized."""
 _OPENED: Final[set[Path]] = set()
-"""The databases that this process has ever opened. If the OS cannot list open descriptors, all are assumed to be open."""
+"""Every database that this process has opened. If the OS cannot list open descriptors, these are assumed to be still open."""
 
 
 def check_library(version: str | None = None) -> None:
@@ -109,7 +109,7 @@ def close_writer(connection: apsw.Connection) -> None:
 
 
 def wal_size_bytes(connection: apsw.Connection) -> int:
-    """Return the size of a database's WAL file, which bounds what an earlier process left to checkpoint."""
+    """Return the size of a database's WAL file, or 0 if it is missing. At most this many bytes still need a checkpoint."""
     try:
         return Path(connection.filename_wal).stat().st_size
     except OSError:
@@ -146,7 +146,7 @@ def _prepare(
 def _make_private(path: Path) -> bool:
     """Create the database file with mode 0600 if it is missing. Return whether it was created.
 
-    The file holds object data, so it must be private from the start. SQLite gives new WAL and index files the same mode.
+    The file holds object data, so it must be private from the start. SQLite gives new `-wal` and `-shm` files the same mode.
     """
     try:
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, _OWNER_ONLY))
@@ -167,7 +167,7 @@ def _make_private(path: Path) -> bool:
 def forget_cached(path: Path) -> None:
     """If the WAL is not empty, sync the database and WAL and evict them from the page cache, so that recovery reads the drive.
 
-    Skipped if this process has the database open: closing any of its descriptors would drop SQLite's locks.
+    Does nothing if this process has the database open, because closing any descriptor of the file would drop SQLite's locks.
     """
     wal = path.with_name(f"{path.name}-wal")
     if not wal.exists() or not wal.stat().st_size or _may_be_open(path):
@@ -183,11 +183,12 @@ def forget_cached(path: Path) -> None:
 
 
 def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:
-    """Open a query-only connection, from any process on the writer's machine.
+    """Open a query-only connection. Any process on the writer's machine may call this.
 
-    The file is still opened read-write, because readers register in the shared-memory WAL index. If the index does not exist and
-    the drive has no space for it, no other connection can be open. This connection then takes an exclusive lock and keeps the
-    index in private memory. If there is no WAL and no inode for one, it reads the database file alone.
+    The file is opened read-write nevertheless, because readers register in the WAL index (`-shm` file). If that index is missing
+    and the drive has no space for it, this connection locks the database exclusively and keeps the index in private memory. That
+    is safe because no other connection can be open then. If the WAL is missing too and there are no free inodes to create it, the
+    connection reads only the database file.
     """
     check_library()
     has_inodes = _has_inodes(path)
@@ -217,7 +218,7 @@ def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:
 class FullErrorTranslator:
     """Context manager that converts SQLite I/O errors caused by lack of space to `apsw.FullError`, which is safe to retry.
 
-    SQLite reports a full disk as such, but reports an I/O error if a quota is reached or the WAL index cannot grow.
+    It is needed because SQLite reports an I/O error, not a full disk, if a quota is reached or the WAL index cannot grow.
     """
 
     def __init__(self, connection: apsw.Connection) -> None:
@@ -270,7 +271,10 @@ def _has_inodes(path: Path) -> bool:
 
 
 def descriptors_of(path: Path) -> list[int]:
-    """Return this process's open descriptors of a file. Reuse them: opening and closing another would drop SQLite's locks."""
+    """Return the descriptors that this process has open for a file.
+
+    Use these instead of opening the file again, because closing a second descriptor would drop SQLite's POSIX locks.
+    """
     target = os.path.realpath(path)
     return [number for number in machine.descriptors() or () if _refers_to(number, target)]
 
@@ -287,7 +291,7 @@ def _refers_to(descriptor: int, target: str) -> bool:
 
 
 def _allocate_index(path: Path) -> None:
-    """Preallocate the WAL index (`-shm` file), so that a full drive cannot cause SIGBUS. Skip this if it is not open."""
+    """Preallocate the WAL index (`-shm` file) if this process has it open, so that a full drive cannot cause SIGBUS."""
     for descriptor in descriptors_of(Path(f"{path}-shm"))[:1]:
         _allocate(descriptor)
 
@@ -303,8 +307,8 @@ def _allocate(descriptor: int) -> None:
 def _stabilize_plans(connection: apsw.Connection) -> None:
     """Enable SQLite's query planner stability guarantee, so that each statement is planned once.
 
-    Otherwise SQLite plans a join again for each bound value, which costs four times as much as the lookup. Planning again gains
-    nothing, because the database has no table statistics.
+    Otherwise SQLite plans a join again for each bound value, which costs four times as much as running the query. Planning again
+    gains nothing, because the database has no table statistics.
     """
     connection.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)
 

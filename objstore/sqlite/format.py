@@ -41,11 +41,11 @@ class FileFormat(Struct, frozen=True):
     noun: str
     version: int
     create: Callable[[], str]
-    """Returns the SQL that creates an empty database."""
+    """A function that returns the SQL to create the schema of a new database."""
     steps: Mapping[int, Step] = field(default_factory=dict)
-    """Migrations, by the format version that they upgrade from."""
+    """Maps each older format version to the function that migrates a database from that version to the next."""
     extensions: Mapping[int, Callable[[], str]] = field(default_factory=dict)
-    """Optional formats above `version`, which only add tables. Maps each format number to a function that returns its SQL."""
+    """Maps each optional format version, which is above `version` and only adds tables, to a function that returns its SQL."""
 
     @property
     def newest(self) -> int:
@@ -81,7 +81,7 @@ def format_of(connection: apsw.Connection) -> int:
 
 
 def extend(connection: apsw.Connection, target: FileFormat, version: int) -> None:
-    """Add the tables of each optional format version up to `version`, and store that version number in the database.
+    """Upgrade a database to the optional format `version`: create the tables that it lacks, and store the new version number.
 
     The caller must have a transaction open.
     """
@@ -117,7 +117,7 @@ def _remove_copies(path: Path) -> None:
 
 
 def _back_up(connection: apsw.Connection, path: Path, found: int) -> None:
-    """Make a durable pre-migration copy of the database, unless an interrupted startup already made one."""
+    """Durably copy the database before it is migrated from format version `found`, unless an interrupted startup already did."""
     if all(copy.name.endswith(_PART) for copy in _copies(path)):
         _log.info("format_copied", file=str(path), format=found)
         _copy(connection, path.with_name(f"{path.name}.format-{found}"))

@@ -1,13 +1,13 @@
 """Space reclamation: returns the free pages of a database to the filesystem by punching holes.
 
-SQLite reuses the pages of deleted rows and never shrinks its file. On a full drive, only small objects could use that space. So
-the blocks of free pages are deallocated, and the pages read as zeros. SQLite's file format specifies that these pages, the leaves
-of the freelist, contain no information, and SQLite never reads them. Nothing is moved or rewritten, because a full drive has no
-space for that.
+SQLite reuses the pages of deleted rows and never shrinks its file. On a full drive, only small objects could use that space,
+because only they are stored in the database. So the blocks of free pages are deallocated, and the pages read as zeros. This is
+safe because SQLite's file format specifies that these pages, the leaves of the freelist, contain no information and are never
+read. Nothing is moved or rewritten, because a full drive has no space for that.
 
 Rules
     * Run only when the WAL is fully checkpointed and nothing else writes. The file's freelist is then the one every reader sees.
-    * Stop at anything unexpected: one page too many would destroy data.
+    * Stop at anything unexpected, because deallocating a page that is in use would destroy data.
     * The pages that SQLite will allocate next, up to 4 MiB, keep their blocks, so deletes work if another program fills the
       drive.
     * If the filesystem cannot punch holes, the space remains usable for small objects.
@@ -107,7 +107,7 @@ class FreePages:
         self.reclaimable_bytes = max(0, os.fstat(self._descriptor).st_blocks * 512 - used_bytes)
 
     def _header(self) -> _Header | None:
-        """Read the header from the database file. Return None if the WAL holds a newer one."""
+        """Read the header from the database file. Return None if it is out of date because the WAL holds a newer header."""
         header = _Header(*struct.unpack_from(">III", self._read(0, HEADER_BYTES), 28))
         seen = self._connection.pragma("page_count"), self._connection.pragma("freelist_count")
         return header if seen == (header.pages_count, header.free_count) else None

@@ -36,7 +36,7 @@ class AlignedBuffers:
     def __init__(self, *, arena_bytes: int) -> None:
         self._arena = _map(arena_bytes)
         self._used = bytearray(arena_bytes // _UNIT_BYTES)
-        """The allocation map of the buffer pool: one byte per allocation unit, 1 while the unit is in use."""
+        """The allocation map of the buffer pool: one byte for each 64 KiB of the pool, set to 1 while that memory is in use."""
         self._lease: Any = type("Lease", (_Lease, ctypes.c_ubyte * arena_bytes), {})
         self._lock = Lock()
 
@@ -59,7 +59,7 @@ class AlignedBuffers:
 class _Lease:
     """Owns a buffer's memory and returns it to the pool when the last view of the buffer is released.
 
-    Subclasses are ctypes arrays, because no other type both exports a buffer and can have a finalizer.
+    Subclasses are ctypes arrays, because no other type supports both the buffer protocol and a `__del__` method.
     """
 
     units: tuple[bytearray, int, int]

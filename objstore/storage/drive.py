@@ -30,7 +30,7 @@ __all__ = ["Drive", "DriveIdentity", "DriveUsage", "ShardLink", "TrashReport"]
 _BLOCK_BYTES: Final = 4 * MIB
 
 ShardLink: TypeAlias = tuple[ShardId, ShardId]
-"""A stored shard, and a new name for it with the same origin."""
+"""A hard link to create: (ID of an existing shard, new ID). Both must have the same `origin`, the ID in the file's header."""
 
 
 class DriveIdentity(msgspec.Struct, frozen=True):
@@ -56,7 +56,7 @@ class DriveUsage(msgspec.Struct, frozen=True):
 
     @property
     def shortage(self) -> str:
-        """What a full drive lacks: `space` or `inodes`. Empty if it has room for a block of the default size."""
+        """The resource that the drive has run out of: `space` or `inodes`. Empty if a 4 MiB data block still fits."""
         if not self.takes_bytes(min(_BLOCK_BYTES, self.reserve_bytes)):
             return "space"
         return "" if self.takes(0) else "inodes"
@@ -101,10 +101,10 @@ class Drive(Protocol):
         ...
 
     async def link(self, links: Sequence[ShardLink]) -> None:
-        """Give stored shards further names, durably and without reading them. Each directory is synced once per batch.
+        """Durably hard-link existing shards under new IDs, without reading their data. Each directory is synced once per batch.
 
-        Deleting or repairing one name never affects another. Repeating the call succeeds. Raises `ShardMissing` if a shard
-        cannot be linked, such as one in the trash, and `StorageFull`. After an error, any new name may or may not exist.
+        Deleting or repairing a shard under one ID never affects its other IDs. The call is idempotent. Raises `StorageFull`, or
+        `ShardMissing` if a shard cannot be linked, such as one in the trash. After an error, any link may or may not exist.
         """
         ...
 
@@ -128,7 +128,10 @@ class Drive(Protocol):
         ...
 
     async def verify(self, shard_id: ShardId) -> ShardHeader:
-        """Verify all checksums of a shard, with direct I/O if possible. Raises like `read`; a deleted shard counts as missing."""
+        """Verify all checksums of a shard, with direct I/O if possible.
+
+        A shard in the trash counts as missing. Raises the same errors as `read`.
+        """
         ...
 
     async def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool = False) -> int:
@@ -143,9 +146,12 @@ class Drive(Protocol):
         ...
 
     async def trash_bytes(self) -> int:
-        """Return the space that a purge of the whole trash would free. The drive does that when it runs full."""
+        """Return how many bytes emptying the trash would free. A drive empties its own trash when it runs out of space."""
         ...
 
     async def list_names(self, directory: int) -> tuple[str, ...]:
-        """Return the sorted file names in one of the 256 shard directories, including stray files for the consistency check."""
+        """Return the sorted file names in the shard directory with index `directory` (0 to 255).
+
+        Files that are not shards are included, so that the consistency check can find stray files.
+        """
         ...

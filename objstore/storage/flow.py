@@ -2,7 +2,7 @@
 
 A *flow* is the reads or the writes of one drive. It is stalled when operations are in flight and none has completed for a while.
 A busy drive whose operations queue for a long time is therefore not stalled, but a drive that hangs in a single operation is.
-Pure; use from one thread.
+This module does no I/O and is not thread-safe.
 """
 
 from __future__ import annotations

@@ -52,7 +52,7 @@ CHUNK_BYTES: Final = 64 * KIB
 PREFIX_BYTES: Final = 4 * KIB
 """Size of the header plus the checksum table. It is one page, so that the payload is page-aligned."""
 SHARD_PAYLOAD_BYTES_MAX: Final = 31 * MIB
-"""The largest payload of a shard file: its checksum table has space for 496 chunks."""
+"""The largest payload of a shard file. The limit exists because the file's checksum table holds 496 checksums of 64 KiB each."""
 DIRECTORIES_COUNT: Final = 256
 
 _MAGIC: Final = b"\x89SHARD\r\n"
@@ -93,7 +93,7 @@ class ShardId(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def origin(self) -> ShardId:
-        """The ID in the file's header. For a hard link, that is the ID under which the file was first written."""
+        """The shard ID stored in the file's header. It equals this ID, except for a hard link, where it is the original's ID."""
         data_id, part = origin_of(self.data_id, self.part)
         return self if data_id is self.data_id else ShardId(data_id, part, self.block, self.shard)
 
@@ -111,7 +111,7 @@ class ShardHeader(msgspec.Struct, frozen=True, array_like=True):
     """The xxh3-64 checksum of the whole block that this shard is part of; zeros if the block is replicated, not erasure-coded."""
 
     def named(self, shard_id: ShardId) -> ShardHeader:
-        """Return the header of the same file under another of its names."""
+        """Return a copy of this header with the ID `shard_id`, to describe a hard link to the same shard file."""
         return msgspec.structs.replace(self, shard_id=shard_id)
 
 
@@ -134,9 +134,10 @@ class ShardPrefix(msgspec.Struct, frozen=True):
 
 
 def extent_hash(data_id: DataId, part: int) -> int:
-    """Return the 64-bit hash of an extent's data ID and part number. Its lowest byte selects the directory for the shards.
+    """Return the 64-bit hash of an extent (one object's or one part's data). Its lowest byte selects the shards' directory.
 
-    For linked data, that byte comes from the ID's timestamp. Up to 256 parts of a copy then share one directory and its fsync.
+    For an object that was copied by hard links, that byte is derived from the timestamp in `data_id` instead. Up to 256 parts of
+    the copy then share one directory, so one fsync covers them.
     """
     number = xxhash.xxh3_64_intdigest(data_id + part.to_bytes(4, "big"))
     if origin_of(data_id, part)[0] is data_id:
@@ -145,7 +146,10 @@ def extent_hash(data_id: DataId, part: int) -> int:
 
 
 def directory_name(shard_id: ShardId) -> str:
-    """Return which of the 256 shard directories holds a shard. All shards of an extent share one, so one fsync covers them."""
+    """Return the name of the directory (`00` to `ff`) that holds a shard.
+
+    All shards of one object or multipart part use the same directory, so that one fsync of the directory covers them.
+    """
     return f"{extent_hash(shard_id.data_id, shard_id.part) % DIRECTORIES_COUNT:02x}"
 
 

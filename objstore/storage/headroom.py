@@ -25,7 +25,10 @@ def default_reserve_bytes(total_bytes: int) -> int:
 
 
 def usage_of(directory: Path, reserve_bytes: int | None) -> DriveUsage:
-    """Return the space and inode usage of a directory's filesystem. Raises `OSError`."""
+    """Return the space and inode usage of a directory's filesystem. Raises `OSError`.
+
+    `reserve_bytes` is the space that shard writes must leave free; None selects the default.
+    """
     status = os.statvfs(directory)
     total_bytes = status.f_blocks * status.f_frsize
     return DriveUsage(

@@ -151,7 +151,7 @@ def complete_drive(directory: Path, system: System = SYSTEM) -> None:
 def quarantine_files(
     directory: Path, names: Iterable[str], *, mark: str, system: System = SYSTEM
 ) -> None:
-    """Move files into the drive's quarantine, in order and durably. Missing files are skipped.
+    """Durably move the named files, in order, into the drive's `quarantine/` directory. Missing files are skipped.
 
     `mark` is prefixed to their names to make them unique. Raises `DriveUnavailable`.
     """
@@ -232,7 +232,10 @@ def _foreign_names(directory: Path) -> Iterable[str]:
 
 
 def foreign_directories(directory: Path) -> dict[Path, bool]:
-    """Map each subdirectory of a data directory that objstore did not create to whether it contains files. Raises `OSError`."""
+    """Find the subdirectories of a data directory that objstore did not create.
+
+    Return a mapping from each one to whether it contains any files. Raises `OSError`.
+    """
     return {
         entry: _has_files(entry)
         for entry in sorted(directory.iterdir())

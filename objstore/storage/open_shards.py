@@ -49,7 +49,7 @@ GENERATION_MAX: Final = 256
 """Capacity of each of the two generations (recent and older) in a drive's cache of open shard files."""
 _VERIFY_BYTES: Final = MIB
 _GAP_BYTES_MAX: Final = 512 * KIB
-"""A shard's header and a requested range are fetched in one read if the gap is at most this: a second read would cost more."""
+"""The largest gap between a shard's header and a requested range for which one read fetches both. Two reads would cost more."""
 
 
 def read_once(fd: int, shard_id: ShardId, start: int, stop: int) -> memoryview:
@@ -124,7 +124,10 @@ class OpenShard:
         return status.st_nlink > 0 and (status.st_size, status.st_mtime_ns) == self._stamp
 
     def read(self, shard_id: ShardId, start: int, stop: int, flags: int = 0) -> memoryview:
-        """Read and verify a range of the shard's payload. `flags` are passed to `os.preadv`. Raises like `read_once`."""
+        """Read and verify a range of the shard's payload, passing `flags` to `os.preadv`.
+
+        Raises `OSError`, `CorruptShard` or `UnknownFormat`.
+        """
         prefix = self._prefix or self._read_prefix(shard_id)
         begin, end = _file_range(start, stop)
         return _verified(prefix, _pread(self._fd, end - begin, begin, flags), start, stop)
@@ -132,7 +135,7 @@ class OpenShard:
     def read_cached(self, shard_id: ShardId, start: int, stop: int) -> memoryview:
         """Read a range of the shard from the page cache, without waiting for the drive.
 
-        If only part of the range is cached, this raises the same error as for a truncated file.
+        If only part of the range is cached, this raises `CorruptShard`, because the short read looks like a truncated file.
         """
         if machine.READ_AT_ONCE is None:
             raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))

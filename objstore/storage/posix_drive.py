@@ -43,18 +43,21 @@ _THREADS_DEFAULT: Final = 8
 _IDLE_S: Final = 5.0
 """Interval of a drive's maintenance timer, which closes idle shard files and fails reads that have timed out."""
 _READ_INTERVALS_MAX: Final = 6
-"""The read timeout, in ticks of the drive's maintenance timer. One timer per read would cost 5% more CPU in a 300 KiB GET."""
+"""The read timeout, in 5-second ticks of the drive's maintenance timer.
+
+Reads share that timer because a timer for each read would add 5% to the CPU time of a 300 KiB GET.
+"""
 
 
 class DriveSettings(msgspec.Struct, frozen=True):
     """Tunable parameters of a drive."""
 
     threads: int = _THREADS_DEFAULT
-    """Number of I/O threads per drive, which limits concurrent operations. More help only on devices with deep queues."""
+    """Number of I/O threads per drive, which limits its concurrent operations. Raise it only for devices with deep I/O queues."""
     reserve_bytes: int | None = None
     """Bytes that shard writes must leave free on the drive; None for the default. If it is too small, deletes can fail."""
     cache_size: int = GENERATION_MAX
-    """Size of each of the two generations of the drive's open-file cache. Up to twice as many shard files stay open."""
+    """Capacity of each half (recently used and older) of the drive's cache of open shard files, so twice as many can be open."""
 
 
 class PosixDrive:
@@ -158,7 +161,7 @@ class PosixDrive:
 
     @property
     def stalled_s(self) -> float:
-        """For how many seconds the drive's pending reads or its pending writes have made no progress, whichever is longer."""
+        """Seconds for which the drive has been stalled on reads or on writes: some are pending, but none has completed."""
         now = monotonic()
         return max(self._reads.stalled_s(now), self._writes.stalled_s(now))
 
@@ -178,9 +181,9 @@ class PosixDrive:
                 call.future.set_exception(DriveUnavailable(cause, drive=self.drive_id))
 
     def resume(self, *, waits: bool = False) -> bool:
-        """Let a drive that was suspended as hung accept calls again, once its pending reads and writes have finished.
+        """End the suspension of a hung drive if its pending reads and writes have finished. Return whether it now accepts calls.
 
-        With `waits`, resume even if some are still pending. Return whether the drive now accepts calls.
+        With `waits`, end the suspension regardless, so that new calls wait for the drive instead of failing immediately.
         """
         if waits or (not self._reads.pending and not self._writes.pending):
             self._suspension = ""
@@ -246,10 +249,10 @@ class PosixDrive:
         return await self._run(partial(self._shards.list_names, directory))
 
     def _write(self, shards: Sequence[NewShard], suspensions_count: int) -> None:
-        """Write shards on a drive thread.
+        """Write shards on a drive thread. `suspensions_count` is how often the drive was suspended before this write was queued.
 
-        If the drive was suspended as hung meanwhile, the caller got an error and nothing refers to the shards, so they are
-        deleted. If the drive has already resumed they stay, because a retry may have written the same shards.
+        If the drive has since been suspended as hung, the caller got an error and nothing refers to the shards, so they are
+        deleted. They are kept if the drive has already resumed, because a retry may have written the same shards.
         """
         self._shards.write(shards)
         if self._suspension and self._suspensions_count == suspensions_count + 1:
@@ -263,7 +266,7 @@ class PosixDrive:
         return call.future
 
     def _run_tracked(self, flow: Flow, work: Callable[[], T]) -> asyncio.Future[T]:
-        """Run a read or write on a drive thread, and track it so that a hung drive is detected."""
+        """Run `work` on a drive thread, and track it in `flow`, the stall detector for the drive's reads or for its writes."""
         self._check_open()
         call = ThreadCall(work, self._on_end)
         self._threads.submit(call)

@@ -1,6 +1,6 @@
-"""A temporary folder tied to its process. If the process is killed, the next one removes the folder.
+"""A temporary folder tied to its process. If the process is killed, the next process to create such a folder removes it.
 
-The owner holds a lock on the folder, which the kernel releases however the process exits.
+The owning process holds a lock on the folder, and the kernel releases that lock on any exit, so an unlocked folder is abandoned.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def _make() -> tuple[Path, int]:
     while True:
         path = Path(tempfile.mkdtemp(prefix=_PREFIX))
         with suppress(BlockingIOError, FileNotFoundError):
-            # Another process removed it as abandoned.
+            # Retry if another process takes the folder for abandoned and removes it before it is locked here.
             return path, _lock_folder(path)
 
 

@@ -1,17 +1,17 @@
 """Blocking shard I/O in a data directory, which runs on the threads of a drive.
 
-Order of a write: check identity and free space -> unnamed file -> write -> sync file -> link -> (all shards of the batch) ->
-sync each directory -> return. After a crash at any point, each name holds a whole shard or does not exist; the unnamed file
-disappears by itself. On an error, the names that the call created are removed.
+A write first checks the drive's identity file and free space. For each shard, it creates an unnamed file (`O_TMPFILE`), writes
+and syncs it, and links it under its name. Finally it syncs each changed directory. After a crash at any point, each name holds a
+whole shard or does not exist, and unnamed files disappear by themselves. On an error, the call removes the names that it created.
 
 After a failed sync, all further operations fail until the drive is opened again. The kernel may have dropped the dirty pages and
 report success for the next sync, so nothing written since the last good sync can be trusted.
 
-The code makes as few system calls as possible. Each one releases the GIL, and taking it back from the event loop's thread costs
-more than most calls do.
+The code makes as few system calls as possible, because each one releases the GIL, and taking the GIL back from the event loop's
+thread costs more than most calls do.
 
-Methods may run concurrently in several threads. Names are unique, so they never work on the same file, except for repeated
-writes of one shard, where the first link wins.
+Methods may run concurrently in several threads. Shard names are unique, so two threads never work on the same file, except for
+repeated writes of one shard, where the first link wins.
 """
 
 from __future__ import annotations
@@ -83,9 +83,12 @@ _NO_DIRECT_IO: Final = (errno.EINVAL, errno.EOPNOTSUPP)
 _NO_NOWAIT_READS: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
 _NO_MORE_FILES: Final = (errno.EMFILE, errno.ENFILE)
 _CACHED_READ_BYTES_MAX: Final = 1 * MIB
-"""Largest cached read that runs on the event loop. Verifying and copying 1 MiB takes 150 µs; using a thread adds 100 µs."""
+"""Largest read from the page cache that runs on the event loop instead of a thread.
+
+At this size, verifying and copying the data takes 150 µs, which is comparable to the 100 µs that using a thread adds.
+"""
 _IDENTITY_CHECK_S: Final = 0.1
-"""Reads check that the drive's identity file is unchanged at most once in this many seconds."""
+"""Minimum interval, in seconds, at which shard reads check that the drive's identity file is unchanged."""
 _AMPLE_BYTES: Final = 8 * GIB
 _AMPLE_FILES: Final = 100_000
 _AMPLE_S: Final = 0.1
@@ -130,7 +133,7 @@ class ShardDirectory:
 
     @property
     def failure(self) -> str:
-        """The write error that the drive has had, or "" if there was none. The drive monitor acts on it.
+        """A description of the drive's write or fsync error, or "" if it had none. If set, the monitor takes the drive offline.
 
         After a failed fsync, all operations fail. After any other write error, reads still work.
         """
@@ -179,8 +182,8 @@ class ShardDirectory:
     def _restore_folders(self) -> None:
         """Re-create subdirectories that were removed from a drive whose identity file is intact.
 
-        Does nothing if the directory changed within the last second. An operator may be wiping the drive, and it can be
-        formatted again only if it ends up empty.
+        Does nothing if the data directory changed within the last second, because an operator may be wiping it. Re-created
+        subdirectories would interfere, as a wiped drive can be formatted again only if it ends up empty.
         """
         with self._completing:
             self.check_in_service()
@@ -215,7 +218,10 @@ class ShardDirectory:
             raise
 
     def link(self, links: Sequence[ShardLink]) -> None:
-        """A failed link does not count against the drive: its source may be gone, or have the filesystem's maximum of links."""
+        """Durably hard-link existing shards under new IDs. Raises `ShardMissing` if a link cannot be created.
+
+        That is not counted as a drive error, because the source may be gone or may have the filesystem's maximum number of links.
+        """
         self._check_space(0)
         changed: dict[Path, None] = {}
         try:
@@ -276,8 +282,8 @@ class ShardDirectory:
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:
         """Return a verified range of a shard from the page cache without blocking, or None if the caller must use `read`.
 
-        It also returns None when it is time to check the drive's identity file again, which `read` does. Without that check, a
-        removed data directory would go unnoticed, because its open files stay readable.
+        It also returns None when the periodic check of the drive's identity file is due, because only `read` runs that check.
+        Without the check, a removed data directory would go unnoticed, because its open files stay readable.
         """
         if not self._has_nowait_reads or self._failure or length > _CACHED_READ_BYTES_MAX:
             return None
@@ -326,7 +332,10 @@ class ShardDirectory:
             os.close(fd)
 
     def _verify(self, fd: int, shard_id: ShardId) -> ShardHeader:
-        """Verify a shard file, bypassing the page cache: it can hide corruption, and a scrub must not evict hot data."""
+        """Verify a shard file with direct I/O if possible, because the page cache can hide corruption on the drive.
+
+        Direct I/O also keeps a scrub from evicting frequently read data from the cache.
+        """
         if self._reads_directly and machine.DIRECT is not None:
             flags = fcntl.fcntl(fd, fcntl.F_GETFL)
             try:
@@ -356,7 +365,7 @@ class ShardDirectory:
         return count
 
     def _move_to_trash(self, path: Path, now: Instant) -> bool:
-        """Return False if the drive is too full for another entry in the trash directory."""
+        """Move a shard file to the trash, with `now` as its deletion time. Return False if the drive is too full for that."""
         try:
             os.utime(path, ns=(now * _NS_PER_MS, now * _NS_PER_MS))
             self._system.rename(path, self.trash / path.name)
@@ -371,14 +380,14 @@ class ShardDirectory:
     ) -> TrashReport:
         """Permanently remove the shards that were moved to the trash before `deleted_before`, or all if it is None.
 
-        Deletion times later than `now`, from a clock that ran ahead, are reset to `now` so that those shards still expire.
+        A deletion time later than `now` comes from a clock that ran ahead. It is reset to `now`, so that the shard still expires.
         """
         self.check_in_service()
         count = size = 0
         try:
             with os.scandir(self.trash) as entries:
                 for entry in entries:
-                    # Not ours: a NAS may put an index folder into every directory.
+                    # Skip folders, because a NAS may put its own index folder into every directory.
                     if entry.is_dir():
                         continue
                     status = entry.stat()
@@ -403,7 +412,7 @@ class ShardDirectory:
                 for entry in entries:
                     with suppress(FileNotFoundError):
                         status = entry.stat()
-                        if status.st_nlink > 1:  # Its space is freed only with its last name.
+                        if status.st_nlink > 1:  # Only removing the last hard link frees space.
                             names[status.st_ino] += 1
                             if names[status.st_ino] != status.st_nlink:
                                 continue
@@ -483,7 +492,7 @@ class ShardDirectory:
     def _fill(self, fd: int, prefix: bytes, payload: Buffer) -> None:
         """Write a shard file's contents, with direct I/O if the buffer is aligned and the filesystem supports it.
 
-        Copying a large payload into the page cache costs more than the rest of the write.
+        Direct I/O is preferred because copying a large payload into the page cache costs more than the rest of the write.
         """
         if self._writes_directly and isinstance(payload, memoryview) and is_aligned(payload):
             pieces = _aligned_pieces(prefix, payload)
@@ -581,7 +590,7 @@ class ShardDirectory:
             try:
                 self._system.unlink(path)
             except OSError:
-                # The drive is failing; the sweep finds the unreferenced shard when it is back.
+                # The drive is failing; once it is back online, the sweep job removes the unreferenced shard.
                 return
 
     def _check_identity_if_due(self) -> None:
@@ -591,7 +600,10 @@ class ShardDirectory:
             self._identity_valid_until_s = now_s + _IDENTITY_CHECK_S
 
     def _open(self, shard_id: ShardId, *, with_trash: bool, direct: int = 0) -> int:
-        """Open a shard file for reading. Raises `OSError` only if direct I/O is unsupported, and `ObjstoreError` otherwise."""
+        """Open a shard file for reading, looking in the trash too if `with_trash` is set. `direct` is the `O_DIRECT` flag or 0.
+
+        Raises `OSError` if direct I/O is unsupported, and `ObjstoreError` for any other failure.
+        """
         if self._failure:
             raise DriveUnavailable(self._failure, drive=self._drive_id)
         name = shard_id.name

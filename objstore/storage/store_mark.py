@@ -1,8 +1,9 @@
 """The store mark: a file in each data directory that records the last server run and the store's directories at that time.
 
-The control store has the same information, but not every directory has a copy of it, and a directory that was copied file by file
-cannot tell that it is stale. So each startup writes its sequence number (`run`) to the mark in every online directory, and a
-clean shutdown sets `is_closed` there. The mark is a separate file because the identity file is locked and never changes.
+The control store (the database of cluster state) has the same information, but not every directory has a copy of that database.
+Also, nothing else shows that a directory copied file by file is stale. So each startup writes its sequence number (`run`) to the
+mark in every online directory, and a clean shutdown sets `is_closed` there. The mark is not part of the drive's identity file,
+because that file is locked and never changes.
 
 A mark that is missing, damaged or from another drive is ignored, because stores from older versions have none.
 """
@@ -34,7 +35,7 @@ class StoreMark(msgspec.Struct, frozen=True):
     is_closed: bool
     """Whether the server shut down cleanly, with this drive online, when it last used the drive."""
     directories: tuple[str, ...]
-    """Paths of all the node's data directories when this file was written. The one with an unreplicated catalog is first."""
+    """The node's data directories when this file was written. If the catalog is not replicated, it is in the first one."""
 
 
 class _MarkFile(msgspec.Struct, frozen=True):

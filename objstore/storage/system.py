@@ -1,7 +1,7 @@
 """The system calls that durability depends on, behind one replaceable class.
 
-Production uses `SYSTEM`. Tests pass a subclass that fails or stops at any call, to cover every crash point of a publish. This
-module makes no decisions.
+Production uses `SYSTEM`. Tests pass a subclass that fails or stops at any call, to cover every crash point of a durable file
+write. This module only wraps the calls; its callers decide their order and how to handle errors.
 """
 
 from __future__ import annotations

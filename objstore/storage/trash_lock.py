@@ -1,7 +1,7 @@
 """Advisory lock that keeps deleted shards in the trash while another process, such as a backup, still needs them.
 
-Only the periodic purge respects it. A drive that runs out of space empties its trash regardless, and so does one whose
-filesystem cannot lock directories.
+Only the periodic purge respects the lock: a drive that runs out of space empties its trash regardless. The lock also has no
+effect on a filesystem that cannot lock directories.
 """
 
 from __future__ import annotations

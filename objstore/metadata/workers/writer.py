@@ -81,7 +81,10 @@ def register_writer(
 
 
 def register_replica_writer(router: Router, host: ReplicaHost) -> None:
-    """Register a handler that passes workers' commands to the partition's leader. The worker retries after a leader change."""
+    """Register the main process's RPC handler that forwards catalog commands from workers to each partition's leader.
+
+    If the leader changes, it is the worker that retries the command.
+    """
     register_writer(
         router, lambda partition, command: host.at(partition).submit(partition, command)
     )
