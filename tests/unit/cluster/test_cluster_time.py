@@ -56,7 +56,9 @@ async def compare(nodes):
 
 @errors
 @pytest.mark.parametrize("count", [3, 4, 5])
-async def test_a_clock_that_is_wrong_at_the_start_is_outvoted_and_named(error_ms, count):
+async def test_node_that_starts_with_a_wrong_clock_uses_the_majority_time_and_warns_about_its_clock(
+    error_ms, count
+):
     wrong, *others = nodes = cluster(error_ms, *[0] * (count - 1))
     assert await compare(nodes) == [0] * count
     assert ("ahead of" if error_ms > 0 else "behind") in wrong.time.notice()
@@ -66,7 +68,9 @@ async def test_a_clock_that_is_wrong_at_the_start_is_outvoted_and_named(error_ms
 
 
 @errors
-async def test_a_jump_is_never_visible_and_needs_no_majority_to_be_ignored(error_ms):
+async def test_jump_of_one_system_clock_does_not_change_cluster_time_even_while_another_node_is_offline(
+    error_ms,
+):
     wrong, other, offline = nodes = cluster(0, 0, 0)
     await compare(nodes)
     offline.client.is_connected = False
@@ -77,7 +81,9 @@ async def test_a_jump_is_never_visible_and_needs_no_majority_to_be_ignored(error
     assert await compare([wrong, other]) == [0, 0]
 
 
-async def test_a_suspended_machine_resumes_with_the_right_time(monkeypatch):
+async def test_cluster_time_is_correct_immediately_after_a_machine_resumes_from_suspend(
+    monkeypatch,
+):
     """Objects that it writes before its next comparison would otherwise look a day old to lifecycle rules."""
     monkeypatch.setattr(MachineClock, "monotonic_s", lambda _self: 1.0)
     node = cluster(0, 0, 0)[0]
@@ -85,7 +91,7 @@ async def test_a_suspended_machine_resumes_with_the_right_time(monkeypatch):
     assert (node.error_ms, node.time.notice()) == (0, "")
 
 
-async def test_two_starting_nodes_that_disagree_wait_for_a_third():
+async def test_two_starting_nodes_whose_clocks_disagree_wait_for_a_third_to_break_the_tie():
     wrong, right, late = nodes = cluster(3 * DAY, 0, 0)
     late.client.is_connected = False
     assert "n0 is 259,200 s ahead of the clock of this node" in await right.time.compare()
@@ -94,14 +100,14 @@ async def test_two_starting_nodes_that_disagree_wait_for_a_third():
     assert await compare(nodes) == [0, 0, 0]
 
 
-async def test_nodes_that_are_offline_do_not_keep_two_right_clocks_from_outvoting_one():
+async def test_two_correct_clocks_outvote_a_wrong_one_while_two_of_five_nodes_are_offline():
     nodes = cluster(3 * DAY, 0, 0, 0, 0)
     for node in nodes[3:]:
         node.client.is_connected = False
     assert await compare(nodes[:3]) == [0, 0, 0]
 
 
-async def test_a_node_that_starts_alone_is_corrected_when_the_others_come():
+async def test_node_that_starts_alone_with_a_wrong_clock_is_corrected_when_its_peers_connect():
     wrong, *others = nodes = cluster(3 * DAY, 0, 0)
     for node in others:
         node.client.is_connected = False
@@ -112,7 +118,7 @@ async def test_a_node_that_starts_alone_is_corrected_when_the_others_come():
 
 
 @pytest.mark.parametrize("count", [1, 3])
-async def test_a_step_of_all_clocks_is_followed(count):
+async def test_cluster_time_follows_if_the_system_clocks_of_all_nodes_jump_together(count):
     nodes = cluster(*[0] * count)
     await compare(nodes)
     for node in nodes:
@@ -120,12 +126,12 @@ async def test_a_step_of_all_clocks_is_followed(count):
     assert await compare(nodes) == [DAY] * count
 
 
-async def test_small_differences_are_left_alone_and_a_spread_below_a_minute_still_starts():
+async def test_clock_offsets_of_a_few_seconds_are_kept_and_offsets_of_25_seconds_are_corrected():
     assert await compare(cluster(-4_000, 0, 9_000)) == [-4_000, 0, 9_000]
     assert await compare(cluster(-25_000, 0, 25_000)) == [0, 0, 0]
 
 
-async def test_nodes_of_the_last_release_vote_through_their_heartbeats():
+async def test_heartbeat_timestamps_of_older_release_nodes_count_as_votes_on_cluster_time():
     new, *old = cluster(30_000, 0, 0)
 
     async def beat(_request):

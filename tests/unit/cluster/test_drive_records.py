@@ -7,7 +7,7 @@ import msgspec
 from objstore.cluster.drive_records import DriveRecord, same_directory, slot_of
 
 
-def test_drive_is_named_by_its_id_in_the_placement_ring_unless_its_record_has_another_name():
+def test_drive_record_without_a_ring_slot_uses_its_drive_id_as_the_slot():
     record = msgspec.json.decode(b'{"drive_id":"d","path":"/mnt/a"}', type=DriveRecord)
     assert slot_of(record) == "d"
     assert not record.is_doubted

@@ -110,7 +110,7 @@ def test_local_event_loop_lag_suspends_failure_detection():
     assert detector.next_deadline() == 30_200 + 1_500
 
 
-def test_silent_peer_is_marked_down_when_the_grace_period_ends():
+def test_silent_peer_is_marked_down_when_the_grace_period_after_local_event_loop_lag_ends():
     detector = regular()
     detector.loop_lag(30_000, 9_500)
     due, found = step(detector)
@@ -133,7 +133,7 @@ def test_small_event_loop_lag_does_not_suspend_failure_detection():
     assert step(detector) == (21_500, [(Health.ALIVE, Health.SUSPECT, Reason.SILENCE)])
 
 
-def test_refused_connection_has_no_effect_during_a_grace_period():
+def test_refused_connection_marks_a_peer_suspect_only_after_the_grace_period_for_event_loop_lag():
     detector = regular()
     detector.loop_lag(20_050, 600)
     detector.connection_refused("p", 20_100)
@@ -149,7 +149,7 @@ def test_peer_outage_does_not_change_its_estimated_heartbeat_interval():
     assert detector.next_deadline() == 3_601_500
 
 
-def test_clock_stepping_back_changes_nothing():
+def test_heartbeat_with_an_earlier_timestamp_does_not_move_the_peers_deadline():
     detector = regular()
     detector.heartbeat("p", 100)
     assert detector.next_deadline() == 21_500

@@ -52,7 +52,7 @@ def run(tmp_path, monkeypatch):
     return lambda story: asyncio.run(main(story))
 
 
-def test_feature_level_rises_on_first_use_once_all_nodes_are_upgraded(run):
+def test_feature_level_rises_when_a_new_feature_is_first_used_after_all_nodes_are_upgraded(run):
     async def story(cluster):
         await cluster.start(a=1, b=1, c=1)
         await cluster.start(a=2)

@@ -29,7 +29,7 @@ def test_invalid_ring_is_rejected_when_a_standalone_store_becomes_a_cluster():
         migrated_metadata_ring(wrong, "", "n0")
 
 
-def test_node_that_left_the_metadata_ring_does_not_return_while_it_is_marked_out():
+def test_node_that_left_the_metadata_ring_is_not_added_back_while_it_is_marked_out():
     """Node a is gone for good. When b is removed too, the ring must not fall back to all recorded nodes."""
     four = tuple(Member(f"d-{node}", node, "zone") for node in "abcd")
     ring = ring_of_nodes(ring_of_nodes(None, four, nodes_min=3), four, nodes_min=3, out={"a"})
@@ -37,7 +37,7 @@ def test_node_that_left_the_metadata_ring_does_not_return_while_it_is_marked_out
     assert ring_of_nodes(ring, four, nodes_min=3, out={"a", "b"}) is None
 
 
-def test_metadata_ring_short_of_nodes_keeps_a_drained_node_rather_than_an_offline_one():
+def test_metadata_ring_keeps_a_drained_node_rather_than_an_offline_one_to_reach_its_minimum_size():
     four = tuple(Member(f"d-{node}", node, "zone") for node in "abcd")
     before = ring_of_nodes(None, four, nodes_min=3)
     ring = ring_of_nodes(before, four, nodes_min=3, out={"a", "b"}, drained={"b"})

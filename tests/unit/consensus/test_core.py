@@ -147,7 +147,7 @@ def test_proposal_above_the_byte_limit_returns_slow_down():
     assert isinstance(log.propose([b"x" * 60], NOW), SlowDown)
 
 
-def test_take_ready_raises_until_the_previous_ready_is_passed_to_advance():
+def test_taking_a_second_ready_batch_raises_until_the_first_is_acknowledged_with_advance():
     """Two outstanding Readies could be persisted out of order."""
     log = alone()
     ready = log.take_ready()
@@ -212,7 +212,7 @@ def test_leader_steps_down_when_another_replica_is_assigned_as_leader():
     assert run(log).soft_state.leader == B
 
 
-def test_follower_reports_a_newly_assigned_leader_once():
+def test_follower_reports_a_leader_change_to_its_caller_only_if_the_assigned_leader_is_different():
     """Callers are redirected even before the new leader has sent a message."""
     log = follower()
     log.receive(append(()), NOW)

@@ -90,7 +90,7 @@ def test_election_with_a_rolled_back_voter_preserves_acknowledged_entries():
     assert b"acknowledged" in payloads(b)
 
 
-def test_offline_voter_delays_an_election_only_if_the_other_voters_have_restarted():
+def test_election_waits_for_an_offline_voter_only_if_the_reachable_voters_have_restarted():
     a, b = restarted(A, 1), restarted(B, 1)
     a.become_leader(Epoch(2), NOW)
     settle(a, b)

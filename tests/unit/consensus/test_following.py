@@ -102,7 +102,7 @@ def test_append_from_a_second_leader_of_the_epoch_is_ignored():
     assert log.last_index == 1
 
 
-def test_follower_that_voted_for_a_rival_rejects_the_leader_until_the_next_epoch():
+def test_follower_ignores_appends_from_a_leader_it_did_not_vote_for_until_the_next_epoch():
     """Within the epoch, the promise stands whichever candidate won (rule 1)."""
     log = follower(1)
     assert ask(log, PromiseRequest(C, B, Epoch(2))).messages[0].granted
@@ -232,7 +232,7 @@ def test_follower_commits_only_entries_that_match_the_leader():
     assert ready.messages == [ack(1, commit=1)]
 
 
-def test_append_starting_below_the_commit_index_adds_the_new_entries():
+def test_append_that_repeats_committed_entries_adds_only_the_new_ones():
     """A leader that does not know the follower's commit index repeats old entries."""
     log = follower(1, 1, 1, commit=3)
     run(log)
@@ -321,7 +321,7 @@ def test_candidate_that_requests_compacted_entries_gets_a_snapshot():
     assert ready.messages[0].snapshot_follows
 
 
-def test_entry_request_from_a_replica_that_was_not_voted_for_is_ignored():
+def test_voter_ignores_a_log_fetch_request_from_a_candidate_that_it_did_not_vote_for():
     log = follower(1, promised=3)
     log.receive(FetchRequest(C, B, Epoch(3), 0, 0), NOW)
     log.receive(FetchRequest(C, B, Epoch(4), 0, 0), NOW)

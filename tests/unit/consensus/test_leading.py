@@ -106,7 +106,7 @@ def test_leader_counts_itself_toward_a_commit_only_after_its_fsync():
     assert log.commit_index == 2
 
 
-def test_entry_of_an_older_epoch_commits_only_with_one_of_the_current_epoch():
+def test_entry_of_an_older_epoch_commits_only_when_an_entry_of_the_current_epoch_commits():
     """Such an entry can still be overwritten by a higher epoch, even if a majority has it (rule 5)."""
     log = leader(4, 4, opened=False)
     acknowledge(log, B, 2)
@@ -155,7 +155,7 @@ def test_pending_proposals_share_one_append():
     assert ready.messages[0].commit == 1
 
 
-def test_appends_respect_the_limits_on_entries_per_message_and_in_flight():
+def test_leader_limits_both_entries_per_append_and_unacknowledged_entries_per_follower():
     """A slow follower must not make the leader queue without end."""
     log = leader(message_entries_max=2, window_entries=5)
     log.propose([b"x"] * 10, NOW)
@@ -164,7 +164,7 @@ def test_appends_respect_the_limits_on_entries_per_message_and_in_flight():
     assert [indexes(message) for message in sent(run(log), B)] == [[7, 8]]
 
 
-def test_append_is_bounded_in_bytes_but_never_empty():
+def test_append_respects_the_byte_limit_except_that_an_oversized_entry_is_sent_alone():
     """An oversized entry is sent by itself."""
     log = leader(message_bytes_max=10)
     log.propose([b"x" * 8, b"y" * 8, b"z" * 80], NOW)
@@ -209,7 +209,7 @@ def test_restarted_follower_gets_its_lost_entries_again():
     assert log.commit_index == 2
 
 
-def test_restart_of_a_non_member_is_ignored():
+def test_leader_ignores_a_restart_notification_for_a_replica_that_is_not_a_member():
     log = leader()
     log.peer_restarted(D, NOW)
     assert [name for name, _ in log.followers()] == [B, C]
@@ -445,7 +445,7 @@ def test_follower_behind_the_compaction_point_gets_a_snapshot():
     assert [indexes(message) for message in sent(run(log), C)] == [[13]]
 
 
-def test_follower_that_diverged_before_the_in_memory_log_is_resent_entries_after_its_commit_index():
+def test_leader_resends_from_the_followers_commit_index_if_their_logs_diverge_before_its_in_memory_entries():
     """Probing at its hint would never succeed, because the follower keeps reporting the end of its tail."""
     log = behind_compaction(has_history=True)
     log.peer_restarted(C, NOW)

@@ -23,7 +23,7 @@ def log_of(*epochs, compacted=(0, 0)):
     )
 
 
-def test_empty_log_ends_at_its_compaction_point():
+def test_last_index_and_epoch_of_an_empty_log_are_those_of_the_last_compacted_entry():
     log = log_of(compacted=(7, 3))
     assert (log.last_index, log.last_epoch) == (7, 3)
     assert [log.epoch_at(index) for index in (6, 7, 8)] == [None, 3, None]
@@ -106,7 +106,9 @@ epochs_lists = st.lists(st.integers(1, 4), max_size=12).map(sorted)
 
 @given(epochs_lists, st.integers(0, 14), st.integers(0, 5))
 @settings(max_examples=200, deadline=None)
-def test_find_conflict_matches_a_linear_search(epochs, index, epoch):
+def test_search_for_the_last_entry_that_two_logs_may_share_matches_a_linear_search(
+    epochs, index, epoch
+):
     """The hint is the last entry that the two logs could share (rule 4)."""
     fitting = [(i, e) for i, e in enumerate([0, *epochs]) if i <= index and e <= epoch]
     assert log_of(*epochs).find_conflict(index=index, epoch=epoch) == fitting[-1]

@@ -39,12 +39,12 @@ ENTRIES = (Entry(2, 7, b"x"), Entry(3, 8, b"", EntryKind.NO_OP))
     ],
     ids=lambda message: type(message).__name__,
 )
-def test_every_message_round_trips_through_one_decoder(message):
+def test_every_message_type_round_trips_through_msgpack(message):
     """Tags distinguish the message types, and payloads stay bytes."""
     data = msgspec.msgpack.encode(message)
     assert msgspec.msgpack.decode(data, type=Message) == message
 
 
-def test_payload_size_is_zero_for_objects_other_than_bytes():
+def test_log_entry_payload_that_is_not_bytes_counts_as_size_zero():
     assert payload_size(b"12345") == 5
     assert payload_size(object()) == 0

@@ -32,7 +32,7 @@ def test_two_majorities_always_overlap(voters, size):
 
 @given(st.lists(st.integers(0, 9), min_size=1, max_size=7))
 @settings(max_examples=200, deadline=None)
-def test_majority_index_matches_brute_force(matches):
+def test_highest_index_held_by_a_majority_matches_a_brute_force_computation(matches):
     """Rule 5."""
     voters = NAMES[: len(matches)]
     assert majority_index(voters, dict(zip(voters, matches, strict=True)).get) == brute_force_index(

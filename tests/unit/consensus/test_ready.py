@@ -44,12 +44,14 @@ def test_ready_must_be_persisted_only_if_it_changes_durable_state(ready, expecte
         (Ready(truncate_from=1, entries=[Entry(1, 1)]), False),
     ],
 )
-def test_appends_are_sent_before_fsync_only_if_nothing_but_entries_is_persisted(ready, expected):
+def test_appends_may_be_sent_before_fsync_only_if_no_vote_snapshot_or_truncation_awaits_that_fsync(
+    ready, expected
+):
     """They must not refer to a promise or truncation that is not durable yet."""
     assert ready.may_send_appends_early is expected
 
 
-def test_initial_membership_is_sorted():
+def test_initial_membership_does_not_depend_on_the_order_in_which_voters_are_listed():
     """All first voters start with the same membership, in whatever order they are listed."""
     assert LogState.initial(B, A) == LogState(membership=Membership((A, B)))
 

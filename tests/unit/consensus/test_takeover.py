@@ -158,7 +158,7 @@ def test_candidate_continues_fetching_entries_after_installing_a_snapshot():
     assert log.commit_index == 19
 
 
-def test_candidate_needs_a_majority_of_the_membership_in_the_log_that_it_fetched():
+def test_candidate_that_fetches_a_membership_change_needs_a_majority_of_the_new_membership():
     """Otherwise two leaders could each have a majority (rule 7)."""
     log = candidate(1)
     log.receive(promise(B, 3, 2), NOW)

@@ -28,7 +28,9 @@ def drive(total_bytes):
     return SimpleNamespace(usage=usage)
 
 
-def test_capacity_records_track_shared_resized_and_replaced_drives(tmp_path, monkeypatch):
+def test_recorded_capacity_is_split_on_a_shared_filesystem_and_updated_after_a_resize_or_replacement(
+    tmp_path, monkeypatch
+):
     (tmp_path / "mountinfo").write_text(MOUNT_TABLE)
     monkeypatch.setattr(capacity, "read_mounts", lambda: read_mounts(tmp_path / "mountinfo"))
     a, b, c = (DataDirectory(Path("/pool", name), name, name, drive(1000)) for name in "abc")

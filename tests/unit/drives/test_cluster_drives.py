@@ -54,7 +54,7 @@ class Verdicts:
         return next(peer.state for peer in self.others if peer.node_id == node)
 
 
-def test_reformatted_remote_drive_gets_a_new_client_object() -> None:
+def test_remote_drive_client_is_reused_until_the_drive_is_reformatted_with_a_new_id() -> None:
     """Shards written before a wipe must not count as present."""
 
     async def scenario():
@@ -133,7 +133,9 @@ def test_node_with_offline_drive_is_polled_more_often(monkeypatch) -> None:
     asyncio.run(asyncio.wait_for(scenario(), 60.0))
 
 
-def test_moved_drive_is_used_on_its_new_node() -> None:
+def test_drive_moved_to_another_node_stays_usable_although_the_old_node_reports_it_missing() -> (
+    None
+):
     """The old node keeps reporting it as missing."""
 
     async def scenario():

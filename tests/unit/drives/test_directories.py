@@ -145,7 +145,7 @@ def test_new_directory_is_formatted_although_another_node_has_a_drive_at_that_pa
     ]
 
 
-def test_empty_directory_at_a_known_path_stays_offline_and_unformatted(pair):
+def test_empty_directory_at_the_path_of_a_known_drive_stays_offline_and_unformatted(pair):
     """It is far more often a missing mount than a new drive."""
     a, b = pair
     before = start(a, b)
@@ -213,7 +213,9 @@ def test_copy_of_all_data_directories_starts_with_the_same_drive_ids(pair, tmp_p
     assert start(*pair) == before
 
 
-def test_startup_refuses_to_create_a_store_at_a_path_that_a_sibling_drive_lists_as_a_member(pair):
+def test_startup_refuses_to_create_a_new_store_at_a_path_that_a_neighboring_drive_records_as_part_of_its_store(
+    pair,
+):
     """A new store there would hide the existing one."""
     b = pair[1]
     shutil.rmtree(b)
@@ -234,7 +236,7 @@ def test_interrupted_bootstrap_is_resumed(tmp_path):
         start(b)
 
 
-def test_directory_with_foreign_files_is_rejected_unchanged(pair, tmp_path):
+def test_directory_with_unrelated_files_is_rejected_and_left_unchanged(pair, tmp_path):
     """A wrong path on the command line must not destroy files."""
     foreign = tmp_path / "home"
     foreign.mkdir()
@@ -291,7 +293,9 @@ def test_reinitialized_drive_keeps_shards_and_quarantines_its_databases(pair):
     assert start(a, b)["b"][1] == slot
 
 
-def test_suspect_flag_survives_restart_until_the_drive_is_reinitialized(pair):
+def test_drive_suspected_of_losing_writes_stays_suspect_across_restarts_until_it_is_reinitialized(
+    pair,
+):
     """The drive may have lost its last acknowledged writes."""
 
     async def suspect():

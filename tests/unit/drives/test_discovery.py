@@ -54,7 +54,9 @@ def test_empty_directory_beside_mounted_drives_is_reported_as_missing_mount(tmp_
     assert missing_mount(c / "data", [a], wanted=table) == ""
 
 
-def test_empty_filesystem_root_counts_as_a_new_drive(tmp_path, monkeypatch):
+def test_empty_directory_may_be_formatted_if_it_is_a_filesystem_root_but_not_a_bind_mounted_subdirectory(
+    tmp_path, monkeypatch
+):
     """This is how a dead drive is replaced at its mount point."""
     table = tmp_path / "mountinfo"
     new, part = tmp_path / "new", tmp_path / "part"
@@ -83,7 +85,7 @@ def test_unwritable_directory_error_names_the_owner_or_mode(tmp_path, monkeypatc
         assert seen.cause == cause
 
 
-def test_empty_directory_is_reported_as_a_missing_mount_if_a_sibling_drive_lists_its_path(
+def test_empty_directory_is_reported_as_a_missing_mount_if_a_neighboring_drive_records_it_as_part_of_its_store(
     tmp_path, monkeypatch
 ):
     """Started alone, it would otherwise become a new, empty store."""

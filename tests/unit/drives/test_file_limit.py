@@ -40,7 +40,7 @@ def test_soft_open_file_limit_is_raised_to_the_hard_limit(machine):
     assert machine(0, 0)[1:] == [(1 << 20, resource.RLIM_INFINITY)]
 
 
-def test_soft_limit_on_macos_is_capped(machine, monkeypatch):
+def test_soft_open_file_limit_on_macos_is_raised_only_to_10240(machine, monkeypatch):
     """macOS reports no hard limit, but rejects a soft limit of a million."""
     monkeypatch.setattr(sys, "platform", "darwin")
     asked = machine(256, resource.RLIM_INFINITY)
@@ -67,7 +67,9 @@ def test_open_shard_file_cache_is_smaller_under_a_low_file_descriptor_limit(mach
     assert drive_settings(settings).cache_size == 256
 
 
-def test_startup_accepts_the_computed_connection_maximum_and_rejects_one_more(machine):
+def test_startup_accepts_as_many_connections_as_fit_the_open_file_limit_and_rejects_one_more(
+    machine,
+):
     """The test kit uses this to choose its connection limit."""
     machine(1_024, 1_024)
     fit = connections_that_fit(3)

@@ -150,7 +150,9 @@ def test_unreplicated_catalog_is_copied_to_added_directories(sites):
     asyncio.run(scenario())
 
 
-def test_catalog_replica_of_an_offline_drive_rejoins_after_its_file_is_closed(sites):
+def test_catalog_replica_of_an_offline_drive_can_rejoin_once_its_old_database_connection_is_closed(
+    sites,
+):
     """Two writers of one file would corrupt it."""
 
     async def scenario():

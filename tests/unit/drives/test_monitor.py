@@ -72,7 +72,9 @@ def test_missing_mount_is_not_mistaken_for_a_wiped_drive(data_dir, tmp_path):
     assert check_directory(data_dir) is DriveState.ANOTHER
 
 
-def test_changed_device_number_counts_as_another_drive_only_while_the_drive_is_in_service(data_dir):
+def test_changed_device_number_is_reported_as_a_replaced_directory_only_while_the_drive_is_online(
+    data_dir,
+):
     """A remount can change the device number."""
     data_dir.device += 1
     assert check_directory(data_dir) is DriveState.FINE
@@ -87,7 +89,7 @@ def test_deleted_database_file_is_detected(data_dir, name):
     assert check_directory(data_dir) is DriveState.NO_CATALOG
 
 
-def test_foreign_or_missing_identity_file_is_reported_as_damage(data_dir):
+def test_missing_identity_file_or_that_of_another_drive_is_reported_as_damage(data_dir):
     replace_identity(data_dir.directory, DriveIdentity("cluster-1", DriveId("other"), Instant(8)))
     assert check_directory(data_dir) is DriveState.DAMAGED
     (data_dir.directory / IDENTITY_NAME).unlink()
@@ -127,7 +129,9 @@ def test_write_probe_in_unwritable_directory_fails(data_dir):
         verify_writable(data_dir)
 
 
-def test_full_drive_may_return_to_service(data_dir, monkeypatch):
+def test_write_probe_that_fails_for_lack_of_space_does_not_keep_a_drive_offline(
+    data_dir, monkeypatch
+):
     """Its data must be readable, also if the filesystem has no inode for the probe."""
 
     def fail(*_arguments):
@@ -270,7 +274,7 @@ def test_idle_drives_that_fail_a_test_write_go_offline_and_recover_without_a_rem
     asyncio.run(scenario())
 
 
-def test_drives_return_after_all_were_offline(tmp_path):
+def test_drives_come_back_online_after_all_of_them_were_offline_at_the_same_time(tmp_path):
     """As after a controller failure. No drive has a control store majority alone, so they must not wait for each other."""
 
     async def scenario():
@@ -344,7 +348,9 @@ def test_drive_recovery_that_fails_midway_is_retried(tmp_path, monkeypatch):
 
 
 @pytest.mark.system
-def test_catalog_that_may_have_lost_writes_is_kept_while_a_quorum_needs_it(tmp_path):
+def test_drive_suspected_of_losing_writes_is_not_reinitialized_while_a_quorum_needs_its_catalog(
+    tmp_path,
+):
     """Another drive may fail between the decision to reinitialize and the reinitialization."""
 
     async def scenario():
@@ -365,7 +371,9 @@ def test_catalog_that_may_have_lost_writes_is_kept_while_a_quorum_needs_it(tmp_p
     asyncio.run(scenario())
 
 
-def test_catalog_in_newer_format_does_not_make_the_drive_suspect(tmp_path):
+def test_startup_rejected_for_a_newer_catalog_format_does_not_cause_the_drive_to_be_reinitialized(
+    tmp_path,
+):
     """After an older release was started by mistake, the right one must find everything."""
 
     def stamp(version):
@@ -389,7 +397,9 @@ def test_catalog_in_newer_format_does_not_make_the_drive_suspect(tmp_path):
 
 
 @pytest.mark.system
-def test_directory_is_not_reused_while_files_are_still_being_deleted(tmp_path, monkeypatch):
+def test_directory_that_is_being_wiped_stays_offline_until_the_deletions_stop(
+    tmp_path, monkeypatch
+):
     """New files would be deleted too, possibly only in part."""
     left, out_of_service = [], []
     last_change = monitor._last_change

@@ -47,7 +47,7 @@ def test_remount_is_not_reported_while_an_open_file_keeps_the_old_filesystem_ali
     assert not watch.was_unmounted(directory), "the second mount has it still"
 
 
-def test_recovery_from_stat_errors_counts_as_a_remount(tmp_path):
+def test_directory_counts_as_remounted_when_stat_succeeds_after_having_failed(tmp_path):
     """After XFS shuts down, even `stat` of its root fails."""
     directory = tmp_path / "d"
     watch = MountMonitor(directory)

@@ -81,7 +81,7 @@ def test_replicated_store_starts_with_two_of_three_drives_but_not_one():
     assert "/mnt/1: not listed" in text
 
 
-def test_startup_with_an_unreplicated_catalog_requires_its_directory_and_plans_it_first():
+def test_directory_with_the_unreplicated_catalog_is_required_at_startup_and_comes_first_in_the_plan():
     """If it is missing, the error names it."""
     plan = decide([drive(1), drive(0)], known(2))
     assert [planned.path for planned in plan.places] == ["/mnt/0", "/mnt/1"]
@@ -101,7 +101,7 @@ def test_third_directory_enables_catalog_replication_unless_a_drive_is_offline()
     assert "is it mounted" in refusal([drive(0), blank("/mnt/1"), blank("/mnt/2")], known(2))
 
 
-def test_directories_of_different_or_unexpected_stores_are_rejected():
+def test_directories_are_rejected_if_they_belong_to_different_stores_or_not_to_the_expected_store():
     """They would overwrite each other's catalog."""
     text = refusal([drive(0), drive(1, store="t")], known(2))
     assert "/mnt/0 | /mnt/1" in text
@@ -122,13 +122,13 @@ def test_duplicate_and_nested_directories_are_rejected():
 # --- empty directories
 
 
-def test_empty_directory_at_a_known_path_is_planned_as_offline():
+def test_empty_directory_at_the_path_of_a_known_drive_is_planned_as_offline():
     plan = decide([replicated(0), replicated(1), blank("/mnt/2")], known(3))
     assert plan.places[2].action is Action.OFFLINE
     assert "mounted" in plan.places[2].cause
 
 
-def test_dead_drive_is_replaced_by_a_new_filesystem_or_a_new_path():
+def test_missing_drive_is_replaced_by_an_empty_filesystem_at_its_path_or_an_empty_directory_at_a_new_path():
     there = [replicated(0), replicated(1)]
     plan = decide([*there, blank("/mnt/2", is_prepared=True)], known(3))
     assert actions(plan)["/mnt/2"] == (Action.FORMAT, "d2")
@@ -139,7 +139,7 @@ def test_dead_drive_is_replaced_by_a_new_filesystem_or_a_new_path():
     assert actions(plan)["/new"] == (Action.FORMAT, "d1")
 
 
-def test_empty_directory_after_drives_swapped_paths_is_not_formatted():
+def test_empty_directory_at_the_old_path_of_a_moved_drive_is_formatted_only_if_no_drive_is_missing():
     """It is formatted only if no drive is missing."""
     moved = replicated(0, path="/mnt/1", real="/mnt/1")
     plan = decide([blank("/mnt/0"), moved, replicated(2)], known(3))
@@ -203,7 +203,7 @@ def test_drive_copied_from_a_running_server_is_reinitialized_unless_all_drives_a
     assert plan.places[0].action is Action.OPEN
 
 
-def test_stale_catalog_beside_a_newer_directory_is_rejected():
+def test_outdated_catalog_is_rejected_if_another_directory_was_used_by_a_later_server_run():
     """Later writes would be lost silently. The operator may still start it alone."""
     older = drive(0, run=RUN - 1)
     knowledge = known(2, run=RUN - 1, runs={"d0": RUN - 1, "d1": RUN - 1})
@@ -226,7 +226,7 @@ def test_backup_copied_over_newer_data_is_reported_as_files_from_different_times
     assert "too few of the store's directories" in refusal(older[:2], known(3))
 
 
-def test_replaced_drive_that_returns_is_treated_as_a_new_drive():
+def test_drive_that_returns_after_being_replaced_is_reinitialized_as_a_new_drive():
     """Its shards are still valid, but its catalog is not."""
     stranger = replicated(9)
     plan = decide([replicated(0), replicated(1), replicated(2), stranger], known(3))
@@ -338,7 +338,7 @@ def test_plan_matches_reference_model_for_all_combinations_of_four_directories(c
                 assert s.path not in missing, kinds
 
 
-def test_cluster_node_started_standalone_is_rejected():
+def test_directory_of_a_cluster_node_is_rejected_by_a_standalone_server():
     """Its local control store, if it has one, is outdated."""
     for text in (
         refusal([drive(0, has_control=False, cluster="s")], None),

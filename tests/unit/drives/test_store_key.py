@@ -49,7 +49,9 @@ def earlier_store(tmp_path):
     ],
     ids=["intact", "one copy", "majority", "secrets outvote", "both in use", "emptied"],
 )
-def test_upgrade_with_differing_key_files_preserves_every_secret(earlier_store, copies, sealing):
+def test_upgrade_of_a_store_whose_key_file_copies_differ_keeps_every_secret_decryptable(
+    earlier_store, copies, sealing
+):
     """Earlier versions sealed with the first copy, so secrets from before and after its damage have different keys."""
 
     async def story(control, directories):
@@ -94,7 +96,9 @@ def test_startup_fails_if_no_key_file_decrypts_the_stored_secrets(earlier_store,
     earlier_store(story, copies, [GOOD])
 
 
-def test_lost_encryption_key_that_reappears_after_a_reset_recovers_its_secrets(earlier_store):
+def test_secrets_become_decryptable_again_if_the_lost_key_file_reappears_after_a_key_reset(
+    earlier_store,
+):
     """A reset deactivates the access keys and destroys nothing."""
 
     async def story(control, directories):

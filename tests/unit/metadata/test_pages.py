@@ -112,7 +112,7 @@ def test_listing_of_a_multi_partition_bucket_equals_that_of_a_single_partition(
     asyncio.run(story())
 
 
-def test_listing_across_nodes_initially_requests_under_20_percent_more_rows_than_the_page_size(
+def test_first_round_of_a_multi_node_listing_requests_less_than_120_percent_of_the_page_size(
     path,
 ):
     async def story():

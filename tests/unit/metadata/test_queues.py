@@ -23,7 +23,7 @@ def _read(rows, entries, after, limit):
     return found
 
 
-def test_merge_of_many_queues_reads_few_rows():
+def test_taking_the_oldest_entries_of_200_queues_reads_only_a_small_part_of_their_rows():
     """Reading all 256 entries of 200 queues for one batch would take 51,200 rows and block the event loop."""
     random, rows = Random(1), []
     lengths = [300] * 200 + [0] * 55 + [1]
@@ -56,7 +56,7 @@ def test_merge_of_many_queues_reads_few_rows():
         after |= {partition: entry.number for partition, entry in found}
 
 
-def test_merge_of_one_long_queue_needs_few_reads():
+def test_taking_the_oldest_entries_of_one_long_queue_uses_a_few_reads_of_growing_size():
     """Most stores have one busy bucket."""
     rows = []
     entries = [Entry(0, number) for number in range(5_000)]

@@ -67,7 +67,7 @@ def test_operator_and_its_negation_give_opposite_results(operator, wanted, match
         ("ForAnyValue:StringEqualsIfExists", True, True, False),
     ],
 )
-def test_operator_handles_missing_and_multivalued_keys(
+def test_string_operators_follow_the_aws_rules_for_missing_and_multivalued_condition_keys(
     operator, missing, one_of_two, none_of_two
 ) -> None:
     """Missing keys cause most policy mistakes (s3 rule 6.3.6)."""

@@ -51,13 +51,15 @@ def test_owner_can_always_change_the_bucket_policy(who) -> None:
         assert not ask(STRANGER, action, resource=everybody).is_allowed
 
 
-def test_explicit_deny_names_its_statement() -> None:
+def test_decision_for_an_explicit_deny_identifies_the_denying_statement() -> None:
     decision = ask(USER, identity=(policy(), policy("Deny", "s3:Get*")))
     assert decision.source is Source.IDENTITY
     assert not decision.statement.is_allow
 
 
-def test_permissions_boundary_limits_identity_and_resource_policies() -> None:
+def test_permissions_boundary_limits_every_grant_except_a_resource_policy_that_names_the_user() -> (
+    None
+):
     """The exception is a resource policy that names the user (s3 rule 7.4.2)."""
     allowed = {"identity": (policy(),), "boundary": policy(action="s3:PutObject")}
     assert ask(USER, "s3:putobject", **allowed).is_allowed

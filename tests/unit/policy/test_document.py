@@ -113,7 +113,9 @@ def test_malformed_policy_error_names_the_element(text: bytes, message: str, ele
         (condition("StringEquals", "aws:username", []), "Invalid policy syntax."),
     ],
 )
-def test_statement_that_can_never_apply_is_rejected(text: bytes, message: str) -> None:
+def test_statement_with_an_invalid_action_resource_principal_or_condition_is_rejected(
+    text: bytes, message: str
+) -> None:
     """A policy that silently does nothing could leak data."""
     assert refusal(text)[0] == message
 
@@ -148,7 +150,9 @@ def test_duplicate_statement_id_is_rejected() -> None:
         },
     ],
 )
-def test_all_forms_that_s3_accepts_compile(changes) -> None:
+def test_alternative_principal_action_resource_and_condition_forms_that_s3_accepts_compile(
+    changes,
+) -> None:
     """Tools write the same policy in many ways (s3 rules 6.3.2 to 6.3.4)."""
     assert compile_bucket_policy(document(**changes), "box").statements
 

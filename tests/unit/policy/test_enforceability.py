@@ -113,7 +113,7 @@ def test_unenforceable_policy_loads_but_cannot_be_saved(statement, name):
 
 
 @pytest.mark.parametrize("statement", SUPPORTED)
-def test_enforceable_policy_has_no_warnings(statement):
+def test_policy_with_only_supported_statements_has_no_unsupported_feature_warnings(statement):
     """Policies that are shared with AWS mention other services and actions that this server lacks."""
     assert compiled(statement).unsupported == ()
 
@@ -124,7 +124,7 @@ def test_policy_variable_without_policy_version_2012_causes_a_warning():
     assert "2012-10-17" in warning
 
 
-def test_mutated_policy_is_accepted_or_rejected_with_a_printable_error():
+def test_randomly_mutated_policy_is_either_accepted_or_rejected_with_a_printable_error():
     """Any other exception would be a 500, or would keep a stored policy from loading."""
     samples = [json.dumps(one) for one in (*SUPPORTED, *(one for one, _ in UNSUPPORTED))]
     pieces = ["${", "}", "*", ":", "/", '"', "[", "Not", "\\ud800", "\\u0000", '":[],"', "null", ""]

@@ -9,7 +9,7 @@ from objstore.policy.minio import from_minio
 from tests.kit.clients.minio_policies import random_policy
 
 
-def test_a_converted_policy_can_be_saved_again_unchanged():
+def test_converting_an_already_converted_minio_policy_changes_nothing():
     for seed in range(300):
         converted = from_minio(json.dumps(random_policy(random.Random(seed))))
         assert from_minio(converted) == converted, seed

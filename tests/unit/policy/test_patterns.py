@@ -31,7 +31,9 @@ SAID = {"aws:username": ("Ann",), "aws:tagkeys": ("a", "b")}
         ("${*}${?}${$}", ["*?$"], ["ab$"]),
     ],
 )
-def test_pattern_matches_exactly_the_expected_strings(pattern, matching, others) -> None:
+def test_wildcards_and_policy_variables_match_the_expected_strings_and_no_others(
+    pattern, matching, others
+) -> None:
     """s3 rule 6.3.4."""
     patterns = Patterns(["never", pattern], has_variables=True)
     assert [text for text in matching if not patterns.matches(text, SAID.get)] == []
@@ -50,7 +52,7 @@ def test_case_folding_applies_to_patterns_and_variables() -> None:
     assert patterns.matches("ANN", SAID.get)
 
 
-def test_adversarial_pattern_matches_quickly() -> None:
+def test_pattern_with_thousands_of_wildcards_is_evaluated_within_half_a_second() -> None:
     """20 KiB of wildcards and a crafted key must not block the event loop."""
     patterns = Patterns(["a*" * 9000 + "b"])
     started = time.process_time()

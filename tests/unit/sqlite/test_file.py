@@ -116,7 +116,7 @@ def test_writer_rejects_file_of_another_application(tmp_path):
         open_writer(path, application_id=8, cache_kib=1024)
 
 
-def test_reader_closing_last_does_not_checkpoint(tmp_path):
+def test_reader_that_is_the_last_connection_to_close_does_not_checkpoint_the_wal(tmp_path):
     """A worker may briefly outlive a killed main process, and only the main process may checkpoint."""
     path = tmp_path / "a.sqlite"
     writer = open_writer(path, application_id=7, cache_kib=1024)
@@ -243,7 +243,9 @@ def test_page_cache_eviction_is_skipped_if_this_process_may_have_the_database_op
     writer.close()
 
 
-def test_closed_writer_reopens_without_free_inodes(tmp_path, monkeypatch):
+def test_cleanly_closed_database_can_be_reopened_for_writing_when_the_filesystem_has_no_free_inodes(
+    tmp_path, monkeypatch
+):
     path = tmp_path / "a.sqlite"
     writer = open_writer(path, application_id=1, cache_kib=64)
     writer.execute("CREATE TABLE a (b)")
@@ -253,7 +255,9 @@ def test_closed_writer_reopens_without_free_inodes(tmp_path, monkeypatch):
         writer.execute("INSERT INTO a VALUES (1)")
 
 
-def test_file_without_a_wal_is_readable_without_free_inodes(tmp_path, monkeypatch):
+def test_database_without_a_wal_file_is_readable_but_not_writable_when_the_filesystem_has_no_free_inodes(
+    tmp_path, monkeypatch
+):
     """Older releases remove the WAL when they stop. Startup must name the cause, and not consider the file lost."""
     path = tmp_path / "a?.sqlite"
     with closing(open_writer(path, application_id=1, cache_kib=64)) as writer:

@@ -59,7 +59,7 @@ def test_migration_runs_all_steps_up_to_the_newest_format(path):
     assert opened(path, of_version(3)) == (3, [(2, "x"), (4, "x"), (6, "x")])
 
 
-def test_pre_migration_copy_stays_until_the_next_startup(path):
+def test_backup_copy_made_before_a_migration_is_kept_until_the_next_startup(path):
     """Renaming the copy is enough to downgrade."""
     opened(path, of_version(3))
     assert names(path) == ["x.sqlite", "x.sqlite.format-1"]

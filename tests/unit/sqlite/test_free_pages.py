@@ -81,7 +81,9 @@ def test_reclaim_after_delete_frees_filesystem_blocks(path, connection):
     assert dict(connection.execute("SELECT * FROM bodies")) == dict(list(bodies.items())[:100])
 
 
-def test_reclaim_between_random_writes_touches_only_free_pages(path, connection, scribbled):
+def test_reclaiming_free_pages_between_random_writes_leaves_all_rows_intact(
+    path, connection, scribbled
+):
     """All rows stay readable for a concurrent reader, and the integrity check passes."""
     rng = random.Random(5)
     pages, expected = FreePages(connection, path), {}
@@ -101,7 +103,9 @@ def test_reclaim_between_random_writes_touches_only_free_pages(path, connection,
     assert len(scribbled) > 12
 
 
-def test_reclaim_yields_to_writes_and_resumes(path, connection, scribbled):
+def test_reclaiming_free_pages_pauses_for_writes_but_makes_progress_on_every_call(
+    path, connection, scribbled
+):
     """Each turn frees some space, however busy the store is."""
     pages = FreePages(connection, path)
     write(connection, bodies_of(4_000))
@@ -116,7 +120,7 @@ def test_reclaim_yields_to_writes_and_resumes(path, connection, scribbled):
     assert all(turns[:-1])
 
 
-def test_reclaim_before_checkpoint_does_nothing(path, connection, scribbled):
+def test_free_pages_are_not_reclaimed_until_the_wal_is_checkpointed(path, connection, scribbled):
     """The freelist in the database file is outdated."""
     pages = FreePages(connection, path)
     write(connection, bodies_of(2_000))

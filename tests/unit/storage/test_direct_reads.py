@@ -36,7 +36,7 @@ def opened(root):
 
 
 @pytest.mark.parametrize(("start", "length"), RANGES)
-def test_shard_is_read_through_the_page_cache_only_after_repeated_reads(
+def test_shard_is_read_with_direct_io_at_first_and_through_the_page_cache_after_repeated_reads(
     tmp_path, shard_id, start, length
 ):
     drive = opened(tmp_path)

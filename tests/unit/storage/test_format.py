@@ -118,7 +118,7 @@ def test_wrong_file_length_is_corruption(difference):
         check_identity(prefix, SAMPLE_ID, prefix.file_bytes + difference)
 
 
-def test_chunk_at_the_wrong_offset_is_corruption():
+def test_chunk_checked_against_the_checksum_of_another_position_is_reported_as_corrupt():
     payload = b"a" * CHUNK_BYTES + b"b" * CHUNK_BYTES
     prefix = decode_prefix(encode_prefix(make(payload)))
     check_chunks(prefix, first_chunk=1, data=payload[CHUNK_BYTES:])

@@ -15,7 +15,7 @@ from objstore.storage.layout import format_drive
 from objstore.storage.system import SYSTEM
 
 
-def test_shard_write_recreates_deleted_subdirectories_only_after_a_quiet_period(
+def test_shard_write_recreates_deleted_subdirectories_only_once_the_drive_directory_has_stopped_changing(
     tmp_path, monkeypatch
 ):
     format_drive(tmp_path, DriveIdentity("store", "drive", 0))

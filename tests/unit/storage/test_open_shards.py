@@ -127,7 +127,7 @@ def test_page_cache_read_is_not_tried_again_on_a_filesystem_without_nowait(
     assert drive.read(shard, start=0, length=1) == PAYLOAD[:1]
 
 
-def test_page_cache_read_is_tried_again_after_a_miss(drive, shard, monkeypatch):
+def test_page_cache_miss_does_not_disable_later_page_cache_reads(drive, shard, monkeypatch):
 
     def not_there(*_):
         raise BlockingIOError(errno.EAGAIN, "Resource temporarily unavailable")
@@ -164,7 +164,9 @@ def test_header_corruption_in_a_cached_file_is_detected(drive, shard, root):
         drive.read(shard, start=0, length=1)
 
 
-def test_corrupt_cached_file_is_replaced_by_the_repaired_one(drive, shard, root):
+def test_read_opens_the_repaired_shard_if_the_cached_descriptor_points_to_the_corrupt_file(
+    drive, shard, root
+):
     """Another process has repaired the shard, and the open descriptor refers to the quarantined file."""
     path = path_of(root, shard)
     sound, status = path.read_bytes(), path.stat()
@@ -190,7 +192,9 @@ def test_deleted_shard_is_readable_until_the_trash_is_purged(drive, shard, root)
     assert open_files(root / "trash") == []
 
 
-def test_shard_deleted_without_trash_is_missing(drive, shard, root):
+def test_shard_deleted_without_using_the_trash_is_unreadable_at_once_and_its_file_is_closed(
+    drive, shard, root
+):
     drive.delete([shard], at_once=True, now=Instant(5_000))
     assert drive.read_cached(shard, start=0, length=1) is None
     with pytest.raises(ShardMissing):
@@ -242,7 +246,7 @@ def test_page_cache_read_after_a_failed_fsync_returns_none(root, now, make_shard
         drive.read(shard.header.shard_id, start=0, length=1)
 
 
-def test_idle_files_are_closed_by_the_second_eviction_pass(drive, shard, root):
+def test_cached_file_is_closed_once_it_goes_unread_between_two_eviction_passes(drive, shard, root):
     drive.close_idle()
     assert drive.read_cached(shard, start=0, length=1) == PAYLOAD[:1]
     drive.close_idle()

@@ -199,7 +199,9 @@ def test_drive_switches_permanently_to_buffered_writes_if_direct_io_is_unsupport
     assert system.calls.count("write_direct") == 1
 
 
-def test_partial_direct_write_is_overwritten_by_a_buffered_write(serve, make_shard, aligned):
+def test_write_falls_back_to_buffered_io_if_direct_io_fails_partway_through_the_shard(
+    serve, make_shard, aligned
+):
     """A filesystem may reject the alignment of a later buffer."""
 
     class Halfway(System):
@@ -229,7 +231,7 @@ def test_io_error_in_direct_write_does_not_cause_a_switch_to_buffered_writes(
     assert "write" not in system.calls
 
 
-def test_batch_write_syncs_a_shared_directory_once(serve, make_shard):
+def test_batch_of_shards_in_the_same_directory_syncs_that_directory_only_once(serve, make_shard):
     """Syncs dominate the cost of a write on a real disk."""
     system = Scripted()
     serve(system).write([make_shard(block=block) for block in range(4)])
@@ -360,7 +362,9 @@ def test_unreadable_shard_is_corrupt(formatted, serve, make_shard):
         path.rmdir()
 
 
-def test_replaced_identity_file_fails_all_operations(formatted, serve, make_shard):
+def test_writes_deletes_and_reads_of_missing_shards_fail_after_the_drive_identity_file_is_replaced(
+    formatted, serve, make_shard
+):
     """Another drive mounted over this one must not receive its shards."""
     drive = serve()
     drive.write([make_shard()])
@@ -408,7 +412,9 @@ def test_write_to_a_nearly_full_drive_empties_the_trash_first(formatted, serve, 
     assert len(files(formatted)) == 1
 
 
-def test_delete_skips_the_trash_if_that_directory_cannot_grow(formatted, serve, make_shard):
+def test_delete_removes_the_shard_at_once_if_moving_it_to_the_trash_fails_for_lack_of_space(
+    formatted, serve, make_shard
+):
     class Full(System):
         def rename(self, _source, _target):
             raise OSError(errno.ENOSPC, "full")
@@ -419,7 +425,9 @@ def test_delete_skips_the_trash_if_that_directory_cannot_grow(formatted, serve, 
     assert files(formatted) == []
 
 
-def test_foreign_folders_in_tmp_and_trash_are_ignored(formatted, serve, make_shard):
+def test_folders_that_other_software_creates_in_tmp_and_trash_are_ignored(
+    formatted, serve, make_shard
+):
     """A NAS re-creates its index folder everywhere. That must not break startup or the purge."""
     indexes = [formatted / name / "@eaDir" for name in ("tmp", "trash")]
     for index in indexes:

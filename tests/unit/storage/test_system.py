@@ -73,7 +73,7 @@ def test_unnamed_file_disappears_when_closed(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_rejected_direct_write_restores_buffered_mode(tmp_path):
+def test_file_accepts_unaligned_buffered_writes_after_a_direct_write_is_rejected(tmp_path):
     """The fallback write then needs no alignment."""
     fd = SYSTEM.open_unnamed(tmp_path)
     try:

@@ -13,7 +13,7 @@ from objstore.integrity.cluster_check import CheckRequest, SeenSlice
 from objstore.integrity.extent_check import DriveFindings
 
 
-def test_all_slices_of_all_partitions_are_put_together(monkeypatch):
+def test_cluster_check_requests_every_page_of_every_partition_and_merges_the_findings(monkeypatch):
     """One that is left out hides what is wrong in it."""
     whole, torn = DriveFindings(shards=2), DriveFindings(shards=1, damaged=["x: torn"])
     answers = [

@@ -16,7 +16,7 @@ from objstore.cluster.peers.secret import read_secrets
 from objstore.membership.changes import ChangeRequest
 
 
-def test_the_secret_is_closed_to_others_from_the_start(tmp_path) -> None:
+def test_secret_command_makes_its_output_file_readable_only_by_the_owner(tmp_path) -> None:
     """A shell makes the file readable for everybody; two secrets in it stand for a change-over."""
     file = tmp_path / "cluster.key"
     for mode in ("wb", "ab"):
@@ -45,7 +45,9 @@ def test_the_secret_is_closed_to_others_from_the_start(tmp_path) -> None:
         ("stop", {"pace": 0}),
     ],
 )
-def test_commands_ask_for_what_they_say(monkeypatch, words, wish) -> None:
+def test_each_subcommand_sends_the_change_request_that_matches_its_arguments(
+    monkeypatch, words, wish
+) -> None:
     """A trial that is none, or the other node, moves everything for nothing."""
     asked = []
 

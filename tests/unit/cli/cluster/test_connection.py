@@ -51,7 +51,9 @@ def run(tmp_path):
         (RuntimeError("a bug"), 3, "may have been applied"),
     ],
 )
-def test_a_command_claims_no_change_only_if_that_is_certain(run, error, code, text):
+def test_failed_command_prints_nothing_was_changed_only_if_it_cannot_have_been_applied(
+    run, error, code, text
+):
     async def fail(_request):
         raise error
 
@@ -63,7 +65,7 @@ def test_a_command_claims_no_change_only_if_that_is_certain(run, error, code, te
     assert ("Nothing was changed" in output) == (code == 2)
 
 
-def test_status_explains_a_node_that_is_still_starting(run):
+def test_status_of_a_starting_node_says_what_its_startup_is_waiting_for(run):
     async def views(_request):
         return [
             NodeView(address="a:1", state="self", node_id="a", version="1.1"),
@@ -85,7 +87,9 @@ def test_status_explains_a_node_that_is_still_starting(run):
     assert document["problems"][0]["is_blocking"]
 
 
-def test_wait_reports_each_reason_until_the_cluster_is_settled(run, monkeypatch):
+def test_wait_command_prints_what_it_is_waiting_for_until_the_cluster_is_healthy_and_balanced(
+    run, monkeypatch
+):
     monkeypatch.setattr("objstore.cli.cluster.wait._POLL_S", 0)
     safe = Redundancy(catalogue=1, data=1)
     steps = [
@@ -137,7 +141,9 @@ def responding(responses):
         ({}, 1, "Timed out"),
     ],
 )
-def test_wait_ends_when_only_unrecoverable_objects_block_the_rebalance(run, move, listed, result):
+def test_wait_command_reports_data_loss_if_only_unrecoverable_objects_block_the_rebalance(
+    run, move, listed, result
+):
     numbers = dict.fromkeys(("ring_version", "moves_bytes", "takes_s", "pace"), 1)
     progress = MoveProgress(**{"ring_version": 1, "waiting": 1, "lost": 1} | move)
     router = responding(
@@ -153,7 +159,9 @@ def test_wait_ends_when_only_unrecoverable_objects_block_the_rebalance(run, move
 
 
 @pytest.mark.parametrize("is_in_place", [True, False])
-def test_a_planned_change_does_not_show_the_state_of_the_current_ring(run, is_in_place):
+def test_plan_for_adding_a_node_prints_the_same_estimate_whether_or_not_data_is_balanced_now(
+    run, is_in_place
+):
     numbers = {"ring_version": 1, "moves_bytes": 9_100_000, "takes_s": 0, "pace": 50}
     plan = Outlook(scheme="3 copies", nodes=(), is_in_place=is_in_place, move=None, **numbers)
     assert run(responding([(CHANGE, plan)]), "plan", "--add", "b")[1].splitlines()[1:] == [

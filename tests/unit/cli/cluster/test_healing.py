@@ -7,7 +7,7 @@ from objstore.jobs.heal_progress import HealingStatus, HealProgress
 from objstore.membership.diagnosis import Problem
 
 
-def test_status_shows_the_progress_the_time_left_and_the_losses():
+def test_status_shows_rebuild_progress_time_left_and_the_number_of_unrecoverable_objects():
     rebuild = HealProgress(percent=41, extents=90, extents_left=53, bytes_left=2**30, left_s=250)
     rebalance = HealProgress(is_counting=True, extents=7)
     healing = HealingStatus(rebuild=rebuild, rebalance=rebalance, unrecoverable=2)
@@ -18,12 +18,12 @@ def test_status_shows_the_progress_the_time_left_and_the_losses():
     }
 
 
-def test_the_losses_of_a_node_that_sends_no_count_come_from_its_problems():
+def test_data_loss_warning_falls_back_to_the_scrub_problem_text_if_no_object_count_is_reported():
     assert ClusterStatus(nodes=()).loss == ""
     assert ClusterStatus(nodes=(), problems=[Problem(name="scrub", text="one")]).loss == "one"
 
 
-def test_the_losses_are_shown_once_although_the_nodes_disagree():
+def test_status_prints_one_data_loss_warning_even_if_nodes_report_different_counts():
     stale = [Problem(name="scrub", text=f"{count} damaged objects") for count in (2, 3)]
     status = ClusterStatus(nodes=(), problems=stale, healing=HealingStatus(unrecoverable=3))
     assert [line for line in status.lines() if "damaged" in line] == [f"WARNING: {status.loss}"]

@@ -23,7 +23,7 @@ NODES = [
 ]
 
 
-def test_the_table_fits_a_terminal_and_names_the_remedy() -> None:
+def test_node_table_has_aligned_columns_and_says_why_a_node_is_unreached() -> None:
     """It is read at night, on a small screen."""
     assert list(lines_of(NODES)) == [
         "STATE      ADDRESS        ZONE    VERSION  CLOCK    NODE",
@@ -34,14 +34,16 @@ def test_the_table_fits_a_terminal_and_names_the_remedy() -> None:
     ]
 
 
-def test_programs_get_every_field() -> None:
+def test_json_status_has_the_same_fields_for_reachable_and_unreached_nodes() -> None:
     """A missing field breaks scripts on the day when a node is missing."""
     nodes = json.loads(ClusterStatus(nodes=NODES).json())["nodes"]
     assert [node["state"] for node in nodes] == ["self", "alive", "unreached"]
     assert nodes[0].keys() == nodes[2].keys()
 
 
-def test_nobody_to_ask_is_told_with_the_next_step(tmp_path) -> None:
+def test_error_says_whether_the_node_address_the_secret_file_or_a_response_is_missing(
+    tmp_path,
+) -> None:
     """Without settings, without the file, and where no server runs."""
     with pytest.raises(StartupError, match="no node is configured"):
         call_node({}, {}, None, VIEWS, None)

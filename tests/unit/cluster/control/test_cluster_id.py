@@ -11,7 +11,7 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.model.errors import OtherCluster
 
 
-def test_concurrent_joins_agree_on_the_first_cluster_id(tmp_path):
+def test_concurrently_joining_nodes_all_get_the_cluster_id_that_was_stored_first(tmp_path):
     """A node with the data of a standalone store gives the cluster that store's ID."""
 
     async def scenario():

@@ -144,7 +144,7 @@ def test_mirror_reloads_after_etcd_compacts_its_history(tmp_path):
 
 
 @pytest.mark.parametrize("other", [None, b"other"])
-def test_etcd_of_another_cluster_never_replaces_the_mirror(tmp_path, other):
+def test_mirror_keeps_its_data_if_etcd_is_empty_or_belongs_to_another_cluster(tmp_path, other):
     """The mirror may be the last copy of the bucket records."""
 
     async def scenario():
@@ -178,7 +178,7 @@ def test_mirror_file_is_readable_as_a_standalone_control_store(tmp_path):
     run_in_virtual_time(scenario())
 
 
-def test_drive_failure_stops_the_mirror_and_calls_on_fatal(tmp_path):
+def test_mirror_that_cannot_write_its_file_stops_and_reports_a_fatal_error(tmp_path):
     """A mirror that silently stayed behind would serve deleted buckets."""
 
     async def scenario():
@@ -217,7 +217,9 @@ def test_cached_view_is_updated_after_etcd_recovery_lowers_item_revisions(tmp_pa
     run_in_virtual_time(scenario())
 
 
-def test_write_to_a_rolled_back_etcd_fails_before_the_watch_notices(tmp_path):
+def test_write_to_a_rolled_back_etcd_fails_even_before_the_mirrors_watch_detects_the_rollback(
+    tmp_path,
+):
     async def scenario():
         etcd = MemoryEtcd()
         await etcd.put(CLUSTER_KEY, b"own")

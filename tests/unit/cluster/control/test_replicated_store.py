@@ -74,7 +74,7 @@ def test_startup_with_a_minority_of_replicas_fails(tmp_path):
     asyncio.run(scenario())
 
 
-def test_uncommitted_write_on_one_replica_never_reappears(tmp_path):
+def test_uncommitted_write_left_on_one_replica_is_not_visible_after_that_replica_returns(tmp_path):
     """Another write has reused its revision, and the higher term wins."""
 
     async def scenario():
@@ -116,7 +116,9 @@ def test_writes_are_rejected_without_a_majority_and_resume_with_it(tmp_path):
     assert failures == []
 
 
-def test_majority_lost_during_a_write_calls_on_fatal(tmp_path, monkeypatch):
+def test_loss_of_the_replica_majority_during_a_write_is_reported_as_a_fatal_error(
+    tmp_path, monkeypatch
+):
     """The outcome is unknown until the next start."""
     failures, append = [], ControlReplica.append
 
@@ -228,7 +230,9 @@ def test_full_drives_reject_writes_until_space_is_freed(tmp_path, monkeypatch):
     asyncio.run(scenario())
 
 
-def test_write_rejected_by_full_drives_never_overrides_a_later_write(tmp_path, monkeypatch):
+def test_write_rejected_for_lack_of_space_does_not_override_a_later_write_after_a_restart(
+    tmp_path, monkeypatch
+):
     """One replica goes offline with the rejected write. It must not win when it returns."""
 
     async def scenario():
@@ -291,7 +295,9 @@ def test_every_out_of_space_error_of_sqlite_counts_as_a_full_drive(tmp_path, mon
     asyncio.run(scenario())
 
 
-def test_replica_on_a_full_drive_releases_its_ballast_and_keeps_writing(tmp_path, monkeypatch):
+def test_replica_on_a_full_drive_frees_its_reserved_ballast_space_and_keeps_writing(
+    tmp_path, monkeypatch
+):
 
     async def scenario():
         fatal = []
@@ -319,9 +325,7 @@ def test_replica_on_a_full_drive_releases_its_ballast_and_keeps_writing(tmp_path
     asyncio.run(scenario())
 
 
-def test_replicas_that_cannot_be_opened_on_full_drives_are_not_reported_as_missing(
-    tmp_path, monkeypatch
-):
+def test_opening_replicas_on_drives_without_free_inodes_raises_storage_full(tmp_path, monkeypatch):
     monkeypatch.setattr("objstore.sqlite.file._has_inodes", lambda _path: False)
 
     async def scenario():

@@ -185,7 +185,7 @@ def test_view_is_updated_after_the_control_store_is_restored_to_an_older_revisio
     asyncio.run(scenario())
 
 
-def test_wait_for_returns_only_when_the_write_is_visible(tmp_path):
+def test_wait_for_blocks_until_the_view_shows_the_given_put_or_delete(tmp_path):
     async def scenario():
         async with following(tmp_path) as (store, _, view, _):
             await view.loaded.wait()

@@ -96,7 +96,7 @@ async def opened(*scripts, **settings):
 
 
 @pytest.mark.parametrize("fault", [HANG, DROP, GARBAGE])
-def test_write_is_never_sent_twice(fault):
+def test_write_with_an_unknown_outcome_is_not_retried_on_any_server(fault):
     """The first attempt may have succeeded. A retry could issue an epoch twice or undo a later change (trap T7)."""
     scripts = [Script(kv_put=fault), Script(kv_put=RANGE)]
 
@@ -227,7 +227,7 @@ def test_requests_fail_over_from_a_non_voting_etcd_learner(path, code):
     assert scripts[0].count("kv/put") == 0
 
 
-def test_grpc_only_port_is_named_in_the_error():
+def test_error_for_a_port_that_drops_http_requests_names_the_etcd_option_that_makes_it_grpc_only():
     """With --listen-client-http-urls, the usual port closes every HTTP connection."""
 
     async def scenario():
@@ -279,7 +279,7 @@ def test_calls_above_the_connection_limit_wait_until_their_deadline():
     assert script.count("kv/range") <= 6
 
 
-def test_expired_token_is_renewed_once():
+def test_expired_auth_token_is_renewed_once_and_the_rejected_write_is_retried():
     """The rejected request never ran, so it is safe to send again."""
 
     def put(script):
@@ -301,7 +301,7 @@ def test_expired_token_is_renewed_once():
     assert script.count("kv/put") == 3
 
 
-def test_server_check_authenticates_if_the_member_list_requires_it():
+def test_client_logs_in_if_etcd_requires_authentication_to_list_its_members():
     """A token from before a restart must not lock the node out."""
 
     def members(script):
@@ -335,7 +335,7 @@ def event(key, revision):
     return {"kv": {"key": encoded(f"p/{key}"), "mod_revision": str(revision), "value": ""}}
 
 
-def test_watch_delivers_events_that_arrive_with_its_confirmation():
+def test_watch_delivers_events_that_arrive_together_with_the_watch_created_response():
     created = {"result": {"created": True, "header": {"revision": "9"}}}
     events = {"result": {"events": [event("a", 6), event("b", 7)]}}
     script = Script(watch=[created, events])

@@ -45,7 +45,7 @@ def test_exit_cause_is_found_among_stack_traces_in_the_etcd_log(log, code, cause
     assert diagnosis.is_external(code) == is_external
 
 
-def test_etcd_data_is_rebuilt_once_after_three_unexplained_exits():
+def test_etcd_data_is_rebuilt_after_three_unexplained_exits_but_not_again_until_etcd_has_run_stably():
     failures = FailedStarts()
 
     def fail(times, *, is_explained=False):
@@ -63,7 +63,9 @@ def test_etcd_data_is_rebuilt_once_after_three_unexplained_exits():
     assert fail(3)
 
 
-def test_busy_port_and_an_unusable_disk_are_host_problems(tmp_path, monkeypatch):
+def test_host_check_reports_a_port_in_use_an_unwritable_directory_and_low_disk_space(
+    tmp_path, monkeypatch
+):
     monkeypatch.setattr(exit_diagnosis, "FREE_BYTES_MIN", 1)
     assert not host_problem(tmp_path, "127.0.0.1", [0])
     with socket.create_server(("127.0.0.1", 0)) as other:

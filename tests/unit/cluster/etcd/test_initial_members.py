@@ -23,7 +23,9 @@ BLANK, FOUNDING, MEMBER = MemberState.BLANK, MemberState.FOUNDING, MemberState.M
 @pytest.mark.parametrize(
     ("nodes", "members"), [(1, 1), (2, 1), (3, 3), (4, 3), (5, 5), (6, 5), (7, 5)]
 )
-def test_initial_members_are_an_odd_number_of_the_first_nodes(nodes, members):
+def test_initial_etcd_members_are_the_first_one_three_or_five_nodes_depending_on_cluster_size(
+    nodes, members
+):
     assert first_members(NODES[:nodes]) == tuple(NODES[:members])
 
 
@@ -40,7 +42,7 @@ def test_initial_members_are_an_odd_number_of_the_first_nodes(nodes, members):
         (2, [0, 1, 2], [], 3),  # a member whose drive was replaced
     ],
 )
-def test_node_joins_etcd_only_if_it_has_fewer_members_than_its_target_size(
+def test_node_joins_etcd_only_to_fill_a_vacancy_or_to_resume_its_own_membership(
     node, members, candidates, seats
 ):
     members, candidates = ([NODES[n] for n in numbers] for numbers in (members, candidates))

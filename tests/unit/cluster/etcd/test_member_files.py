@@ -18,7 +18,9 @@ def test_interrupted_bootstrap_resumes_with_the_same_options(tmp_path):
     assert files.has_served
 
 
-def test_member_with_a_changed_address_cannot_serve(tmp_path):
+def test_member_whose_address_changed_counts_as_unable_to_serve_until_the_new_address_is_recorded(
+    tmp_path,
+):
     """If all nodes have moved, no member finds another, so recovery may treat etcd as lost."""
     files = MemberFiles(tmp_path, OWN)
     log = files.data / "member" / "wal" / "0.wal"

@@ -38,7 +38,7 @@ def fullest(zones):
 
 
 @pytest.mark.parametrize("tolerance", [1, 2])
-def test_no_zone_has_a_majority_if_that_is_avoidable(tolerance):
+def test_no_zone_gets_a_majority_of_the_etcd_members_if_that_is_avoidable(tolerance):
     random = Random(0)
     for later in (z for count in range(2, 7) for z in product("abc", repeat=count)):
         zones = ("a", *later)
@@ -49,5 +49,5 @@ def test_no_zone_has_a_majority_if_that_is_avoidable(tolerance):
         assert not spread or 2 * fullest(found) < len(found), zones
 
 
-def test_five_zones_get_one_member_each():
+def test_five_etcd_members_are_spread_over_five_zones_even_if_some_zones_have_more_nodes():
     assert sorted(settle("aabbcde", 2, Random(0))) == list("abcde")

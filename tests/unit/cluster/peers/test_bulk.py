@@ -38,7 +38,7 @@ class Gate:
         return body, [payload]
 
 
-def test_payloads_round_trip_into_the_callers_buffer() -> None:
+def test_response_payloads_arrive_intact_in_buffers_that_the_caller_allocates() -> None:
 
     async def scenario():
         async def turn(body, payload):

@@ -78,7 +78,7 @@ def test_client_without_a_certificate_is_rejected() -> None:
         shake_hands(bare, credentials_of(SECRET).server_context)
 
 
-def test_ca_of_a_secret_is_stable_across_releases() -> None:
+def test_ca_public_key_derived_from_a_cluster_secret_is_stable_across_releases() -> None:
     """Otherwise nodes could not connect during a rolling upgrade."""
     (authority,) = credentials_of(SECRET).client_context.get_ca_certs(binary_form=True)
     key = load_der_x509_certificate(authority).public_key()

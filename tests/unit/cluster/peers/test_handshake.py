@@ -42,7 +42,9 @@ def test_error_for_incompatible_protocol_versions_names_both_nodes(is_own_older)
         assert part in text
 
 
-def test_cloned_node_and_duplicate_address_get_different_errors() -> None:
+def test_duplicate_node_id_error_distinguishes_a_cloned_node_from_a_node_that_dialed_itself() -> (
+    None
+):
     assert "copy of the other's directories" in objection(
         OWN, msgspec.structs.replace(OTHER, node_id="a")
     )
@@ -83,7 +85,7 @@ def test_handshake_with_unknown_fields_is_decoded() -> None:
 @pytest.mark.parametrize(
     "data", [b"", b"GET / HTTP/1.1\r\n", b"objpeerx12345678", b"objpeert1234567"]
 )
-def test_data_from_a_client_that_is_not_a_node_is_rejected(data) -> None:
+def test_malformed_preamble_length_or_handshake_bytes_raise_corrupt_record(data) -> None:
     with pytest.raises(CorruptRecord):
         read_preamble(data)
     for nonsense in (b"\xff\xff\xff\xff", bytes(4)):
@@ -98,7 +100,9 @@ def test_data_from_a_client_that_is_not_a_node_is_rejected(data) -> None:
 
 
 @pytest.mark.parametrize(("own", "other"), [(True, True), (True, False), (False, True)])
-def test_clock_skew_is_tolerated_only_if_both_sides_correct_their_clocks(own, other) -> None:
+def test_large_clock_skew_is_accepted_only_if_both_nodes_correct_their_clocks_to_cluster_time(
+    own, other
+) -> None:
     reading = ClockReading(Instant(0), Instant(1), Instant(86_400_000))
     sides = Handshake(corrects_clock=own), Handshake(corrects_clock=other)
     assert bool(reading.objection(*sides)) != (own and other)

@@ -99,7 +99,9 @@ def test_requests_work_over_rpc_and_bulk_connections() -> None:
         ({}, "use the same --join on all nodes"),
     ],
 )
-def test_first_connection_to_peers_reports_configuration_errors(wrong, why) -> None:
+def test_first_connection_to_peers_reports_a_mismatched_secret_protocol_version_or_join_list(
+    wrong, why
+) -> None:
     """A starting node must learn of them before it formats any drive."""
 
     async def scenario(right, typo):
@@ -147,14 +149,14 @@ def test_command_line_client_can_list_nodes_without_becoming_one() -> None:
     asyncio.run(scenario())
 
 
-def test_join_lists_conflict_unless_one_contains_the_other() -> None:
+def test_join_address_lists_of_two_nodes_conflict_unless_one_is_a_subset_of_the_other() -> None:
     """A cluster grows by giving each node the longer list in turn."""
     small, large, typo = (node("a", nodes=tuple(nodes)).about for nodes in ("ab", "abc", "abx"))
     assert lists_differ(small, large) == lists_differ(large, small) == ""
     assert "lists c in --join, but a:9002 lists x" in lists_differ(large, typo)
 
 
-def test_unreached_node_is_reported_with_a_cause() -> None:
+def test_status_of_a_node_that_was_never_reached_includes_the_connection_error() -> None:
     """A mistyped address must not look like a failed node."""
 
     async def scenario():
@@ -172,7 +174,7 @@ def test_unreached_node_is_reported_with_a_cause() -> None:
     asyncio.run(scenario())
 
 
-def test_crash_of_the_peer_tasks_stops_the_node() -> None:
+def test_exception_in_the_peer_monitoring_task_propagates_and_stops_the_node() -> None:
     async def crash():
         raise RuntimeError
 

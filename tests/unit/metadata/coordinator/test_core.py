@@ -65,7 +65,7 @@ def test_replica_is_made_leader_only_if_its_log_lists_it_as_a_voter():
     assert {leader for _, leader in assignments(*reports, seconds=20)} == {"r-c", "r-d"}
 
 
-def test_node_of_an_older_release_can_lead_despite_reporting_outdated_members():
+def test_node_of_an_older_release_can_be_made_leader_although_it_reports_an_outdated_membership():
     outdated = {0: Membership(("r-a", "r-b", "r-d"))}
     reports = (report(node, "bd", members=outdated, ring_version=None) for node in "ac")
     assert assignments(*reports)[0] == (0.0, "r-a")
@@ -91,7 +91,9 @@ def test_catalog_counts_as_balanced_only_when_leaders_report_the_replicas_that_t
 
 
 @pytest.mark.parametrize("later", [(), (report("b"),)], ids=["silent", "not serving"])
-def test_unchanged_reports_need_no_new_decision_but_a_failure_does(monkeypatch, later):
+def test_coordinator_skips_recomputing_leaders_while_node_reports_are_unchanged_but_reacts_to_a_failure(
+    monkeypatch, later
+):
     coordinator, table, decided = Coordinator(LAYOUT), {0: LeaderAssignment(1, "r-b")}, []
     decide = coordinator._decide
     monkeypatch.setattr(coordinator, "_decide", lambda *a: decided.append(a[-1]) or decide(*a))
@@ -106,7 +108,7 @@ def test_unchanged_reports_need_no_new_decision_but_a_failure_does(monkeypatch, 
     assert any(tick(60 + half / 2, *later) for half in range(8))
 
 
-def test_leader_leaves_a_drained_node_only_for_a_replica_that_knows_of_its_promotion():
+def test_leadership_moves_from_a_drained_node_to_a_new_replica_only_once_that_replica_knows_it_is_a_voter():
     """A learner refuses to lead, and the partition would have no leader until the takeover times out."""
     wanted = ("r-d", "r-a", "r-c")
     coordinator = Coordinator(replace(LAYOUT, electorate=frozenset("acd"), wanted={0: wanted}))

@@ -52,7 +52,9 @@ def test_write_dropped_by_etcd_is_retried(tmp_path, monkeypatch):
     asyncio.run(scenario())
 
 
-def test_failover_waits_for_no_tick(tmp_path, monkeypatch):
+def test_coordinator_assigns_a_new_leader_on_a_failure_report_without_waiting_for_its_periodic_timer(
+    tmp_path, monkeypatch
+):
     """Reports can arrive before the new coordinator knows that it has won, and before its first job has run."""
     monkeypatch.setattr(driver_module, "TICK_S", 1e9)
     layout = Layout(1, frozenset("abc"), {f"r{n}": n for n in "abc"}, {0: ("ra", "rb", "rc")})

@@ -20,7 +20,9 @@ from objstore.placement import Member, assign
         ("aaaabbc", 5, "aabbc"),
     ],
 )
-def test_no_zone_has_half_of_the_votes_if_that_is_avoidable(zones, replicas, voting):
+def test_no_zone_holds_half_or_more_of_the_coordinator_election_votes_if_that_is_avoidable(
+    zones, replicas, voting
+):
     members = [Member(f"d{n}", f"{zone}{n}", zone) for n, zone in enumerate(zones)]
     ring = assign(members, None, partitions_count=8, width=replicas, version=1)
     assert "".join(sorted(node[0] for node in Layout.of(ring, {}, ()).electorate)) == voting

@@ -47,7 +47,7 @@ def test_node_cut_off_from_the_majority_is_not_ready():
     assert [notice, *rest] == ["", ("", ""), ("", "")]
 
 
-def test_nodes_stay_ready_and_warn_if_partitions_are_unavailable_everywhere():
+def test_nodes_stay_ready_but_warn_if_some_partitions_are_unavailable_from_every_node():
     cluster = Cluster(Random(1), 5)
     holders = cluster.committed[0].membership.voters[:2]
     for replica in holders:

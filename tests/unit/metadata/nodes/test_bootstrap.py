@@ -23,7 +23,7 @@ class Store:
         self.founded |= members
 
 
-def test_bootstrap_after_completion_creates_no_replicas(tmp_path):
+def test_node_creates_no_initial_replicas_once_the_cluster_bootstrap_is_complete(tmp_path):
     """An emptied store that bootstrapped again would vote without its earlier promises."""
 
     async def scenario():

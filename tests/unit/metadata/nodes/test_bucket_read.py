@@ -22,7 +22,9 @@ VOTERS = ("a", "b", "c")
     ("confirmed_by_b", "expected"),
     [([0, 1], ["a unchecked", "b unchecked"]), ([1], ["a checked", "b unchecked"])],
 )
-def test_read_is_repeated_if_no_majority_confirms_the_leader(confirmed_by_b, expected):
+def test_read_is_repeated_with_the_leaders_own_quorum_check_if_no_majority_confirms_that_leader(
+    confirmed_by_b, expected
+):
     """In the second case, node b has promised partition 0 to a later leader."""
 
     def node(name, partition, confirmed):

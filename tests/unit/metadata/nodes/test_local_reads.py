@@ -74,7 +74,9 @@ async def value_on(node):
 
 
 @pytest.mark.parametrize("count", [3, 5])
-def test_concurrent_reads_share_one_rpc_for_each_other_node_of_a_majority(tmp_path, count):
+def test_concurrent_local_reads_share_one_freshness_rpc_to_each_peer_needed_for_a_majority(
+    tmp_path, count
+):
     async def scenario(group, _kit):
         for node in group.nodes:
             reads_of(node)
@@ -87,7 +89,7 @@ def test_concurrent_reads_share_one_rpc_for_each_other_node_of_a_majority(tmp_pa
     run(tmp_path, scenario, count)
 
 
-def test_follower_that_missed_a_write_does_not_serve_its_own_file(tmp_path):
+def test_follower_that_missed_a_write_does_not_serve_stale_data_from_its_local_replica(tmp_path):
     async def scenario(group, kit):
         behind = follower_of(group)
         others = [node for node in group.nodes if node is not behind]
@@ -107,7 +109,9 @@ def test_follower_that_missed_a_write_does_not_serve_its_own_file(tmp_path):
     run(tmp_path, scenario)
 
 
-def test_settled_partition_stays_readable_without_its_leader(tmp_path):
+def test_followers_serve_reads_without_the_leader_if_the_partition_has_no_writes_in_flight(
+    tmp_path,
+):
     async def scenario(group, _kit):
         leader = group.leader(key_partition())
         others = [node for node in group.nodes if node is not leader]
@@ -136,7 +140,7 @@ def test_damaged_row_in_a_follower_is_read_from_the_leader(tmp_path, monkeypatch
     run(tmp_path, scenario)
 
 
-def test_file_that_the_scrub_condemned_is_not_read(tmp_path):
+def test_read_bypasses_a_local_catalog_file_that_the_scrub_marked_as_damaged(tmp_path):
     async def scenario(group, _kit):
         node = follower_of(group)
         node.host.condemn(node.replica)

@@ -11,7 +11,7 @@ from objstore.metadata.nodes.partition_map import FollowedAssignments, Partition
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 
 
-def test_call_in_flight_is_cancelled_by_new_leader_assignment(tmp_path):
+def test_call_in_flight_is_cancelled_when_its_partition_is_assigned_a_new_leader(tmp_path):
     """The old leader may be isolated and never respond."""
 
     async def scenario():

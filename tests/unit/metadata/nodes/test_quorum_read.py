@@ -83,7 +83,7 @@ def test_voter_that_follows_another_leader_does_not_confirm_the_old_one():
     asyncio.run(scenario())
 
 
-def test_quorum_check_accepts_a_late_confirmation_if_no_other_voter_confirms():
+def test_quorum_check_keeps_waiting_for_slow_voters_and_succeeds_when_one_confirms():
     """Otherwise a leader behind a saturated link would keep its role but serve no reads."""
 
     async def scenario():
@@ -114,7 +114,9 @@ def test_quorum_check_stops_waiting_when_another_leader_is_assigned():
     asyncio.run(scenario())
 
 
-def test_leadership_check_counts_a_confirmation_that_arrives_just_as_it_is_marked_late(monkeypatch):
+def test_quorum_check_counts_a_confirmation_that_arrives_just_as_the_hedging_delay_expires(
+    monkeypatch,
+):
     """Otherwise a confirmed leader would reject a read."""
     monkeypatch.setattr(leader_proof, "HEDGE_S", 0.0)
 
@@ -134,7 +136,7 @@ def test_leadership_check_counts_a_confirmation_that_arrives_just_as_it_is_marke
         asyncio.run(scenario(turns))
 
 
-def test_leadership_check_fails_if_a_voter_sends_a_response_of_the_wrong_length():
+def test_quorum_check_fails_if_a_voter_sends_a_response_of_the_wrong_length():
     """The read must fail instead of waiting forever."""
 
     class Garbled(Node):

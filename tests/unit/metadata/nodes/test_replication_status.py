@@ -44,7 +44,7 @@ def test_replica_may_be_removed_only_if_an_up_to_date_majority_remains(usable, c
         ("ab", "abc", False),  # its drive failed, and nothing was written since
     ],
 )
-def test_partition_survives_a_node_loss_only_if_all_voters_are_up_to_date(
+def test_partition_is_reported_to_survive_a_node_loss_only_if_all_voters_are_usable_and_up_to_date(
     usable, complete, survives
 ):
     """Operators shut nodes down on this advice, so an unusable voter must not count."""

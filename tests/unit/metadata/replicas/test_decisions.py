@@ -37,14 +37,14 @@ def test_assigned_leader_that_does_not_serve_is_replaced_only_after_its_timeout(
     assert missing_leaders(named, is_late=lambda partition: partition == 0) == {0: "c"}
 
 
-def test_leader_on_a_full_drive_stays_if_most_drives_are_full():
+def test_leader_on_a_full_drive_is_not_replaced_if_most_drives_are_full():
     """No leader could write, and the current one can still serve reads."""
     full = picture({0: "a"}, usable="c")
     assert missing_leaders(full, is_late=lambda _partition: False, full="ab") == {}
     assert missing_leaders(full, is_late=lambda _partition: False, full="a") == {0: "c"}
 
 
-def test_membership_changes_are_limited_per_round_and_the_old_leader_stays_until_new_replicas_vote():
+def test_membership_changes_per_round_are_limited_and_a_departing_leader_stays_until_its_replacement_is_a_usable_voter():
     """A leader outside the target stays until all target members are voters."""
     wanted = ("b", "c", "d")
     growing = picture(dict.fromkeys(range(40), "a"), wanted=wanted)

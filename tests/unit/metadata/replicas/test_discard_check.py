@@ -33,7 +33,7 @@ RETRY_TIMEOUT_S = 600.0
     ],
     ids=["all", "one is behind", "the one behind", "on the way", "two of five"],
 )
-def test_discard_check_requires_other_voters_to_hold_all_committed_entries(
+def test_replica_may_be_discarded_only_if_a_majority_without_it_holds_all_committed_entries(
     durable, without, is_enough
 ) -> None:
     """They must form a majority of all voters. Index 7 was committed at the first sample."""
@@ -46,7 +46,7 @@ async def write(group, kit, count):
         await group.catalog.submit(BUCKET, b"k", kit.put(b"k", b"%d" % number))
 
 
-def test_discard_check_does_not_rely_on_a_returning_replica_until_it_has_caught_up(
+def test_replica_may_not_be_discarded_until_another_replica_that_was_cut_off_has_caught_up(
     tmp_path, monkeypatch
 ) -> None:
     # The store that is cut off must not lead the bucket, so a slow start must not reassign the leaders.
@@ -73,7 +73,7 @@ def test_discard_check_does_not_rely_on_a_returning_replica_until_it_has_caught_
     asyncio.run(scenario())
 
 
-def test_discard_check_waits_for_a_replica_whose_drive_recently_stalled(
+def test_replica_may_not_be_discarded_while_another_replicas_drive_is_or_recently_was_stalled(
     tmp_path, monkeypatch
 ) -> None:
     """No store is discarded while another one is still suspect."""
@@ -95,7 +95,7 @@ def test_discard_check_waits_for_a_replica_whose_drive_recently_stalled(
     asyncio.run(scenario())
 
 
-def test_discard_check_succeeds_with_writes_in_flight(tmp_path) -> None:
+def test_replica_may_be_discarded_while_writes_are_in_flight(tmp_path) -> None:
 
     async def scenario():
         async with open_group(tmp_path) as group:

@@ -67,7 +67,7 @@ def test_drive_that_fails_every_minute_gets_leaders_back_at_most_five_times_in_a
     assert 1 <= moved <= 5
 
 
-def test_old_drive_failures_no_longer_delay_leader_balancing():
+def test_long_past_drive_failure_does_not_lengthen_the_wait_before_the_drive_gets_leaders_again():
     balance = LeaderBalance()
     for now, well in ((0.0, NAMES), (10.0, ("a", "b")), (11.0, NAMES)):
         balance.observe(well, now)

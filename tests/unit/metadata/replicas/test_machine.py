@@ -210,7 +210,7 @@ def test_snapshot_can_be_installed_while_rows_replaced_by_the_previous_one_await
     assert connection.execute("SELECT count(*) FROM objects").get == 1
 
 
-def test_follower_persists_an_entry_with_one_synced_statement(machine, connection):
+def test_follower_persists_a_log_entry_with_a_single_insert_in_full_sync_mode(machine, connection):
     """Every SQLite call must reacquire the GIL. The entry is synced even if the previous round was not."""
     statements = []
     connection.exec_trace = lambda _cursor, text, _values: statements.append(text) or True

@@ -173,7 +173,7 @@ def test_replica_state_hashes_are_compared_at_the_same_log_index(tmp_path):
     other.connection.close()
 
 
-def test_leader_clamps_command_times_to_its_own_clock():
+def test_command_timestamp_ahead_of_the_leaders_clock_is_lowered_to_the_leaders_time():
     """A gateway with a fast clock would expire stored results early, and date objects in the future."""
     kit = CommandKit(bucket_record().bucket_id)
     ahead = kit.put(b"k", b"1")
@@ -193,7 +193,7 @@ def test_log_entries_with_and_without_a_leader_timestamp_are_decoded():
     assert read_entry(Entry(1, 1, bytes.fromhex(TWO))) == (commands, Instant(9))
 
 
-def test_log_entry_without_cached_commands_is_decoded_from_its_bytes():
+def test_log_entry_yields_the_same_commands_from_its_bytes_as_from_the_proposers_cache():
     """Only an entry that this process proposed keeps its original commands."""
     kit = CommandKit(bucket_record().bucket_id)
     commands = (kit.make(OpenShard), kit.put(b"k", b"1"))

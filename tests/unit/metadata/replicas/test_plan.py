@@ -17,7 +17,9 @@ NAMES = ("a", "b", "c", "d", "e")
     start=st.sets(st.sampled_from(NAMES), min_size=3, max_size=3),
     wanted=st.sets(st.sampled_from(NAMES), min_size=3, max_size=3),
 )
-def test_membership_changes_converge_to_the_target(start, wanted):
+def test_stepwise_membership_changes_reach_the_target_replicas_without_dropping_below_three_voters(
+    start, wanted
+):
     """One replica at a time, and never with fewer voters than at the start (rule 7)."""
     membership = Membership(tuple(sorted(start)))
     leader = min(start & wanted, default=min(start))
@@ -56,7 +58,7 @@ def test_leaders_are_spread_evenly():
 
 
 @pytest.mark.parametrize("lost_later", ["a", "b", "d"])
-def test_permanently_lost_voter_is_removed_first(lost_later):
+def test_permanently_lost_voter_is_removed_before_its_replacement_is_added(lost_later):
     """Two live replicas of four are no majority. After each step, any two live voters must form one."""
     membership, wanted = Membership(("a", "b", "c")), ("a", "b", "d")
     steps = 0

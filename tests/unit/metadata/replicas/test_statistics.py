@@ -6,7 +6,7 @@ from objstore.consensus import Membership
 from objstore.metadata.replicas.statistics import replica_statistics
 
 
-def test_replicas_are_counted_once_by_state_and_leaders_by_drive():
+def test_statistics_count_replicas_per_state_and_leaders_per_drive():
     """A drive that leads nothing shows 0. One that is out of service is omitted."""
     members = {0: Membership(("a", "b", "c")), 1: Membership(("a", "b"), ("d",))}
     census = replica_statistics(

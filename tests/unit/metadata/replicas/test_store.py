@@ -212,7 +212,9 @@ def test_leader_with_a_hung_fsync_fails_over(tmp_path, drive, monkeypatch):
         release.set()
 
 
-def test_overloaded_machine_causes_no_failover(tmp_path, drive, monkeypatch):
+def test_stalled_leader_is_not_replaced_if_the_previous_leader_also_stalled_recently(
+    tmp_path, drive, monkeypatch
+):
     """Any new leader would be just as slow, and constant failovers would block all writes."""
     release = threading.Event()
 
@@ -352,7 +354,9 @@ def test_writes_fail_immediately_if_no_new_leader_can_be_assigned(tmp_path, monk
     run(tmp_path, scenario)
 
 
-def test_new_data_needs_a_majority_that_is_online_and_above_its_reserve(tmp_path):
+def test_put_is_rejected_unless_a_majority_of_replicas_is_online_and_above_the_free_space_reserve(
+    tmp_path,
+):
     """Otherwise small objects would use up the space that the next leader change needs."""
 
     async def scenario(group, client):
@@ -402,7 +406,7 @@ def test_commit_on_a_full_drive_releases_the_ballast_file(tmp_path, drive):
     run(tmp_path, scenario, vfs="faulty", kept_bytes=1024 * 1024)
 
 
-def test_write_without_a_majority_has_an_unknown_outcome(tmp_path, drive):
+def test_write_raises_drive_unavailable_if_the_drives_of_both_followers_fail(tmp_path, drive):
 
     async def scenario(group, client):
         await client.put(b"before", b"x")

@@ -74,7 +74,7 @@ class Cluster:
         return self.worst_share(lambda p: [self.leaders[p]], nodes)
 
 
-def test_multi_partition_bucket_uses_every_eighth_partition():
+def test_each_cluster_bucket_is_spread_over_one_of_eight_interleaved_sets_of_catalog_partitions():
     assert {frozenset(range(s, PARTITIONS_COUNT, STRIPES)) for s in range(STRIPES)} == BUCKETS
 
 

@@ -37,7 +37,7 @@ def test_unreadable_replica_leads_only_as_a_last_resort():
     assert trust.votes(A, P)
 
 
-def test_damage_on_all_replicas_causes_no_further_failovers():
+def test_failovers_for_damaged_rows_pause_once_reads_have_found_damage_on_every_replica():
     """Otherwise a row that was written damaged would cause endless rebuilds."""
     trust = ReplicaTrust()
     assert [doubt(trust, replica) for replica in (A, B, C)] == [True, True, False]
@@ -59,7 +59,7 @@ def test_replica_with_a_read_error_is_reported_for_replacement_only_after_a_dela
     assert [partition for partition, _ in trust.unreadable_of(A, 10.0 + SETTLED_S)] == [P]
 
 
-def test_sole_reachable_replica_leads_despite_damage_until_another_returns():
+def test_damaged_replica_may_lead_only_while_no_other_replica_is_reachable():
     """It serves what it can until another replica returns and takes over."""
     trust = ReplicaTrust()
     assert not doubt(trust, A, others=())
@@ -67,7 +67,7 @@ def test_sole_reachable_replica_leads_despite_damage_until_another_returns():
     assert trust.eligible(P, ALL, {A, C}) == {C}
 
 
-def test_unreadable_replica_keeps_leading_if_the_others_have_stopped():
+def test_replica_with_a_read_error_stays_eligible_to_lead_if_the_others_have_stopped_as_damaged():
     trust = ReplicaTrust()
     trust.note_damaged(B, P)
     trust.note_damaged(C, P)
@@ -83,7 +83,7 @@ def test_replacement_of_an_unreadable_replica_is_not_marked_unreadable():
     assert trust.eligible(P, ALL, ALL) == ALL
 
 
-def test_read_error_is_treated_as_damage():
+def test_replica_with_an_io_error_on_read_is_reported_as_damaged():
     """A bad sector stays unreadable, but a rebuilt file uses other sectors."""
     trust = ReplicaTrust()
     doubt(trust, A, cause=apsw.IOError("sector"))
@@ -104,7 +104,7 @@ def test_read_error_is_treated_as_damage():
         (apsw.BusyError("lock"), False, False),
     ],
 )
-def test_unknown_format_errors_and_write_errors_are_not_classified_as_damage(
+def test_error_is_classified_as_damage_only_if_it_indicates_corruption(
     fault, is_damaged, cannot_be_read
 ):
     """Such a catalog must not be discarded and rebuilt."""

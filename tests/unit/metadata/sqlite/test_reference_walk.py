@@ -207,7 +207,7 @@ def test_scan_of_live_extents_finds_versions_that_become_current_during_the_scan
     assert set(found) == wanted
 
 
-def test_replayed_write_does_not_free_its_own_extent(file):
+def test_replayed_put_does_not_queue_its_own_extent_for_garbage_collection(file):
     """Its stored result has expired, and the version that it would replace has the same data."""
     kit = file.kit(1)
     command, data_id = put(kit, b"k")

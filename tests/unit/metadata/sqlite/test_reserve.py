@@ -28,7 +28,9 @@ def test_free_space_check_accounts_for_pending_wal_pages_and_reusable_database_p
         assert Reserve(tmp_path, free_bytes // 2, wal).is_reached(0) is is_reached
 
 
-def test_free_space_is_measured_once_per_interval_of_written_bytes(tmp_path, looks):
+def test_free_space_is_measured_again_only_after_a_fixed_number_of_bytes_is_written(
+    tmp_path, looks
+):
     """A small filesystem can fill within half a second, but not every request may call `statvfs`."""
     own = Reserve(tmp_path, 0, SimpleNamespace(growth_bytes=0))
     for _ in range(400):

@@ -61,7 +61,9 @@ def test_expired_results_are_pruned_except_for_the_most_recent_ones(connection, 
     assert connection.execute('SELECT min("index") FROM results').get == 2
 
 
-def test_result_of_a_slow_upload_does_not_expire_early(connection, monkeypatch):
+def test_stored_result_of_a_slow_upload_is_not_expired_based_on_the_time_the_upload_started(
+    connection, monkeypatch
+):
     """Its command has the time of its first byte. If it expired early, a retry would overwrite later writes."""
     monkeypatch.setattr(results, "RECENT_COUNT", 2)
     table = OpResults(connection, PARTITION)

@@ -191,7 +191,9 @@ def test_row_scan_finds_a_damaged_record_in_every_table(connection, kit, name):
     assert damage()
 
 
-def test_tombstone_that_no_cursor_needs_is_removed_after_the_grace_period(connection, kit):
+def test_tombstone_that_no_change_log_reader_needs_is_removed_after_the_grace_period(
+    connection, kit
+):
     fill(connection, kit)
     for age_ms in (GRACE_MS - 1, GRACE_MS):
         submit(
@@ -200,7 +202,7 @@ def test_tombstone_that_no_cursor_needs_is_removed_after_the_grace_period(connec
         assert ("tombstones" in filled_tables(connection)) == (age_ms < GRACE_MS)
 
 
-def test_scrub_slices_end_where_those_of_a_release_without_tombstones_do(
+def test_scrub_batch_boundaries_match_those_of_releases_without_tombstone_and_snapshot_tables(
     connection, path, monkeypatch
 ):
     """The scrub compares the slices of replicas, also during a rolling upgrade."""
@@ -237,7 +239,9 @@ def test_tables_that_the_orphan_sweep_does_not_scan_hold_no_extent_references():
     assert TABLES.keys() == without_extents | walked | {"repair"}
 
 
-def test_lifecycle_schedule_query_shares_its_limit_among_bucket_partitions(connection, path):
+def test_query_for_due_lifecycle_actions_divides_its_row_limit_among_bucket_partitions(
+    connection, path
+):
     busy, quiet, later = (bucket_record(number).bucket_id for number in (1, 2, 3))
 
     async def due(until):

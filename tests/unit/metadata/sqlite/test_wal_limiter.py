@@ -53,7 +53,9 @@ def test_wal_restart_returns_false_while_a_read_transaction_blocks_it(path, conn
     assert wal.restart()
 
 
-def test_is_checkpointed_tracks_writes_and_checkpoints(connection, wal):
+def test_wal_counts_as_checkpointed_only_while_all_its_pages_are_in_the_database_file(
+    connection, wal
+):
     assert wal.is_checkpointed
     write(connection, 1, 100)
     assert not wal.is_checkpointed
@@ -67,7 +69,9 @@ def test_is_checkpointed_tracks_writes_and_checkpoints(connection, wal):
     assert wal.is_checkpointed
 
 
-def test_ballast_grows_to_cover_the_checkpoint_of_a_busy_wal(path, connection):
+def test_ballast_file_grows_under_heavy_writes_to_reserve_enough_space_for_a_checkpoint(
+    path, connection
+):
     """A drive usually fills up while it is being written."""
     with closing(BallastFile(path, BALLAST_BYTES)) as ballast:
         WalLimiter(connection, CatalogStats(), ballast, FreePages(connection, path))
@@ -77,7 +81,9 @@ def test_ballast_grows_to_cover_the_checkpoint_of_a_busy_wal(path, connection):
         assert size_of(path, "-room") > CHECKPOINT_BYTES + CHECKPOINT_STEP_BYTES
 
 
-def test_wal_is_not_truncated_while_the_ballast_is_in_use(path, connection):
+def test_wal_keeps_its_disk_blocks_after_a_full_drive_has_forced_the_ballast_file_to_be_released(
+    path, connection
+):
     """The program that filled the drive would take the blocks."""
     with closing(BallastFile(path, BALLAST_BYTES)) as ballast:
         wal = WalLimiter(connection, CatalogStats(), ballast, FreePages(connection, path))

@@ -64,7 +64,7 @@ def test_multipart_etag_is_the_md5_of_part_md5s_with_the_count():
     assert validate((listed(4),)).etag.endswith("-1")
 
 
-def test_completion_groups_consecutive_parts_of_equal_size_and_reports_unlisted_ones():
+def test_completion_groups_consecutive_equal_size_parts_and_reports_uploaded_parts_missing_from_the_request():
     """Gaps in the part numbers are allowed (s3 rule 4.11.5)."""
     done = validate((listed(1), listed(3), listed(4)))
     assert done.body.runs == (

@@ -35,7 +35,9 @@ def versioned():
         (AdvanceVersioning, {"versioning": ENABLED, "generation": 1}),
     ],
 )
-def test_cluster_detects_replayed_writes_only_after_a_command_of_feature_level_2(proof, fields):
+def test_replayed_writes_are_deduplicated_in_a_cluster_only_once_a_feature_level_2_command_was_applied(
+    proof, fields
+):
     """Until then the result must be that of the release, which writes a second version."""
     kit, state = versioned()
     early, late = kit.put(b"early", b"x"), kit.put(b"late", b"x")
@@ -66,7 +68,7 @@ def test_replayed_put_is_recognized_in_a_cluster_even_if_its_timestamp_is_later_
     assert apply(state, structs.replace(put, at=put.at + 60_000), is_cluster_entry=True) == first
 
 
-def test_ordinary_overwrite_reads_no_noncurrent_version(monkeypatch):
+def test_overwrite_that_is_not_a_replay_does_not_read_noncurrent_versions(monkeypatch):
     kit, state = versioned()
     monkeypatch.setattr(state, "noncurrent", None)
     for number, command in enumerate([*(kit.put(b"key") for _ in range(3)), kit.delete(b"key")]):

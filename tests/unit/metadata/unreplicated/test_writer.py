@@ -425,7 +425,9 @@ def test_background_checkpoint_failure_stops_commits(tmp_path, monkeypatch):
     assert failure.errno == errno.EIO
 
 
-def test_checkpoints_with_pauses_between_writes_never_block_the_writer(tmp_path, monkeypatch):
+def test_all_checkpoints_run_in_the_background_if_writes_pause_long_enough_for_each_to_finish(
+    tmp_path, monkeypatch
+):
     """Every checkpoint runs in the background, not only every second one."""
     monkeypatch.setattr(wal_keeper, "CHECKPOINT_BYTES", 256 * 1024)
 
