@@ -107,7 +107,9 @@ class BulkStream:
 
         A peer sends no data between requests, so a readable socket means that the connection has ended.
         """
-        return self._socket.pending() > 0 or bool(select.select([self._socket], (), (), 0)[0])
+        readable = select.poll()  # `select.select` rejects descriptors from 1,024 on.
+        readable.register(self._socket, select.POLLIN)
+        return self._socket.pending() > 0 or bool(readable.poll(0))
 
     def send_handshake(self, handshake: Handshake) -> None:
         self._socket.sendall(encode_handshake(handshake))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import fcntl
+import resource
 import socket
 from threading import Thread
 
@@ -13,13 +15,21 @@ from objstore.model.errors import CorruptRecord
 from tests.kit.fakes.peer_nodes import node
 
 
+def with_high_descriptor(connected):
+    """Move a socket to a descriptor that `select` cannot take, as on a busy node."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, 4096), hard))
+    with connected:
+        return socket.socket(fileno=fcntl.fcntl(connected, fcntl.F_DUPFD_CLOEXEC, 1024))
+
+
 @pytest.fixture
 def pair():
     """Give two ends that have verified each other."""
     (credentials,) = node("a").credentials
     with socket.create_server(("127.0.0.1", 0)) as listening:
         near = socket.create_connection(listening.getsockname())
-        far, _ = listening.accept()
+        far = with_high_descriptor(listening.accept()[0])
     ends = [
         BulkStream(end, credentials, is_caller=is_caller)
         for end, is_caller in ((near, True), (far, False))
