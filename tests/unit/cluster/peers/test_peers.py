@@ -17,6 +17,7 @@ from objstore.cluster.peers.peers import VIEWS, Peers
 from objstore.model.errors import Unavailable
 from objstore.rpc.method import BulkMethod, Method
 from tests.kit.fakes.peer_nodes import node, silent_address
+from tests.kit.waiting import until
 
 LONG_S = 600.0
 
@@ -116,6 +117,19 @@ def test_first_connection_to_peers_reports_a_mismatched_secret_protocol_version_
 
     with silent_address() as right, silent_address() as typo:
         asyncio.run(scenario(right, typo))
+
+
+def test_clone_has_no_startup_error_once_its_original_has_stopped() -> None:
+    async def scenario():
+        cluster = Cluster("ac")
+        async with cluster.node("c", node_id="a", session=2) as copy:
+            async with cluster.node("a", session=1):
+                assert await copy.first_contact(LONG_S)
+            (original,) = copy.others
+            await until(lambda: not original.refusal)
+            assert await copy.first_contact(LONG_S) == ()
+
+    asyncio.run(scenario())
 
 
 def test_cloned_node_is_rejected_even_if_other_peers_accept_it() -> None:
