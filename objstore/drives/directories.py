@@ -401,32 +401,33 @@ class DataDirectories:
 
     def reopen(self, data_dir: DataDirectory) -> None:
         """Reopen an offline drive. Raises `DriveUnavailable` if that fails or the drive ID has changed. This call blocks."""
-        expected = data_dir.drive_id
-        self._open(data_dir)
-        if data_dir.drive is None or data_dir.drive_id != expected:
-            raise DriveUnavailable(
-                data_dir.cause or "the directory now contains a different drive",
-                drive=data_dir.path,
-            )
+        self._open(data_dir, expected=data_dir.drive_id)
+        if data_dir.drive is None:
+            raise DriveUnavailable(data_dir.cause, drive=data_dir.path)
 
     def put_into_service(self, data_dir: DataDirectory) -> None:
         if data_dir.drive is not None:
             self.drives[data_dir.slot] = data_dir.drive
 
-    def _open(self, data_dir: DataDirectory) -> None:
+    def _open(self, data_dir: DataDirectory, *, expected: DriveId | None = None) -> None:
         try:
-            data_dir.drive = PosixDrive.open(
+            status = data_dir.directory.stat()
+            drive = PosixDrive.open(
                 data_dir.directory,
                 cluster_id=self.cluster_id,
                 clock=self.clock,
                 settings=self._settings,
                 system=self._system,
             )
-            status = data_dir.directory.stat()
         except (DriveUnavailable, OSError) as error:
             data_dir.cause = str(error)
             return
-        data_dir.drive_id, data_dir.cause, data_dir.failed_mount = data_dir.drive.drive_id, "", None
+        if expected not in {None, drive.drive_id}:
+            drive.close(cancels=False)
+            data_dir.cause = "the directory now contains a different drive"
+            return
+        data_dir.drive, data_dir.drive_id = drive, drive.drive_id
+        data_dir.cause, data_dir.failed_mount = "", None
         data_dir.device, data_dir.inode = status.st_dev, status.st_ino
 
 

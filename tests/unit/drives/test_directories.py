@@ -21,6 +21,7 @@ from objstore.drives.directories import DataDirectories
 from objstore.drives.discovery import discover_directories
 from objstore.drives.startup_plan import Action, decide
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.model.errors import DriveUnavailable
 from objstore.model.startup import StartupError
 from objstore.replication.data_rings import open_rings
 from objstore.storage.layout import BOOTSTRAP_NAME, NODE_NAME, QUARANTINE_NAME, read_identity
@@ -342,3 +343,16 @@ def test_bootstrap_on_filesystem_without_locks_reports_the_cause(tmp_path, monke
     monkeypatch.setattr(fcntl, "flock", refuse)
     with pytest.raises(StartupError, match="cannot be used: .* does not support file locks"):
         start(tmp_path / "a")
+
+
+def test_reopening_leaves_a_directory_offline_if_its_drive_was_swapped(tmp_path):
+    async def story():
+        async with opened(tmp_path) as (directories, _):
+            (data_dir,) = directories.listed
+            directories.take_offline(data_dir, "unplugged")
+            data_dir.drive_id = "the-unplugged-drive"
+            with pytest.raises(DriveUnavailable, match="a different drive"):
+                directories.reopen(data_dir)
+            assert (data_dir.drive, data_dir.drive_id) == (None, "the-unplugged-drive")
+
+    asyncio.run(story())
