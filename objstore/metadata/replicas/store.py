@@ -71,6 +71,7 @@ EVENTS_MAX: Final = 2_048
 IDLE_S: Final = 0.02
 """After this much idle time, leaders send their commit index, and followers apply their backlog of committed entries."""
 FULL_RETRY_S: Final = 0.5
+_SENT_ONCE: Final = (Bootstrap, Force, SnapshotRead)
 
 _Future = asyncio.Future[CommandResult]
 
@@ -121,6 +122,8 @@ class ReplicaStore:
         self.reader = CatalogReader(path)
         self.copies = SnapshotSender(path, replica, transport, self.post)
         self._queue: SimpleQueue[Event | None] = SimpleQueue()
+        self._deferred: list[Event] = []
+        """Events that arrived while the drive was full. They precede those in the queue."""
         self._batch_lock = threading.Lock()
         """Held while a batch of commands is queued and while the writer drains the queue, so that a batch is not split midway."""
         self._waiting: dict[_Future, tuple[Proposal, float]] = {}
@@ -429,7 +432,10 @@ class ReplicaStore:
             self._flush()
 
     def _wait_for_space(self) -> None:
-        """Try to free space on a full drive. If that fails, wait `FULL_RETRY_S`, rejecting commands and dropping other events."""
+        """Try to free space on a full drive. If that fails, wait `FULL_RETRY_S`, and reject commands meanwhile.
+
+        The events of `_SENT_ONCE` are kept until there is space. The senders of all others repeat them or time out.
+        """
         if self._wal.free_space():
             return
         self.full_since = self.full_since or monotonic()
@@ -447,6 +453,8 @@ class ReplicaStore:
                 self._failure = DriveUnavailable("closed while the drive was full")
             elif isinstance(event, Proposal):
                 self.answer(event.ticket, DriveUnavailable("the drive is full", drive=self.replica))
+            elif isinstance(event, _SENT_ONCE):
+                self._deferred.append(event)
         self._flush()
         self.busy_since = monotonic()
 
@@ -468,7 +476,8 @@ class ReplicaStore:
 
     def _next_batch(self) -> list[Event] | None:
         """Wait for an event, and return it with the other queued events, up to the batch size limits. Return None on shutdown."""
-        events = self._wait()
+        events = self._deferred or self._wait()
+        self._deferred = []
         if events is not None:
             with self._batch_lock:
                 self._drain_into(events)

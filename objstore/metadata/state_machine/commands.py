@@ -598,6 +598,7 @@ FREEING: Final = (
     AbortUpload,
     ForgetGarbage,
     CloseShard,
+    ReopenShard,
     DropShard,
     FenceShard,
     UnfenceShard,
@@ -611,7 +612,7 @@ FREEING: Final = (
     CommitSnapshot,
     DropSnapshot,
 )
-"""Commands that free space, and must therefore be accepted on a full drive."""
+"""Commands that free space or undo a failed attempt to free it. They must be accepted on a full drive."""
 AnyCommand: TypeAlias = (
     OpenShard
     | CloseShard

@@ -17,7 +17,7 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.consensus import ReplicaId
 from objstore.metadata.partitioning import PARTITIONS_COUNT, partitions_of
 from objstore.metadata.replicas import host as replica_host
-from objstore.metadata.replicas.events import Rejoined
+from objstore.metadata.replicas.events import Bootstrap, Rejoined, SnapshotRead
 from objstore.metadata.replicas.leader_balance import LeaderBalance
 from objstore.metadata.replicas.local_coordinator import TICK_S
 from objstore.metadata.replicas.machine import ReplicaMachine
@@ -259,6 +259,27 @@ def test_full_drive_loses_no_data_and_recovers(tmp_path, drive, whose):
         await until(lambda: not stores[full].is_full)
         await client.put(b"after", b"z")
         await client.check()
+
+    run(tmp_path, scenario, vfs="faulty")
+
+
+def test_full_drive_delays_a_bootstrap_and_the_end_of_a_snapshot_transfer(tmp_path, drive):
+    """Neither event is repeated. A transfer whose end is lost would keep its slot until the store is reopened."""
+
+    async def scenario(group, client):
+        store, ended = group.keeper.at(PARTITION), []
+        other = next(one.replica for one in group.keeper.stores if one is not store)
+        store.copies.ended = lambda partition, target, _: ended.append((partition, target))
+        drive.full.add(store.replica)
+        await client.put(b"key", b"x")
+        await until(lambda: store.is_full)
+        store.post(SnapshotRead(PARTITION, other, None))
+        is_durable = threading.Event()
+        store.post(Bootstrap({}, is_durable.set))
+        await until(lambda: not store.queued)
+        drive.full.clear()
+        await until(is_durable.is_set)
+        assert (PARTITION, other) in ended
 
     run(tmp_path, scenario, vfs="faulty")
 

@@ -16,7 +16,15 @@ from objstore.metadata.partitioning import partition_of
 from objstore.metadata.sqlite import wal_limiter as wal_keeper
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.reader import CatalogReader
-from objstore.metadata.state_machine.commands import Deleted, Done, OpenShard, SetTags, Written
+from objstore.metadata.state_machine.commands import (
+    CloseShard,
+    Deleted,
+    Done,
+    OpenShard,
+    ReopenShard,
+    SetTags,
+    Written,
+)
 from objstore.metadata.unreplicated import writer as log_driver
 from objstore.metadata.unreplicated.transaction import Transactor
 from objstore.metadata.unreplicated.writer import CatalogWriter
@@ -250,6 +258,18 @@ def test_full_drive_rejects_puts_and_allows_deletes(tmp_path, is_dedicated):
         assert isinstance(await writer.submit(PARTITION, kit.put(b"fits", bytes(4000))), Written)
 
     assert run(tmp_path, scenario, is_dedicated=is_dedicated) == []
+
+
+def test_full_drive_lets_a_failed_bucket_deletion_reopen_its_partition(tmp_path):
+    async def scenario(writer, kit):
+        pages = await asyncio.to_thread(writer._connection.pragma, "page_count")
+        await asyncio.to_thread(writer._connection.pragma, "max_page_count", pages)
+        commands = [kit.put(b"big", bytes(100_000)), kit.make(CloseShard), kit.make(ReopenShard)]
+        pending = [writer.submit(PARTITION, command) for command in commands]
+        refused, *others = await asyncio.gather(*pending, return_exceptions=True)
+        assert (type(refused), others) == (StorageFull, [Done(), Done()])
+
+    assert run(tmp_path, scenario) == []
 
 
 def test_idle_writer_checkpoints_the_wal(tmp_path, monkeypatch):
