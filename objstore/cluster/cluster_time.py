@@ -27,11 +27,17 @@ from objstore.tasks import gather, until_tick
 __all__ = ["CLOCK_WORD", "ClusterTime", "CorrectedClock", "MachineClock"]
 
 CLOCK_WORD: Final = 2
-"""Index of the shared memory word that gives workers the cluster time, as `CorrectedClock.base_ms`. The word is 0 if unused."""
+"""Index of the shared memory word that passes the cluster time (`CorrectedClock.base_ms`) to workers.
+
+The word holds 0 if the server does not use a cluster time.
+"""
 _TOLERANCE_MS: Final = 10_000
-"""A node uses its system clock uncorrected while that clock differs from the cluster time by less than this."""
+"""The difference from the cluster time at which a node stops using its system clock and uses the cluster time instead."""
 _START_TOLERANCE_MS: Final = 60_000
-"""A cluster can start if most responding nodes' clocks differ from the median by less than this. Same limit as release 0.1.0."""
+"""The clock skew allowed when a cluster starts: most responding nodes' clocks must be closer than this to their median.
+
+Release 0.1.0 has the same limit.
+"""
 _CALL_S: Final = 2.0
 _COMPARE_S: Final = 5.0
 _CHECK_S: Final = 1.0
@@ -54,7 +60,7 @@ class CorrectedClock:
         self.system = system
         self.monotonic_s, self.uptime = system.monotonic_s, system.uptime
         self.base_ms = system.now() - self.boot_ms()
-        """The cluster time minus the time since boot, as of the last comparison with peers. A system clock jump has no effect."""
+        """The cluster time minus the time since boot, as last agreed with peers. A system clock jump does not change it."""
         self._publish: Callable[[int], None] = lambda _base_ms: None
 
     def set_base(self, base_ms: int) -> None:
@@ -104,7 +110,10 @@ _READ: Final = Method[None, _Reading]("clock.cluster", _CALL_S)
 
 
 def _agree(own: _Reading, others: Sequence[_Reading], nodes_count: int) -> int | None:
-    """Derive the cluster time from this node's clocks (`own`) and its peers'. Return None if a starting node cannot tell yet."""
+    """Derive the cluster time from the clocks of this node (`own`) and of its peers.
+
+    Return None if too few clocks agree and no node has established the cluster time yet, as can happen at startup.
+    """
     systems = [reading.system for reading in (own, *others)]
     median = median_low(systems)
 
@@ -163,7 +172,11 @@ class ClusterTime:
                 await self.compare()
 
     async def compare(self) -> str:
-        """Correct the clock from the responding peers. Return a message, normally empty, if clocks conflict with no majority."""
+        """Compare this node's clock with those of the responding peers, and correct it.
+
+        If the clocks conflict and no majority agrees on a time, return a message for the operator. Otherwise return an empty
+        string.
+        """
         clock, peers = self._clock, [peer for peer in self._peers if peer.is_connected]
         readings = zip(peers, await gather(map(self._read, peers)), strict=True)
         others = {peer.address: reading for peer, reading in readings if reading is not None}
@@ -184,7 +197,10 @@ class ClusterTime:
         return _Reading(self._clock.system.now(), self._clock.now(), self._is_confirmed)
 
     async def _read(self, peer: RemoteNode) -> _Reading | None:
-        """Return a peer's clock readings, each minus this machine's time since boot. Return None if the peer is slow or fails."""
+        """Read a peer's clocks, or return None if the peer is slow or fails.
+
+        This machine's time since boot is subtracted from each value, so that readings from different moments can be compared.
+        """
         asked_ms = self._clock.boot_ms()
         try:
             reading = await _read_clocks(peer)

@@ -46,7 +46,8 @@ class DriveRecord(msgspec.Struct, frozen=True):
 class Runs(msgspec.Struct, frozen=True):
     """The sequence number of the latest server start and, for each drive, that of the last start which used the drive.
 
-    Each drive also stores that sequence number itself. If the drive has a lower one than this record, it is an outdated copy.
+    Each drive also stores that sequence number itself. If a drive's number is lower than its entry here, the drive holds
+    outdated data.
     """
 
     last: int = 0
@@ -63,7 +64,7 @@ async def nodes_of(
 
 
 def records_in(items: Iterable[Item]) -> dict[DriveId, DriveRecord]:
-    """Decode drive records, in the order in which they were last written."""
+    """Decode drive records, and return them by drive ID, from the least to the most recently written."""
     ordered = sorted(items, key=lambda item: item.revision)
     records = [msgspec.json.decode(item.value, type=DriveRecord) for item in ordered]
     return {record.drive_id: record for record in records}

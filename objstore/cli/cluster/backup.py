@@ -50,7 +50,10 @@ def save_control(
 
 
 def restore_copy(file: Path, directory: Path) -> SavedControl:
-    """Restore a stopped node's local mirror of etcd, in its data `directory`, from the backup `file`. Raises `StartupError`."""
+    """Restore a node's local mirror of etcd from the backup `file`. Raises `StartupError`.
+
+    `directory` is the node's first data directory. The node must be stopped.
+    """
     try:
         saved = decode_saved(file.read_bytes())
     except OSError as error:

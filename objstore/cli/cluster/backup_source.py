@@ -42,7 +42,10 @@ __all__ = ["RemoteCluster", "find_cluster"]
 ATTEMPTS: Final = 120
 RETRY_S: Final = 0.5
 _ETCD_ATTEMPTS: Final = 5
-"""How many times to retry etcd before the backup accepts a node's possibly stale mirror. etcd may only be electing a leader."""
+"""The number of retries to read etcd, which may only be electing a leader, while some nodes do not respond either.
+
+After these retries, the backup reads a responding node's local mirror of etcd, which may be stale.
+"""
 _FIRST_CONTACT_S: Final = 3.0
 _SLICE: Final = msgspec.msgpack.Decoder(Slice)
 _UNAVAILABLE_STEP: Final = "run `objstore-node cluster status`, start or upgrade the nodes that it lists, and back up again"
@@ -89,9 +92,9 @@ class RemoteCluster:
         return ControlExport(saved.cluster, content, keys, warning)
 
     async def snapshot(self, partition: PartitionId) -> AsyncIterator[Sequence[Slice] | None]:
-        """Yield a snapshot of a catalog partition in pages. None marks the start of an attempt, and voids the earlier pages.
+        """Yield a consistent copy of a catalog partition in pages. None starts each attempt: the caller drops all earlier pages.
 
-        Only the partition's leader serves the snapshot. All nodes are tried in turn, because the others reject the request at
+        Only the partition's leader serves the copy. Trying all nodes in turn is cheap, because the others reject the request at
         once.
         """
         errors: dict[str, ObjstoreError] = {}
@@ -131,9 +134,9 @@ class RemoteCluster:
             yield drives
 
     async def _export(self) -> tuple[SavedControl, str]:
-        """Return the content of etcd, and a warning or an empty string.
+        """Return the content of etcd, and a warning for the operator (normally empty).
 
-        While etcd is down, use the newest of the nodes' local mirrors of etcd. The warning is set if some nodes sent no mirror.
+        While etcd is down, use the newest of the nodes' local mirrors of etcd. Warn if some nodes did not send their mirror.
         """
         errors: dict[str, ObjstoreError] = {}
         for attempt in range(ATTEMPTS):

@@ -91,7 +91,7 @@ async def _run_session(
 def _failure(address: str, error: OSError | ObjstoreError) -> StartupError:
     """Convert an RPC error into a CLI error that tells the operator whether the command may have taken effect.
 
-    `InvalidArgument` means that it did not, because RPC handlers raise that error only before they change anything.
+    After `InvalidArgument` the command had no effect, because RPC handlers raise that error only before they change anything.
     """
     if isinstance(error, InvalidArgument):
         return StartupError(str(error), next_step="`objstore-node cluster status` lists all nodes")

@@ -54,7 +54,7 @@ async def run_recovery(
 
 
 async def _plan(node: Client, command: RecoverCommand) -> RecoveryReport:
-    """Request a dry run of the recovery. Retry for a few seconds if the RPC is unknown, because the node may be starting."""
+    """Request a dry run of the recovery. Retry for a few seconds on "unknown method", because the node may still be starting."""
     request = RecoverCommand(command.without, is_dry_run=True)
     for _ in range(_STARTING_TRIES):
         try:
@@ -67,7 +67,7 @@ async def _plan(node: Client, command: RecoverCommand) -> RecoveryReport:
 
 
 def plan_lines(plan: RecoveryReport) -> Iterator[str]:
-    """Yield the steps of a recovery, and what may be missing afterwards."""
+    """Yield the output lines for a recovery plan: its steps, and the data that may be missing afterwards."""
     yield "Recovery plan:"
     if plan.rebuilds_etcd:
         yield f"  Rebuild etcd from the {counted(plan.items, 'record')} in the mirror on {plan.source}."
@@ -105,7 +105,7 @@ def _loss_lines(report: RecoveryReport) -> Iterator[str]:
 
 
 def result_lines(report: RecoveryReport) -> Iterator[str]:
-    """Yield the outcome and the operator's next steps."""
+    """Yield the output lines that report the outcome of `cluster recover` and the operator's next steps."""
     if report.is_dry_run:
         yield "This was a dry run. Nothing was changed."
         return

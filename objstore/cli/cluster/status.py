@@ -43,7 +43,7 @@ _NO_VERDICT: Final = (
 
 
 class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """The output of `cluster status --json`. A node that is still starting or runs an older version omits some parts."""
+    """The output of `cluster status --json`. Some fields are empty if the queried node is starting or runs an older version."""
 
     nodes: Sequence[NodeView]
     safety: Redundancy | None = None

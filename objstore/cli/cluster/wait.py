@@ -1,4 +1,4 @@
-"""`objstore-node cluster wait`: polls a node until it is safe to take the next step of a procedure."""
+"""`objstore-node cluster wait`: polls a node until the cluster is ready, balanced and fault tolerant, as after a restart."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ __all__ = ["DataLoss", "wait_until_settled"]
 
 _POLL_S: Final = 1.0
 _PAIR: Final = 2
-"""With this many data nodes, losing one always stops large writes. So `cluster wait` skips its check of write availability."""
+"""The number of data nodes at which `cluster wait` does not require that writes survive the loss of a node.
+
+A cluster of two data nodes can never meet that requirement, because it needs both nodes to write large objects.
+"""
 _OBSTACLES: Final = frozenset({"catalogue", "etcd", "rebalance"})
 """The names of the problems in `cluster status` that can keep a rebalance from finishing."""
 

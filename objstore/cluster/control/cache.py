@@ -22,10 +22,10 @@ class ControlCache(Generic[V]):
         self._entries: dict[str, V] = {}
 
     def entries(self) -> dict[str, V]:
-        """Return the cache dictionary for the control store's current state.
+        """Return the dictionary of cached values. A new, empty one replaces it whenever the control store changes.
 
-        On a miss, read the store and add the value to this same dictionary. If the store changes during the read, the
-        dictionary is never returned again, so a slow read cannot bring back an old value.
+        On a miss, the caller reads the store and adds the value to the dictionary that it got before the read. If the store
+        changed meanwhile, that dictionary is already discarded, so a slow read cannot put a stale value in the cache.
         """
         generation = self._store.generation
         if generation != self._generation or not generation or len(self._entries) >= ENTRIES_MAX:

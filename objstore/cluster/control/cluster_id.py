@@ -12,16 +12,19 @@ __all__ = ["BEGUN_KEY", "RECOVERIES_KEY", "RESTORED_KEY", "join_cluster"]
 BEGUN_KEY: Final = "cluster/begun"
 """Key that marks a cluster bootstrap as started. The bootstrap is unfinished until `CLUSTER_KEY` exists too."""
 RECOVERIES_KEY: Final = "cluster/recoveries"
-"""Key that counts how often `cluster recover` has replaced etcd. An etcd with a lower count than a node's mirror is obsolete."""
+"""Control store key whose value is the number of times that `cluster recover` has replaced the etcd cluster.
+
+If an etcd server has a lower number than a node's local mirror of etcd, that server belongs to a replaced etcd cluster.
+"""
 RESTORED_KEY: Final = "cluster/restored"
 """Key that exists only in a local etcd mirror that was restored from a backup. It holds the backup's time in ms."""
 
 
 async def join_cluster(control: ControlStore, *, held: str, fresh: str) -> str:
-    """Return the cluster ID, and create it if the cluster has none yet.
+    """Return the cluster ID from the control store, and create it if the cluster has none yet.
 
-    `held` is the cluster ID in this node's existing data, or empty. A new cluster takes `held` as its ID, or else the newly
-    generated ID `fresh`. Raises `OtherCluster`, without changing anything, if the node's data belongs to another cluster.
+    `held` is the cluster ID in this node's existing data, or empty. A new cluster takes `held` as its ID, or the newly generated
+    `fresh` if `held` is empty. Raises `OtherCluster`, without changing anything, if the node's data belongs to another cluster.
     """
     while (item := await control.get(CLUSTER_KEY)) is None:
         if await control.get(RECOVERIES_KEY) is not None:

@@ -3,9 +3,10 @@
 Guarantees
     * A read of a mirrored item takes microseconds and never waits, also while etcd is down and after a restart.
     * An item that the mirror lacks is looked up in etcd, because another node may have just created it.
-    * etcd decides every write. The write returns after the mirror has it, or has the item that made it fail.
-    * The mirror is replaced only by a state that contains all of its changes (`lineage`). It is checked at every connection to
-      etcd, so an etcd that is empty, rolled back, or of another cluster is neither followed nor written to.
+    * etcd decides every write. A write returns after it reaches the mirror. A failed compare-and-set returns after the
+      mirror has the item's current version, unless a peer relayed the request.
+    * The mirror is replaced only by a state that contains all of its changes (`lineage`). Every new connection to etcd
+      checks this, so an etcd that is empty, rolled back, or of another cluster is neither followed nor written to.
 
 The mirror can lag. Safety must not depend on its being current, except through a compare-and-set. `PeerSync` bounds the lag, and
 `ServingLeases` keeps a lagging node from serving. The file has the format of `SqliteControlStore`.
@@ -64,7 +65,7 @@ RETRY_MIN_S: Final = 0.1
 RETRY_MAX_S: Final = 5.0
 CONNECT_WAIT_S: Final = 6.0
 CATCH_UP_S: Final = 15.0
-"""How long to wait for a committed etcd write to reach the mirror. It is long enough for the watch to abandon a hung server."""
+"""The maximum wait for a committed etcd write to reach the local mirror. It leaves time to replace a watch on a hung server."""
 
 _CHANGING: Final = 0
 
@@ -137,9 +138,9 @@ class EtcdMirror:
         self._reader = ControlReader(path)
         self._writing = asyncio.Lock()
         self._applied = 0
-        """The etcd revision up to which the mirror is complete. It can exceed the last revision recorded in the mirror's file."""
+        """The etcd revision up to which the mirror is complete. It can exceed the revision of the last change in the file."""
         self._last_write = 0
-        """The revision of the cluster's last known write. etcd's own can be higher, because other programs may share etcd."""
+        """The revision of this cluster's last known write. etcd's current revision can be higher if other programs use it too."""
         self._session = ""
         self._link = Link.DETACHED
         self._position = Position()
@@ -159,7 +160,7 @@ class EtcdMirror:
         """Why the last attempt to connect to etcd failed."""
         self.is_etcd_full = False
         self.find_relay: Callable[[], Relay | None] = lambda: None
-        """A callback that returns a function for sending etcd requests through a peer, or None if no peer can reach etcd."""
+        """A callback that finds a peer which can reach etcd. It returns a function that sends requests via that peer, or None."""
         self.on_wrong_etcd: Callable[[], None] = lambda: None
         """Called when the etcd server that responds belongs to an old etcd cluster, which a disaster recovery has replaced."""
         with suppress(CorruptRecord):
@@ -195,11 +196,11 @@ class EtcdMirror:
 
     @property
     def newest(self) -> Position:
-        """The position (etcd revision) that another node's mirror must reach to include every change in this mirror."""
+        """The position (etcd revision) that another node's mirror of etcd must reach to include every change in this mirror."""
         return self._position._replace(revision=min(self._position.revision, self._last_write))
 
     async def reach(self, position: Position) -> None:
-        """Wait until the mirror is at or beyond a position. Raises `Unavailable` after `CATCH_UP_S`."""
+        """Wait until this mirror of etcd has reached `position` (an etcd revision). Raises `Unavailable` after `CATCH_UP_S`."""
         await self._until(lambda: self._position.order >= position.order)
 
     def last_change(self, prefix: str, *, after_revision: int) -> int:
@@ -233,10 +234,10 @@ class EtcdMirror:
         self._publish(STATE_BEHIND if self._is_behind else state)
 
     async def move_to(self, path: Path) -> None:
-        """Copy the mirror to another file, and use that one. `follow` must not be running.
+        """Copy the mirror of etcd to the file `path`, and use that file from now on. The `follow` task must not be running.
 
-        If the old file is unreadable, the items come from etcd. Raises `Unavailable` if that fails too, and `apsw.Error` or
-        `OSError` if the new file cannot be written.
+        If the old file is unreadable, copy the items from etcd instead. Raises `Unavailable` if etcd cannot be read either, and
+        `apsw.Error` or `OSError` if the new file cannot be written.
         """
         async with self._writing:
             self._set_state(_CHANGING)
@@ -256,7 +257,7 @@ class EtcdMirror:
             self._replica, self._reader = replica, reader
 
     def reconnect(self) -> None:
-        """Reconnect to etcd now, and check again that it has every change that the mirror has."""
+        """Reconnect to etcd now, and check again that etcd has not lost any change that the local mirror has."""
         self._detach()
         self._retry_now.set()
 
@@ -284,7 +285,10 @@ class EtcdMirror:
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
     ) -> int | None:
-        """Write an item to etcd. With `while_held`, write only if the item that it names, such as a lock, has that revision."""
+        """Write an item to etcd. Return the new revision, or None if a condition failed.
+
+        `while_held` names another item, such as a lock, and the revision that this other item must still have.
+        """
         item = await self._call(EtcdCall("put", key, value, expected_revision, while_held))
         return None if item is None else item.revision
 
@@ -424,9 +428,9 @@ class EtcdMirror:
                 return Snapshot.of(state, items)
 
     def cursor(self) -> Cursor:
-        """Return the mirror's position, from which a peer computes the changes to send.
+        """Return how far this mirror of etcd has advanced, so that a peer can send the changes that the mirror lacks.
 
-        If the last write to the mirror's file failed, return an empty cursor, which requests a full snapshot.
+        If the last write to the mirror's file failed, return an empty cursor, which makes the peer send all of its items.
         """
         if self._replica.failure is not None:
             return Cursor()
@@ -447,7 +451,10 @@ class EtcdMirror:
         )
 
     async def updates_after(self, cursor: Cursor) -> Update:
-        """Return the changes that the mirror at `cursor` lacks, or a full snapshot if the local history cannot supply them."""
+        """Return the changes that a peer's mirror of etcd lacks, given the peer's position `cursor`.
+
+        If this mirror's change history cannot supply those changes, return all items instead.
+        """
         async with self._writing:
             after = Position.of(cursor.position).revision
             if self.shares_history(cursor) and after <= self._position.revision:
@@ -464,9 +471,9 @@ class EtcdMirror:
             return Update(known.revision, items=[*known.items.values()])
 
     async def apply(self, cursor: Cursor, update: Update) -> Snapshot | None:
-        """Update this node's etcd mirror with the changes or the snapshot that a peer sent.
+        """Update this node's etcd mirror with what a peer sent: either recent changes or a full copy of the peer's mirror.
 
-        If each mirror has changes that the other lacks, apply nothing and return the peer's snapshot. Otherwise return None.
+        If each mirror has changes that the other lacks, apply nothing and return the peer's full copy. Otherwise return None.
         """
         async with self._writing:
             if self._replica.failure is not None and not self._replica.is_full:
@@ -525,7 +532,7 @@ class EtcdMirror:
                     await self._retry_now.wait()
 
     async def _connect(self) -> bool:
-        """Connect to etcd, copy its items into the mirror and return True. If etcd was rolled back, only return False."""
+        """Connect to etcd and copy its items into the mirror. Return False, without copying, if etcd was rolled back."""
         self._retry_now.clear()
         try:
             await self._source.get(CLUSTER_KEY)  # Fail before locking if etcd is unreachable.

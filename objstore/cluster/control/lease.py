@@ -21,9 +21,9 @@ _POLL_S: Final = 0.02
 
 
 class Lease:
-    """A lease whose expiry time never decreases. `read_end_s` returns that time and `now_s` the current one, on the same clock.
+    """A node's time-limited permission to serve requests. A renewal can only move the expiry time later.
 
-    The clock is monotonic, and counts seconds.
+    The callback `read_end_s` returns the expiry time, and `now_s` the current time. Both are in seconds of one monotonic clock.
     """
 
     def __init__(self, read_end_s: Callable[[], float], now_s: Callable[[], float]) -> None:
@@ -38,7 +38,10 @@ class Lease:
         return now_s < self._end_s
 
     async def wait(self, check: Callable[[], None]) -> None:
-        """Wait until the lease is valid, or raise `Unavailable` after `WAIT_S`. `check` can raise to end the wait early."""
+        """Wait until the lease is valid, or raise `Unavailable` after `WAIT_S`.
+
+        `check` is called repeatedly during the wait, and can raise an exception to end it early.
+        """
         deadline_s = self._now_s() + WAIT_S
         while not self.is_held():
             if self._now_s() >= deadline_s:

@@ -48,15 +48,18 @@ SESSIONS: Final = STAMPS + "session/"
 _TOMBSTONES: Final = STAMPS + "deleted/"
 _TOMBSTONE_PREFIXES: Final = ("iam/", "buckets/")
 _TOMBSTONE_SLOTS: Final = 4096
-"""The number of etcd keys that record deletes, as slots of a hash table. Collisions overwrite, so the table's size is bounded."""
+"""The number of slots in the hash table of tombstones in etcd, which records the deletion of buckets and IAM records.
+
+Each slot is an etcd key. A new tombstone overwrites an older one in the same slot, so the table cannot grow beyond this size.
+"""
 SESSIONS_KEPT: Final = 512
 _PRUNED_PER_WRITE: Final = 4
 
 
 class Repair(msgspec.Struct, frozen=True, array_like=True):
-    """The record of a repair, in which a node's local mirror of etcd was used to restore the writes that an etcd rollback lost.
+    """The record that writes lost in an etcd rollback were written back to etcd from a node's local mirror of etcd.
 
-    The revisions in the record are numbered as they were in that mirror.
+    The revisions in the record are those of the mirror, not the new ones that etcd assigned.
     """
 
     revision: int
@@ -90,7 +93,7 @@ class Snapshot:
 
     @property
     def has_history(self) -> bool:
-        """Whether the snapshot can be used to detect an etcd rollback. False if it is empty or was restored from a backup."""
+        """Whether this copy of etcd's items can reveal an etcd rollback. False if the copy is empty or came from a backup."""
         return CLUSTER_KEY in self.items and RESTORED_KEY not in self.items
 
     @cached_property
@@ -108,7 +111,7 @@ class Snapshot:
 
 
 class Fork(NamedTuple):
-    """The point at which a mirror and a rolled-back etcd diverged, as a revision number in each of the two."""
+    """The point at which a node's local mirror and a rolled-back etcd diverged, as a revision number in each of the two."""
 
     mirror: int
     etcd: int
@@ -128,9 +131,9 @@ def newest_write(sessions: Mapping[str, int]) -> Precondition | None:
 def has_write(sessions: Mapping[str, int], write: Precondition | None) -> bool:
     """Return whether a copy of the control store (etcd or a mirror of it) includes a given write.
 
-    `sessions` comes from the copy, and maps each connection of a node to etcd to the revision of its last write. `write` is such
-    a (connection, revision) pair. Old connections are pruned, so a write that is old enough to have been pruned counts as
-    included.
+    A session is one connection of a node to etcd. `sessions` maps each session that the copy knows to the revision of its last
+    write, and `write` is a (session, revision) pair. The records of old sessions are pruned, so a write counts as included if its
+    session is missing but old enough to have been pruned.
     """
     if write is None:
         return True
@@ -142,8 +145,9 @@ def has_write(sessions: Mapping[str, int], write: Precondition | None) -> bool:
 def make_stamp(session: str, sessions: Mapping[str, int], deleted: str = "") -> Stamp:
     """Build the extra condition and writes with which an etcd transaction detects that etcd was rolled back.
 
-    The condition requires etcd to have the newest write that this node knows. The writes update the marker key of this
-    connection (`session`) and prune old markers. If the transaction deletes a key, pass that key as `deleted`.
+    The condition requires etcd to have the newest write that this node knows. The writes update the marker, an etcd key that
+    records the last write of this connection (`session`), and prune the markers of old connections. If the transaction deletes a
+    key, pass that key as `deleted`, so that a deleted bucket or IAM record gets a tombstone.
     """
     own = SESSIONS + session
     writes: dict[str, bytes | None] = {own: b""}
@@ -155,7 +159,7 @@ def make_stamp(session: str, sessions: Mapping[str, int], deleted: str = "") -> 
 
 
 def contains(state: Snapshot, other: Snapshot) -> bool:
-    """Return whether the snapshot `state` includes every change in the snapshot `other`. Both must be of the same cluster."""
+    """Return whether `state` includes every change in `other`. Both are full copies of the same cluster's control store."""
     if not other.has_history:
         return True
     if state.recoveries != other.recoveries:
@@ -169,7 +173,7 @@ def contains(state: Snapshot, other: Snapshot) -> bool:
 
 
 def find_fork(mirror: Snapshot, etcd: Snapshot) -> Fork:
-    """Return where a mirror and a rolled-back etcd diverged. The result may be earlier than the true point, but never later."""
+    """Return the revision at which a node's local mirror and a rolled-back etcd diverged. It may be too low, never too high."""
     shared = _last_shared_revision(mirror, etcd)
     repaired = [
         repair.revision

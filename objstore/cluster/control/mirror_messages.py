@@ -38,7 +38,7 @@ class Position(NamedTuple):
 
     @property
     def generation(self) -> tuple[int, int]:
-        """How often etcd was rebuilt by `cluster recover`, and how often it was repaired after a rollback, as this mirror knows.
+        """This mirror's two counts: how often `cluster recover` replaced etcd, and how often an etcd rollback was repaired.
 
         Both events renumber revisions, so the revisions of two mirrors are comparable only if these counts are equal.
         """
@@ -51,14 +51,17 @@ class Position(NamedTuple):
 
 
 class Cursor(msgspec.Struct, frozen=True):
-    """The position of a mirror that requests updates from a peer. The peer uses it to check that their histories match."""
+    """How far a node's mirror of etcd has advanced, sent with its request for updates from a peer.
+
+    The peer uses the cursor to check that the two mirrors have the same history.
+    """
 
     position: tuple[int, ...] = ()
     newest_write: Precondition | None = None
 
 
 class Update(msgspec.Struct, frozen=True):
-    """A peer's response to a mirror that wants to catch up: the changes that it lacks, or a snapshot of all items."""
+    """A peer's response when a node's mirror of etcd must catch up: the changes that the mirror lacks, or else all items."""
 
     revision: int
     changes: Sequence[Change] = ()

@@ -12,7 +12,7 @@ __all__ = ["OverlayControlStore"]
 
 
 class OverlayControlStore:
-    """A `ControlStore` that reads from another one and keeps its own writes in memory. The underlying one must not change."""
+    """A `ControlStore` that keeps its writes in memory, on top of another store. That store must not change meanwhile."""
 
     def __init__(self, source: ControlStore, revision: int) -> None:
         self._source = source

@@ -45,9 +45,9 @@ NO_LEASE: Final = (
 
 
 def public_error(message: str, kind: type[Unavailable] = Unavailable) -> Unavailable:
-    """Return a control store error that clients may see.
+    """Build a control store error whose message is safe to show to clients.
 
-    It uses an existing error class instead of a new one, so that nodes on older releases can decode it.
+    The error has an existing class (`kind`) instead of a dedicated one, so that nodes on older releases can decode it.
     """
     return kind(message, component="control-store")
 

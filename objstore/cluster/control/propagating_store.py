@@ -24,7 +24,7 @@ class PropagatingStore:
 
     def __init__(self, store: ControlStore) -> None:
         self.propagate: Propagate | None = None
-        """A callback that waits until all processes and nodes see a write. None if no other process serves the store."""
+        """A callback that waits until all processes and nodes see a write. None if this is the only server process."""
         self.revision, self.get, self.list = store.revision, store.get, store.list
         self.watch = store.watch
         self._store = store

@@ -28,7 +28,7 @@ CALL_S: Final = 30.0
 WATCH_CALL_S: Final = 24 * 3_600.0
 """Timeout of the long-poll RPC in which a worker process waits for the next control store change."""
 MISS_KEY_MAX: Final = 256
-"""Lookups of missing items are cached only up to this key length, because clients choose the keys and could exhaust memory."""
+"""The longest key for which "not found" is cached. Clients choose the keys, so without a limit they could exhaust memory."""
 SLICE_COUNT: Final = 1_000
 SLICE_BYTES: Final = 4 * 1024 * 1024
 

@@ -31,7 +31,7 @@ _KEY_END: Final = "\x7f"
 """A character that sorts after every character of a key (printable ASCII). It is the upper bound of prefix scans."""
 
 SNAPSHOT_KEY: Final = ""
-"""Key of a marker row in the change history. It shows that the file was initialized from a snapshot at that row's revision."""
+"""Key of the change history row which records that the file was loaded from a full copy of the store, and at which revision."""
 
 
 class ControlReader:
@@ -64,7 +64,7 @@ class ControlReader:
         return [verified_item(*row) for row in rows]
 
     def changes(self, prefix: str, *, after_revision: int) -> Sequence[Change]:
-        """Return the next batch of changes under a key prefix. Raises `HistoryForgotten` if some were pruned from history."""
+        """Return a batch of the changes under `prefix` after `after_revision`. Raises `HistoryForgotten` if some were pruned."""
         first: Any = self._connection.execute(
             "SELECT revision, key FROM changes ORDER BY revision LIMIT 1"
         ).fetchone()
@@ -80,7 +80,7 @@ class ControlReader:
     def last_change(self, prefix: str, *, after_revision: int) -> int:
         """Return the revision of the last change under a key prefix, or 0 if there is none after `after_revision`.
 
-        Reloading the file from a snapshot counts as a change under every prefix.
+        Overwriting the file with a full copy of the store counts as a change under every prefix.
         """
         last: int | None = self._connection.execute(
             "SELECT revision FROM changes WHERE revision>? AND (key=? OR key>=? AND key<?) "

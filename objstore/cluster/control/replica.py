@@ -1,7 +1,7 @@
 """One replica of a replicated control store, or the file of an etcd mirror: a SQLite file and its writer thread.
 
 A replica is passive: the caller assigns the revisions. After it misses a change, it is out of service until it is overwritten
-with a snapshot. If the cause is a full drive, the file stays open, because reopening it would need free space.
+with a complete copy of the store. If its drive ran out of space, the file stays open, because reopening it would need space.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from objstore.model.errors import CorruptRecord, DriveUnavailable
 __all__ = ["MEMBERS_KEY", "TERM_KEY", "ControlReplica", "ControlState"]
 
 TERM_KEY: Final = "control/term"
-"""Key of the term, a counter that every server start increments. Replicas are ranked by term first, then by revision."""
+"""Key of the Raft-style term, which every server start increments. The newest replica has the highest (term, revision)."""
 MEMBERS_KEY: Final = "control/members"
 """Key of the list of replicas that count toward the quorum."""
 HISTORY_COUNT: Final = 10_000
 PENDING_MAX: Final = 1_000
-"""A replica with this many unfinished writes is treated as failed."""
+"""The maximum number of unfinished writes on one control store replica. A further write marks the replica as failed."""
 
 
 class ControlState(msgspec.Struct):
@@ -88,7 +88,7 @@ class ControlReplica:
         return ControlState(self._writer.items(), self._writer.history())
 
     async def append(self, *changes: Change) -> None:
-        """Write changes in one transaction. After a failure, every append fails until the replica is overwritten in full."""
+        """Write changes in one transaction. After a failed write, appends fail until the whole replica has been overwritten."""
         if self._pending >= PENDING_MAX and self.failure is None:
             self.failure = DriveUnavailable(
                 "a control store replica is not responding", drive=self.name
@@ -98,7 +98,7 @@ class ControlReplica:
     async def replace(self, items: Mapping[str, Item], changes: Sequence[Change]) -> None:
         """Overwrite the replica's key-value items and its change history with the given ones.
 
-        This also clears an earlier failure.
+        This also returns a failed replica to service.
         """
         items, changes = dict(items), list(changes)
         self.failure = None
@@ -117,7 +117,7 @@ class ControlReplica:
         await self._run(install)
 
     def close(self) -> None:
-        """Close the file without waiting for a pending write, which may hang. The writer thread closes it after such a write."""
+        """Close the file. If a write is pending, return at once because it may hang; the writer thread closes the file later."""
         if self.failure is None and self._pending == 0:
             self._writer.close(checkpoint=True)
         else:

@@ -40,7 +40,7 @@ __all__ = ["REPLICAS_MAX", "ReplicatedControlStore"]
 
 REPLICAS_MAX: Final = 5
 REPLICAS_MIN: Final = 3
-"""Once the control store has had this many voting replicas, it never has fewer, even if some of them are offline."""
+"""The minimum number of voting replicas, once the control store has reached it. Offline replicas stay voters if needed."""
 _INTERNAL: Final = "control/"
 
 
@@ -53,7 +53,7 @@ class ReplicatedControlStore:
         self._on_fatal = on_fatal
         self._replicas: dict[str, ControlReplica] = {}
         self._groups: list[tuple[str, ...]] = []
-        """A write needs a majority in each of these sets of replicas: the voters and, in a membership change, the new voters."""
+        """The current voters and, during a membership change, the new voters. A write needs a majority in each group."""
         self._state = ControlState({}, [])
         self._writing = asyncio.Lock()
         self._changed = asyncio.Event()
@@ -62,7 +62,7 @@ class ReplicatedControlStore:
         self._needs_new_term = False
         """Whether a rejected write may survive on some replicas. If so, the next write first increments the term (as in Raft)."""
         self._waiting_for_space: set[str] = set()
-        """Replicas that stay out of service because their drives lack space for a snapshot."""
+        """Replicas that stay out of service because their drives have no space for a new copy of the control store."""
 
     async def __aenter__(self) -> Self:
         try:
@@ -147,7 +147,7 @@ class ReplicatedControlStore:
     # --- replica membership
 
     def was_full(self, name: str) -> bool:
-        """Return whether a replica must be overwritten with a snapshot, because drive space ran out or its file is not open."""
+        """Return whether a replica needs a resync, because a write failed for lack of space or because its file is closed."""
         replica = self._replicas.get(name)
         return replica is None or replica.is_full
 
@@ -184,7 +184,10 @@ class ReplicatedControlStore:
                 await self._change_members(members)
 
     async def _install_snapshot(self, name: str, path: Path) -> None:
-        """Overwrite a replica with the current state. If its drive was full, reuse the open file: reopening needs free space."""
+        """Overwrite a replica with the control store's current contents.
+
+        If the replica ran out of disk space, reuse its open file, because reopening the file would need free space.
+        """
         own = self._replicas.get(name)
         if own is not None and own.is_full:
             await own.replace(self._state.items, self._state.changes)
@@ -327,7 +330,7 @@ class ReplicatedControlStore:
     def _abort_change(self) -> None:
         """Raise `StorageFull` for a write that missed its quorum because drives were full.
 
-        Any replica may have stored the rejected write, so all replicas go out of service until a snapshot overwrites them.
+        Any replica may have stored the rejected write, so all replicas go out of service until they are resynced from memory.
         """
         self._needs_new_term = True
         for replica in self._replicas.values():

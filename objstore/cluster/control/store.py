@@ -30,13 +30,16 @@ __all__ = [
 CLUSTER_KEY: Final = "cluster/id"
 """Key of the cluster ID, written once at bootstrap. A standalone server has this key only after migrating to a cluster."""
 VALUE_BYTES_MAX: Final = 1024 * 1024
-"""The maximum size of a control store value, because etcd limits requests to 1.5 MiB. Exceeding it is a bug in the caller."""
+"""The maximum size of a control store value. It fits etcd's request limit of 1.5 MiB. A larger value is a bug in the caller."""
 STATE_BEHIND: Final = 2**63
-"""Published instead of the cache invalidation number while the node's etcd mirror is stale, so that workers reject requests."""
+"""A sentinel that tells worker processes to reject requests, because the node's local mirror of etcd is stale.
+
+The main process writes it to the shared memory word that normally holds the control store's cache invalidation number.
+"""
 
 
 class Item(Struct, frozen=True):
-    """A key with its value and the revision that wrote it."""
+    """A control store entry: a key, its value, and the revision at which it was last written."""
 
     key: str
     value: bytes
@@ -44,7 +47,7 @@ class Item(Struct, frozen=True):
 
 
 class Change(Struct, frozen=True):
-    """A change seen by a watch; `value` is None for a removal."""
+    """A put or delete of one control store item, as a watch reports it. `value` is None for a delete."""
 
     key: str
     value: bytes | None
@@ -107,7 +110,7 @@ class ControlStore(Protocol):
         """Write an item and return the new revision.
 
         With `expected_revision` this is a compare-and-set: if the item has another revision, nothing changes and the result is
-        None. 0 requires that the item does not exist.
+        None. An `expected_revision` of 0 requires that the item does not exist.
         """
         ...
 

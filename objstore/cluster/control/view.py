@@ -52,7 +52,7 @@ class ControlView:
         self._on_change = on_change
         self._items: dict[str, Item] = {}
         self._learned: set[str] = set()
-        """Keys that this process has changed since the view last began to reload from the control store."""
+        """Keys that this process has written or deleted since this cache last began to reload from the control store."""
         self._revision = 0
         self._advanced = asyncio.Event()
         self.loaded = asyncio.Event()
@@ -104,7 +104,7 @@ class ControlView:
         """Reload the cache from the control store, and pass each difference to `on_change`.
 
         The reloaded items replace the cached ones even if their revisions are lower, because restoring lost etcd data renumbers
-        revisions. This cannot bring back old data, because the underlying store rejects rollbacks.
+        revisions. This cannot bring back old data, because the node's mirror of etcd never follows a rolled-back etcd.
         """
         self._learned.clear()
         revision = await self._store.revision()

@@ -38,16 +38,16 @@ T = TypeVar("T")
 
 APPLICATION_ID: Final = 0x6F626A74
 HISTORY_BYTES: Final = 16 * MIB
-"""Limit on the total size of the values in the change history. Without it, the hourly metrics records would fill the drive."""
+"""The maximum total size of the values in the change history, so that hourly metrics records do not fill the drive."""
 LARGE_BYTES: Final = 16 * 1024
-"""The size limit of the change history (`HISTORY_BYTES`) is checked only after writing a value larger than this."""
+"""The value size above which a write also prunes the change history to `HISTORY_BYTES`. Smaller writes skip that check."""
 PRUNE_EVERY: Final = 1_000
-"""The change history is pruned once per this many revisions."""
+"""The number of revisions between two prunings of the control store's change history."""
 CHECKPOINT_BYTES: Final = MIB
 TRUNCATE_BYTES: Final = 4 * MIB
-"""A checkpoint truncates the WAL only above this size. A smaller WAL keeps its disk blocks, for reuse when the drive is full."""
+"""The WAL size above which a checkpoint truncates the WAL. A smaller WAL keeps its blocks, so it can be used on a full drive."""
 BALLAST_BYTES: Final = MIB
-"""Reserved space that lets the server start and delete buckets after another program has filled the drive."""
+"""The size of the space reserved so that the server can still start, and can delete buckets, if other data fills the drive."""
 
 _SCHEMA: Final = """
 CREATE TABLE items (
@@ -88,8 +88,8 @@ class ControlWriter:
     def transact(self, write: Callable[[], T]) -> T:
         """Run `write` in a transaction, and return its result after the fsync.
 
-        On a full drive, checkpoint the WAL and shrink the ballast file (reserved space) until the write fits. After
-        `apsw.FullError`, nothing was written and the file is still usable. After any other error the outcome is unknown.
+        On a full drive, checkpoint the WAL and shrink the ballast file (reserved space) until the write fits. If this raises
+        `apsw.FullError`, nothing was written and the database is still usable. After any other error the outcome is unknown.
         """
         while True:
             try:
@@ -214,12 +214,12 @@ def open_control_writer(path: Path) -> apsw.Connection:
 
 
 def is_large(value: bytes | None) -> bool:
-    """Return whether a value is so large that writing it could push the change history over its size limit."""
+    """Return whether a value is large enough that the size of the change history must be checked after writing it."""
     return value is not None and len(value) > LARGE_BYTES
 
 
 def prune_point(sizes: Iterable[tuple[int, int]]) -> int:
-    """Return the revision up to which the history must be pruned to fit `HISTORY_BYTES`, or 0.
+    """Return the revision up to which the change history must be deleted to fit `HISTORY_BYTES`, or 0 if it already fits.
 
     `sizes` has the revision and value size of each change, newest first.
     """

@@ -46,7 +46,7 @@ _STALE_TOKEN: Final = ("invalid auth token", "revision of auth store is old", "u
 _COMPACTED: Final = ("revision has been compacted", "is a future revision")
 _FULL: Final = "database space exceeded"
 _LEARNER: Final = "not supported for learner"
-"""The error with which an etcd learner (non-voting member) rejects requests. It is matched by text: etcd 3.6 changed the code."""
+"""The message with which an etcd learner (non-voting member) rejects requests. Its error code changed in etcd 3.6."""
 _REQUIRE_LEADER: Final = {"Grpc-Metadata-hasleader": "true"}
 """A request header that makes an etcd server end its watches when it loses its leader."""
 WATCH_LINE_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -72,8 +72,8 @@ class EtcdClient:
     async def check_servers(self) -> Sequence[str]:
         """Check the version and cluster ID of every server, and return the URLs of those that do not respond.
 
-        Raises `ControlStoreUnfit` if even one server fails the check, because every server votes in etcd, used by this client or
-        not.
+        Raises `ControlStoreUnfit` if even one server fails the check, because a server votes in etcd even if this client never
+        uses it.
         """
         silent: list[str] = []
         for endpoint in self._servers.by_preference():
@@ -262,7 +262,7 @@ class WatchStream:
         return [line for line in lines if line]
 
     def _replies(self, lines: list[bytes]) -> list[WatchReply]:
-        """Decode lines of the watch stream. At an error, return the messages before it; the next `receive` raises the error."""
+        """Decode lines of the watch stream. If valid messages precede an error, return them; the next `receive` raises it."""
         replies: list[WatchReply] = []
         for line in lines:
             try:

@@ -23,7 +23,7 @@ __all__ = ["ExitDiagnosis", "FailedStarts", "host_problem"]
 
 FAILURES_MAX: Final = 3
 STEADY_S: Final = 60.0
-"""If etcd ran for this long before it exited, its data is assumed to be intact."""
+"""The uptime after which an etcd process counts as healthy, so that a later exit is not blamed on damaged data."""
 FREE_BYTES_MIN: Final = 160 * MIB
 """The free space that etcd needs to start: it preallocates two WAL files of 64 MB each."""
 
@@ -37,7 +37,7 @@ _HOST_ERRORS: Final = (
     "out of memory",
     "cannot allocate memory",
 )
-"""Operating system errors to look for in etcd's log. They show that the machine caused the exit, not etcd's data."""
+"""Operating system errors to look for in etcd's log. They show that a problem of the machine, not damaged data, stopped etcd."""
 _KILLED: Final = (-9, -15)
 """Exit codes after SIGKILL and SIGTERM, which come from an operator or the OOM killer."""
 
@@ -86,7 +86,7 @@ class FailedStarts:
 
     @property
     def suspects_data(self) -> bool:
-        """Whether repeated exits suggest that etcd's data is damaged. False if a rebuild of the data did not help."""
+        """Whether repeated exits suggest that the etcd member's data is damaged. False if it was just rebuilt and still exits."""
         return self._count >= FAILURES_MAX and not self._was_rebuilt
 
     def note_exit(self, *, ran_s: float, is_explained: bool) -> None:

@@ -83,7 +83,7 @@ class MemberReport:
     recoveries: int = 0
     """How many times `cluster recover` has replaced the etcd cluster, as far as the reporting node knows."""
     is_serving: bool = True
-    """Whether the node's running etcd process has served a quorum read. Older releases do not send this field."""
+    """Whether the node's etcd process has served a quorum read since it started. Older releases do not send this field."""
     has_program: bool = True
     """Whether the node can run etcd: it has a data directory and the executable. Older releases do not send this field."""
 
@@ -95,7 +95,7 @@ class StartAction(Enum):
     JOIN = "join"
     BOOTSTRAP = "found"
     COMPARE = "compare"
-    """The nodes disagree on the initial members. Wait until an operator gives all of them the same list."""
+    """The nodes disagree on the initial etcd members, so this node waits until an operator gives all nodes the same node list."""
 
 
 def members_count(nodes_count: int) -> int:
@@ -111,9 +111,10 @@ def first_members(nodes: Sequence[NodeAddress]) -> tuple[NodeAddress, ...]:
 def target_size_for(
     node: NodeAddress, members: Collection[NodeAddress], candidates: Collection[NodeAddress]
 ) -> int:
-    """Return how many members etcd should have, or 0 if `node` is not a member and is not needed or able to become one.
+    """Return how many members etcd should have, or 0 if `node` should not run one.
 
-    `members` are the current members, including offline ones. `candidates` are the running nodes that are able to run etcd.
+    `members` are the current members, including offline ones. `candidates` are the running nodes that are able to run etcd. A
+    node that is not a member yet should run one only if it is a candidate and etcd has too few members.
     """
     target_size = members_count(len({*members, *candidates}))
     if node in members:
@@ -126,7 +127,7 @@ def missing_members(
 ) -> tuple[NodeAddress, ...]:
     """Return the nodes that must start or join etcd so that etcd can survive the loss of one member.
 
-    The result is empty if etcd can already survive that.
+    `serving` are the members that currently serve requests. The result is empty if etcd can already survive such a loss.
     """
     absent = [member for member in members if member not in serving]
     if len(members) - len(absent) - 1 > len(members) // 2:
@@ -146,7 +147,7 @@ def next_step(
     """Decide whether a node without etcd data joins an existing etcd cluster, bootstraps a new one, or waits.
 
     `reports` has the status of every reachable node, including this one. A bootstrap needs a report from each initial member.
-    If there is only one such member, all listed nodes must report, because no second member could reveal an earlier cluster.
+    If there is only one initial member, all of `nodes` must report, because only they could know that a cluster already exists.
     """
     if any(part.standing is MemberState.MEMBER for part in reports.values()):
         return StartAction.JOIN

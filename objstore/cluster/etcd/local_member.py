@@ -61,7 +61,10 @@ Catalog partitions cannot fail over until etcd has a leader again.
 RETRY_MIN_S: Final = 0.2
 RETRY_MAX_S: Final = 10.0
 STOP_TIMEOUT_S: Final = 5.0
-"""Time between SIGTERM and SIGKILL for etcd. Its shutdown hangs if no peer can take over leadership; killing it loses no data."""
+"""How long etcd may take to exit after SIGTERM before it gets SIGKILL, which loses no data.
+
+The limit is needed because an etcd leader hangs at shutdown if no other member can take over.
+"""
 
 _log = structlog.get_logger("objstore.etcd")
 
@@ -162,7 +165,7 @@ class LocalMember:
             self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
 
     async def _start_options(self, query: QueryMember) -> list[str] | None:
-        """Return the etcd options that restart, bootstrap or join a cluster, or None if the member has to wait.
+        """Return the command-line options with which etcd restarts, bootstraps or joins a cluster, or None if it must not start.
 
         Raises `OSError` if the drive is missing, so that a missing drive is not mistaken for an empty one.
         """
@@ -348,8 +351,8 @@ class LocalMember:
     async def _await_service(self) -> None:
         """Wait until the local etcd serves a quorum read, and set `serving`.
 
-        Then, until cancelled, keep the member's URL in etcd's member list current, and recreate the ballast files (reserved
-        space).
+        Then, until cancelled, periodically correct the member's URL in etcd's member list and recreate the ballast files, which
+        reserve disk space for etcd.
         """
         with self._client([self._own]) as client:
             while True:

@@ -49,7 +49,7 @@ class MemberFiles:
     def recoveries(self) -> int:
         """Return how many times `cluster recover` has replaced etcd, according to a file in this member's directory.
 
-        The node's local mirror of etcd has the same count, but can lag behind this one.
+        The node's local mirror of etcd also stores this count, but the mirror's value can be older than the file's.
         """
         with suppress(FileNotFoundError, ValueError):
             return int(self._recoveries.read_text(encoding="ascii"))
@@ -116,8 +116,8 @@ class MemberFiles:
     def bootstrap_alone(self, recoveries: int) -> None:
         """Prepare the member to bootstrap a new single-member etcd, for `cluster recover`.
 
-        `recoveries` counts the runs of that command. It is part of etcd's cluster token, so the token differs from all earlier
-        ones.
+        `recoveries` is how many times that command has replaced etcd, including this time. The count becomes part of
+        `--initial-cluster-token`, so that the new etcd cluster's token differs from all earlier ones.
         """
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.set_aside()

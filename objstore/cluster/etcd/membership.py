@@ -44,13 +44,13 @@ async def list_members(client: EtcdClient) -> list[MemberInfo]:
 
 
 async def member_nodes(client: EtcdClient) -> list[NodeAddress]:
-    """Return the peer address of every node that runs an etcd member. Raises `Unavailable`."""
+    """Return the RPC address of every node in etcd's member list. Raises `Unavailable`."""
     urls = [urlsplit(member.urls[0]) for member in await list_members(client)]
     return [NodeAddress(url.hostname or "", (url.port or 0) - MEMBER_OFFSET) for url in urls]
 
 
 async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
-    """Update a node's URL in etcd's member list if it changed. `client` must connect only to that node. Raises `Unavailable`."""
+    """Correct a node's outdated URL in etcd's member list. `client` must connect only to that node. Raises `Unavailable`."""
     found = await client.read(_LIST, {}, MembersReply)
     own = next((each for each in found.members if each.id == found.header.member_id), None)
     if own is None or node.member_url in own.urls:
@@ -68,7 +68,10 @@ async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
 
 
 async def step_down(client: EtcdClient) -> None:
-    """Make a member give up etcd's leadership if it has it. `client` must connect only to that member. Raises `Unavailable`."""
+    """If the member that `client` connects to is the etcd leader, transfer leadership to another member.
+
+    `client` must be configured with only that one member. Raises `Unavailable`.
+    """
     found = await client.read(_LIST, {}, MembersReply)
     for own in found.members:
         if own.id == found.header.member_id:
@@ -99,9 +102,9 @@ async def add_member(
 ) -> str:
     """Add a node that has no etcd data to the etcd cluster, and return the `--initial-cluster` value to start it with.
 
-    Return an empty string if etcd already has `members_max` members. If the node is already listed, its old member is removed
-    first, provided that member has ever started or `is_replacement` is set. Raises `Unavailable`; calling again resumes the
-    change.
+    Return an empty string if etcd already has `members_max` members. If the node is already in etcd's member list, reuse its
+    entry if that member has never started and `is_replacement` is false. Otherwise remove the entry first. After `Unavailable`,
+    calling again resumes the change.
     """
     members = await list_members(client)
     own = next((each for each in members if node.member_url in each.urls), None)

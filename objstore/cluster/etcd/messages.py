@@ -96,7 +96,7 @@ class TxnReply(msgspec.Struct, frozen=True):
 
     @property
     def deleted(self) -> int:
-        """How many items the transaction removed."""
+        """How many items the etcd transaction deleted."""
         return sum(part.response_delete_range.deleted for part in self.responses)
 
     @property

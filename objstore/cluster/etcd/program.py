@@ -44,7 +44,7 @@ class EtcdProgram:
         self._options = options
 
     def command(self, arguments: list[str]) -> list[str]:
-        """Return etcd's command line. Run it from the main thread, because etcd stops when its parent thread exits."""
+        """Return etcd's command line. Start the command from the main thread, because etcd stops if the starting thread exits."""
         return [
             sys.executable,
             "-ISc",
@@ -57,7 +57,7 @@ class EtcdProgram:
 
     @property
     def skip_san_option(self) -> str:
-        """The option that authenticates members by their certificates alone, without checking their source addresses."""
+        """The etcd option that accepts a member's certificate without checking that it lists the member's source IP address."""
         major, minor = (int(part) for part in self.version.split(".")[:2])
         prefix = "" if (major, minor) >= (3, 6) else "experimental-"
         return f"--{prefix}peer-skip-client-san-verification"
