@@ -75,17 +75,17 @@ class DetectorSettings:
     """The expected interval between heartbeats."""
     suspect_ms: int = 1_500
     down_ms: int = 3_000
-    """A peer is DOWN after this long without a heartbeat.
+    """The time without a heartbeat after which a peer is declared DOWN. It is extended for a peer with irregular heartbeats.
 
     If this were less than four heartbeat intervals, a few lost packets would cause leader changes.
     """
     out_ms: int = 15 * 60 * 1_000
-    """A peer is marked OUT, and its data is rebuilt, after this long without a heartbeat. Keep it longer than a reboot takes."""
+    """The time without a heartbeat after which a peer is marked OUT and its data is rebuilt. Keep it longer than a reboot."""
     stretch_max: float = 2.0
-    """For a peer with irregular heartbeats, `suspect_ms` and `down_ms` are extended by at most this factor."""
+    """The maximum factor by which the timeouts `suspect_ms` and `down_ms` are extended for a peer with irregular heartbeats."""
     phi_suspect: float = 8.0
     phi_down: float = 30.0
-    """The suspicion level (phi) at which a peer is DOWN. It is high so that a few lost heartbeats do not reach it."""
+    """The phi accrual threshold for declaring a peer DOWN. It is set high so that a few lost heartbeats do not reach it."""
     refused_down_ms: int = 150
     """A peer that refuses connections for this long is marked DOWN, because its process has evidently exited."""
     lag_max_ms: int = 500
@@ -148,7 +148,10 @@ class _Peer:
 
 
 class FailureDetector:
-    """Tracks the health of peers. The caller must call `handle_timer` at `next_deadline()`, and re-read that after each input."""
+    """Tracks the health of peers from their heartbeats.
+
+    The caller must call `handle_timer` at the time that `next_deadline` returns. Any input can change that time.
+    """
 
     def __init__(self, settings: DetectorSettings) -> None:
         self._settings = settings
@@ -291,9 +294,9 @@ class FailureDetector:
         return Transition(name, before, peer.health, reason, silence_ms)
 
     def _gone_at(self, peer: _Peer) -> Instant | None:
-        """Return the time of the peer's last refused connection, if it has been refusing connections for `refused_down_ms`.
+        """Return the time at which refused connections proved that the peer is down: the time of the latest refusal.
 
-        Otherwise return None, because the peer may only be restarting.
+        Return None if the peer has not yet refused connections for `refused_down_ms`, because it may only be restarting.
         """
         if peer.first_refused_at is None or peer.last_refused_at is None:
             return None

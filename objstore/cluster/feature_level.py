@@ -46,7 +46,7 @@ __all__ = [
 
 LEVEL_KEY: Final = "level"
 NEW_CLUSTER_KEY: Final = "cluster/never-upgraded"
-"""Control store key that exists while the cluster has never been upgraded. The first node that is upgraded deletes it."""
+"""A control store key that marks a cluster as never upgraded. The first node that restarts at a new feature level deletes it."""
 
 _log = structlog.get_logger("objstore.cluster")
 
@@ -70,7 +70,7 @@ class LevelStatus(msgspec.Struct, frozen=True):
 
 
 class Finalized(msgspec.Struct, frozen=True):
-    """The result of `cluster finalize`: the cluster's feature level after and before the command."""
+    """The result of the `cluster finalize` command, which ends an upgrade: the new and the previous cluster feature level."""
 
     level: int
     previous: int
@@ -92,7 +92,7 @@ def check_level(item: Item | None) -> None:
 
 
 async def mirrored_level(control: ControlStore) -> int:
-    """Return the feature level from the node's local copy of etcd. This uses `list`, because `get` may wait for etcd."""
+    """Return the feature level from the node's local copy of etcd. It calls `list` because `get` may have to contact etcd."""
     return _level_in(next((i for i in await control.list(LEVEL_KEY) if i.key == LEVEL_KEY), None))
 
 
@@ -129,7 +129,7 @@ class FeatureGate:
     def __init__(self, control: ControlStore) -> None:
         self._control = control
         self.known_level = BASE_LEVEL
-        """A cached lower bound of the cluster's feature level. The level never falls, so features up to this need no lookup."""
+        """A feature level that the cluster is known to have reached. Levels never fall, so features up to it need no check."""
 
     async def level(self) -> int:
         """Return the cluster's current feature level."""
@@ -164,8 +164,8 @@ class FeatureGate:
     async def is_available(self, feature: Feature) -> bool:
         """Return whether the cluster's feature level allows an optional feature.
 
-        If no older release has ever run this cluster, there is no release to downgrade to, so the level is first raised as
-        needed.
+        If no older release has ever run this cluster, this first raises the level to what the feature needs. That is safe because
+        such a cluster has no release to downgrade to.
         """
         if await self.level() < feature.level and await self._is_new_cluster(feature.level):
             await self._raise_to(feature.level, feature.name, only_if_new=True)
@@ -206,8 +206,8 @@ class FeatureGate:
     async def _is_new_cluster(self, target: int) -> bool:
         """Return whether no older release has ever run this cluster.
 
-        `NEW_CLUSTER_KEY` marks such a cluster. A node that was upgraded deletes the key before it records its new level, so the
-        node records must be read before the key. In the other order, a concurrent upgrade could be missed.
+        The key `NEW_CLUSTER_KEY` marks such a cluster. An upgraded node deletes that key before it writes its new feature level
+        to its node record. So this method reads the node records before the key, or else it could miss a concurrent upgrade.
         """
         nodes = (await list_nodes(self._control)).values()
         has_older_node = any(0 < node.level < target for node in nodes)
@@ -221,9 +221,9 @@ class FeatureGate:
     async def _outdated(self, level: int, target: int) -> tuple[OutdatedNode, ...]:
         """Return the nodes that do not support the feature level `target`, whether they are online or not.
 
-        Nodes that do not even support the current `level` are ignored unless an operator has removed them. Such nodes were
-        rejected or have not finished their first start, and `join_level` checks them before they serve. For a standalone store
-        the result is empty, even if it still has records of other nodes.
+        A node that does not even support the cluster's current `level` is left out: it was rejected or is still in its first
+        start, and `join_level` checks it before it serves. If an operator has removed such a node, it is listed anyway. For a
+        standalone store the result is empty, even if the store still has records of other nodes.
         """
         if await self._control.get(CLUSTER_KEY) is None:
             return ()

@@ -40,13 +40,13 @@ GATEWAY: Final = "gateway"
 STORAGE: Final = "storage"
 """The role of a node that has drives for data."""
 WITNESS: Final = "witness"
-"""The role of a tiebreaker node for two storage nodes. It holds catalog replicas but no object data."""
+"""The role of a node that acts as tiebreaker between two storage nodes. It holds catalog replicas but no object data."""
 NEW: Final = "new"
-"""Value of `NodeRecord.out`: the node joined a cluster that has data, and gets none until an operator requests a rebalance."""
+"""Value of `NodeRecord.out`: the node joined an existing cluster and receives no data until an operator runs `cluster add`."""
 DRAINED: Final = "drained"
 """Value of `NodeRecord.out`: an operator has asked to move all data off the node."""
 REMOVED: Final = "removed"
-"""Value of `NodeRecord.out`: an operator has removed the node permanently, including its etcd member."""
+"""Value of `NodeRecord.out`: an operator has permanently removed the node from the cluster, and from etcd if it was a member."""
 ABSENT: Final = "absent"
 """Value of `NodeRecord.out`: the node was marked out after a long time offline. It receives data again when it returns."""
 
@@ -66,7 +66,7 @@ class NodeRecord(msgspec.Struct, frozen=True, array_like=True):
     out: str = ""
     """Why the node receives no data: `NEW`, `DRAINED`, `REMOVED` or `ABSENT`. Empty for a node in normal service."""
     root_key: str = ""
-    """The root access key ID that this node accepts. It differs from the cluster's if the node's settings override it."""
+    """The root access key ID that this node accepts. A node's settings can override the cluster-wide key, so nodes may differ."""
 
     @property
     def has_drives(self) -> bool:

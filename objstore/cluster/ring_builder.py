@@ -50,7 +50,7 @@ METADATA_WIDTH: Final = 3
 
 
 def catalog_replicas(tolerance: int, domains_count: int) -> int:
-    """Return the replica count of each metadata partition: 5 to survive two failures (`tolerance`), and otherwise 3.
+    """Return the replica count of each metadata partition: 5 if `tolerance` (the failures to survive) is 2, and otherwise 3.
 
     The result is also 3 if `domains_count`, the number of nodes or drives that can hold a replica, is below 5.
     """
@@ -102,9 +102,9 @@ async def data_members(
 ) -> DataMembers:
     """Select the drives for the next version of the data placement ring.
 
-    These are the drives of the current ring (`newest`), the drives in `slots`, and the drives of all registered nodes that were
-    not removed. Drives are marked as draining if their node must not receive data. `change` is applied to each node record first,
-    so that a dry run can preview the effect of editing a record.
+    These are the drives of the current ring (`newest`), plus the drives named in `slots` and those of all registered nodes. No
+    drive is added for a node that an operator has removed. A drive is marked as draining if its node must not receive data.
+    `change` is applied to each node record first, so that a dry run can preview the effect of editing a record.
     """
     records = [change(record) for record in (await list_nodes(control)).values()]
     nodes = await nodes_of(control, slot_of)
@@ -133,7 +133,7 @@ async def data_members(
 async def local_metadata_ring(
     control: ControlStore, newest: Ring | None, node: NodeId, drives: Sequence[DriveId]
 ) -> Ring | None:
-    """Return the next metadata ring for a standalone node with these drives, or None if the current ring, `newest`, fits."""
+    """Return the next metadata ring for a standalone node with these drives, or None if the ring `newest` needs no change."""
     nodes = await nodes_of(control, lambda record: record.drive_id)
     known = () if newest is None else newest.members
     others = [member for member in known if nodes.get(member.drive, node) != node]
@@ -148,7 +148,7 @@ async def cluster_metadata_ring(
 ) -> Ring | None:
     """Compute the next version of the ring that places a cluster's catalog replicas, or return None to keep the current one.
 
-    `listed_count` is the number of cluster nodes, not counting removed ones.
+    `newest` is the current ring. `listed_count` is the number of cluster nodes, except those that an operator has removed.
     """
     nodes = await list_nodes(control)
     # A node that has not registered yet may have drives, so the first ring waits for it.
@@ -180,9 +180,9 @@ def ring_of_nodes(
 ) -> Ring | None:
     """Return the next metadata ring, or None if nothing changes or fewer than `nodes_min` nodes are available.
 
-    The nodes in `out` are removed from the ring. If that would leave fewer than `nodes_min` nodes, or fewer than five when
-    `replicas` is 5, some of them stay. Nodes in `drained` are kept first, because they are still running. A node in `out` that
-    has already left the ring is never added back, because it may be permanently lost.
+    `out` lists the nodes that should leave the ring. Some of them stay if the ring would otherwise have fewer than `nodes_min`
+    nodes, or fewer than five when `replicas` is 5. Those that an operator is draining (`drained`) are the first choice to stay,
+    because they are still running. A node in `out` that has already left is never added back, because it may be permanently lost.
     """
     nodes = {member.node for member in members}
     placed = nodes if newest is None else nodes & {member.node for member in newest.members}
@@ -208,9 +208,9 @@ def ring_of_nodes(
 def migrated_metadata_ring(newest: Ring | None, drive: DriveId, node: NodeId) -> Ring:
     """Return the first metadata ring for a standalone store that is being converted into a cluster. No replica has to move.
 
-    `newest` is the standalone store's last ring. If it had none, the new ring assigns all partitions to `drive`. The new ring
-    bypasses `publish_ring`, because it is stored with the cluster's initial content, so it is validated here. Raises
-    `InvalidRing`.
+    `newest` is the standalone store's last ring. If the store had none, the new ring assigns all partitions to `drive`. This
+    function validates the ring and may raise `InvalidRing`, because the caller stores the ring with the cluster's initial content
+    and so skips the validation in `publish_ring`.
     """
     if newest is None:
         whole = Member(drive, node, ONE_ZONE)

@@ -20,13 +20,14 @@ __all__ = ["STRIPES", "assign_striped"]
 
 STRIPES: Final = 8
 TOLERANCE: Final = 1.35
-"""The imbalance at which the search for a better ring stops: a node's replicas in one stripe, divided by its average per stripe.
+"""The highest acceptable imbalance of a metadata ring. The search for a better ring stops at the first one within this limit.
 
-A stripe is a set of every eighth partition, over which one bucket's keys are hashed.
+A bucket's keys are hashed over every eighth partition, a set that is called a stripe. The imbalance is the largest ratio of a
+node's replica count in one stripe to that node's average per stripe.
 """
 ORDERS_MAX: Final = 8
 REPLICAS_MIN: Final = 64
-"""The balance check ignores nodes with fewer catalog replicas than this, because so few cannot be spread evenly."""
+"""The minimum number of catalog replicas that a node must hold to count in a ring's imbalance. Fewer cannot be spread evenly."""
 
 
 def assign_striped(

@@ -34,7 +34,7 @@ DATA_RINGS: Final = "rings/data/"
 METADATA_RINGS: Final = "rings/metadata/"
 """The control store key prefix of the metadata ring's versions. Each key ends with the zero-padded version number."""
 BALANCED_RING: Final = "data/in-place"
-"""The control store key whose value is the newest data ring version for which the rebalancer has finished moving data."""
+"""The control store key that records the last completed rebalance. Its value is the data ring version of that rebalance."""
 _log = structlog.get_logger("objstore.rings")
 
 
@@ -86,8 +86,8 @@ async def is_balanced(control: ControlStore, ring_version: int) -> bool:
 def require_valid(prefix: str, newest: Ring | None, ring: Ring) -> None:
     """Raise `InvalidRing` unless `ring` obeys every placement rule and is a valid successor of the current ring, `newest`.
 
-    Unlike the data ring, the metadata ring may put several replicas of a partition on one node, because that is where they are
-    when a standalone server is converted into a cluster.
+    Unlike the data ring, the metadata ring may put several replicas of a partition on one node, because a cluster that is
+    converted from a standalone server starts with all replicas on that server.
     """
     violations = validate(ring, distinct_nodes=prefix == DATA_RINGS)
     if newest is not None:

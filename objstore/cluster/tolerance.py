@@ -64,7 +64,10 @@ async def read_tolerance(control: ControlStore) -> int:
 
 
 async def store_tolerance(control: ControlStore, tolerance: int) -> None:
-    """Save how many simultaneous failures the store must survive. Raises `UpgradeIncomplete` if a node is too old for 2."""
+    """Save how many simultaneous failures the store must survive: 1 or 2.
+
+    Raises `UpgradeIncomplete` if `tolerance` is 2 and a node runs a release that does not support it.
+    """
     if tolerance == 1:
         await control.delete(TOLERANCE_KEY)
         return

@@ -61,7 +61,7 @@ _HANDLERS: dict[type[object], str] = {
     EpochRefused: "_on_epoch_refused",
     StateHash: "_on_state_hash",
 }
-"""Handler method names by message type. It holds names because bound methods would create a reference cycle in every replica.
+"""The name of the handler method for each message type. Storing bound methods would create a reference cycle in every replica.
 
 Append requests and replies, which are nearly all messages, are dispatched without this table.
 """
@@ -131,7 +131,7 @@ class PartitionLog(Candidate):
 
     @property
     def has_ready(self) -> bool:
-        """Whether there is work to persist, send or apply. Always False between taking a batch and calling `advance`."""
+        """Whether there is work to persist, send or apply. False until the caller has passed the previous batch to `advance`."""
         if self._out is not None:
             return False
         return self._has_effects() or (self._role is LEADER and self._has_something_to_send())
@@ -140,8 +140,8 @@ class PartitionLog(Candidate):
     def is_settled(self) -> bool:
         """Whether this replica is a voter whose whole log is committed and has been passed to the caller for applying.
 
-        A restarted follower must also have caught up with a leader, because its disk may have been rolled back. For a leader, a
-        majority must also know its commit index, so that all replicas of a partition reach this state at about the same time.
+        A restarted follower qualifies only after it has caught up with a leader, because its disk may have been rolled back. A
+        leader qualifies only after a majority has learned its commit index, so that all replicas qualify at about the same time.
         """
         last = self._log.last_index
         if self._applied != last or self._out is not None or self._snapshot is not None:
@@ -163,7 +163,7 @@ class PartitionLog(Candidate):
         return self._may_have_rare_output and self._has_rare_output()
 
     def _has_rare_output(self) -> bool:
-        """Return whether any infrequent kind of output is waiting for the caller, such as a role change or a snapshot."""
+        """Return whether any infrequent output is waiting for the caller, such as a role change or a partition snapshot."""
         if (
             self._hard_state_changed
             or self._traces
@@ -185,7 +185,7 @@ class PartitionLog(Candidate):
         return self._build_ready() if self._has_effects() else None
 
     def take_ready(self) -> Ready:
-        """Return the pending work to persist, send and apply. The caller must pass it to `advance` before calling this again."""
+        """Return the next batch of work to persist, send and apply. The caller must pass it to `advance` before taking more."""
         if self._out is not None:
             raise InvariantError("a Ready is out: advance over it first")
         if self._role is LEADER:
@@ -324,7 +324,10 @@ class PartitionLog(Candidate):
             del memberships[0]
 
     def _compact(self) -> None:
-        """Drop old applied entries from memory, but keep those that in-sync followers still need unless the log is too large."""
+        """Drop old applied log entries from memory.
+
+        Entries that an in-sync follower still needs are kept, unless the in-memory log exceeds `inflight_bytes_max`.
+        """
         config = self.config
         upto = self._applied
         if self._log.size_bytes <= config.inflight_bytes_max:

@@ -1,4 +1,4 @@
-"""The follower role: votes for leaders, appends and truncates entries, installs snapshots and sends entries to candidates.
+"""The follower role: votes, appends and truncates log entries, installs partition snapshots and sends entries to candidates.
 
 A message from a lower epoch is rejected (`DESIGN.md` rule 1). A message from a higher epoch makes the replica vote for the sender
 (a *promise*), because only the leader that the control store assigned sends requests in that epoch. A response is sent only after
@@ -31,11 +31,14 @@ from objstore.model.instant import Instant
 __all__ = ["Follower"]
 
 STATE_HASHES_MAX = 8
-"""How many recent state checksums a replica keeps. It needs several because the leader may send one for an older log index."""
+"""The maximum number of checksums of its applied state that a replica keeps, each for one log index.
+
+A replica keeps several because the checksum that the leader sends for comparison may be for an older index.
+"""
 
 
 class Follower(ReplicaState):
-    """The follower side of a replica: handles requests to vote, to append or fetch log entries, and to install a snapshot."""
+    """The follower side of a replica: handles vote, append and fetch requests, and installs partition snapshots."""
 
     __slots__ = ("_may_be_stale", "_state_hashes", "is_diverged")
 
@@ -43,9 +46,9 @@ class Follower(ReplicaState):
         super().__init__(config, state)
         self._state_hashes: dict[int, bytes] = {}
         self._may_be_stale = config.expects_rollback and state.hard_state.epoch > 0
-        """True from a restart until this replica catches up with a leader, because its disk may have lost recent writes."""
+        """Whether this replica's disk may have lost recent writes. True from a restart until it has caught up with a leader."""
         self.is_diverged = False
-        """Whether the checksum of this replica's state has ever differed from a peer's. If so, an operator must investigate."""
+        """Whether this replica and a peer ever had different state checksums at one log index. An operator must investigate."""
 
     # --- rule 1: promise
 
@@ -176,7 +179,7 @@ class Follower(ReplicaState):
     # --- rule 7: snapshots
 
     def _on_install_snapshot(self, message: InstallSnapshot, now: Instant) -> None:  # noqa: ARG002 common handler signature
-        """Install a snapshot from the leader or, during an election, from the most up-to-date voter. Ignore an outdated one."""
+        """Install a partition snapshot, unless it is outdated. A follower gets it from the leader, a candidate from a voter."""
         snapshot = message.snapshot
         if message.epoch == self._epoch and self._leader == self.replica:
             if self._role is CANDIDATE:

@@ -77,7 +77,7 @@ class Leader(Follower):
         self._progress: dict[ReplicaId, Progress] = {}
         self._inflight_bytes = 0
         self._may_send = False
-        """Whether the leader has had any input since it last built append requests. If not, it has nothing to send."""
+        """Whether the leader may have something to send, because it has had input since it last built append requests."""
         self._round = 0
         self._reads_waiting: list[object] = []
         self._rounds: deque[tuple[int, int, list[object]]] = deque()
@@ -98,10 +98,10 @@ class Leader(Follower):
     # --- proposing
 
     def propose(self, payloads: Sequence[object], now: Instant) -> int | Rejection:
-        """Append payloads to the log. Return the index of the first, or the reason for rejecting them.
+        """Append one log entry for each payload. Return the index of the first entry, or the reason for rejecting the proposal.
 
-        A proposal has succeeded once the entry applied at its index has the epoch in which it was proposed. If leadership is lost
-        before that, the outcome is unknown, because the next leader may still commit the proposal.
+        The proposal has succeeded once an entry with that index and the current epoch is applied. If this replica loses
+        leadership before then, the outcome is unknown, because the next leader may still commit the proposal.
         """
         if self._role is not LEADER or self._transfer_target:
             return self._not_leader()
@@ -131,7 +131,7 @@ class Leader(Follower):
     def _is_overloaded(self, entries: int, size_bytes: int) -> bool:
         """Return whether a proposal would exceed the limits on the number and total size of unapplied log entries.
 
-        The size limit is ignored while no payload is pending, so that one oversized proposal can still be accepted.
+        The size limit is ignored while the unapplied entries total 0 bytes, so that one oversized proposal can still be accepted.
         """
         waiting = self._log.last_index - self._applied
         return waiting + entries > self.config.inflight_entries_max or (
@@ -293,8 +293,8 @@ class Leader(Follower):
     def _on_conflict(self, message: AppendReply, progress: Progress) -> None:
         """Handle a rejected append by moving the follower's next index back to where the logs may match.
 
-        If that position is before the leader's first entry in memory, the leader cannot compare the logs. It then resumes after
-        the follower's commit index if it keeps older entries on disk, and otherwise falls back to a snapshot.
+        If that position is before the leader's first entry in memory, the leader cannot compare the logs. A leader that keeps
+        older entries on disk then resends everything after the follower's commit index. Otherwise it sends a partition snapshot.
         """
         found = self._log.find_conflict(index=message.index, epoch=message.hint_epoch)
         if found is not None:
@@ -357,7 +357,10 @@ class Leader(Follower):
         return False
 
     def _resend(self, now: Instant) -> None:
-        """Handle a retransmission timeout: resend to lagging followers, and abort overdue snapshot and leadership transfers."""
+        """Handle a retransmission timeout by resending to lagging followers.
+
+        This also aborts any leadership transfer, or transfer of a partition snapshot, that has passed its deadline.
+        """
         armed_at = (self._resend_at or now) - self.config.resend_ms
         for progress in self._progress.values():
             if progress.state is SNAPSHOT and now >= progress.snapshot_deadline:
@@ -377,8 +380,8 @@ class Leader(Follower):
     def request_read(self, context: object, now: Instant) -> NotLeader | SlowDown | None:
         """Ask a majority to confirm that this replica is still the leader, so that it can serve a linearizable read.
 
-        `context` identifies the read. A later `Ready` lists it in `reads` on success, or in `reads_dropped` if leadership was
-        lost.
+        `context` identifies the read. A later batch of work (`Ready`) returns it in `reads` on success, or in `reads_dropped` if
+        leadership was lost.
         """
         if self._role is not LEADER:
             return self._not_leader()
@@ -394,7 +397,7 @@ class Leader(Follower):
     def _read_index(self) -> int:
         """Return the log index that must be applied before a read is served, like ReadIndex in Raft.
 
-        This is the commit index, or the index of this leader's first entry if that is higher.
+        This is the commit index, or the index of the no-op entry that started this leader's epoch, whichever is higher.
         """
         return max(self._commit, self._no_op_index)
 
@@ -427,7 +430,7 @@ class Leader(Follower):
     # --- rule 7: membership and snapshots
 
     def propose_change(self, change: MembershipChange, now: Instant) -> int | Rejection:
-        """Append a membership change to the log. It takes effect at once, but is undone if its uncommitted entry is truncated."""
+        """Append a membership change to the log. It takes effect before it commits, and is undone if its entry is truncated."""
         if self._role is not LEADER or self._transfer_target:
             return self._not_leader()
         reason = self._change_error(change)
@@ -467,8 +470,8 @@ class Leader(Follower):
     def _request_older(self, peer: ReplicaId, progress: Progress) -> None:
         """Arrange for a follower to catch up when the log entries that it needs are no longer in memory.
 
-        If old entries are kept on disk, ask the caller to read them, but not while the follower is unresponsive. If they are
-        not kept, ask the caller for a snapshot.
+        If old entries are kept on disk, ask the caller to read them, unless the follower is unresponsive. If old entries are not
+        kept, ask the caller for a snapshot of the partition.
         """
         if not self.config.has_history:
             self._request_snapshot(peer, progress)
@@ -481,11 +484,11 @@ class Leader(Follower):
     def send_entries(
         self, wanted: EntriesWanted, epoch: int, entries: Sequence[Entry], now: Instant
     ) -> None:
-        """Send a lagging follower the entries that the caller read from disk in response to the request `wanted`.
+        """Send a lagging follower the old log entries that the caller has read from disk, as the leader requested in `wanted`.
 
         `epoch` is the epoch of the entry just before `entries`. The entries must already be applied, because only such entries
-        are certain to be the same on every replica. If `entries` is empty, the leader requests a snapshot for the follower
-        instead.
+        are certain to be the same on every replica. If `entries` is empty, the leader asks the caller for a partition snapshot to
+        send instead.
         """
         progress = self._progress.get(wanted.target)
         if progress is None or progress.state is SNAPSHOT:
@@ -517,10 +520,11 @@ class Leader(Follower):
         self._trace("snapshot_wanted", peer=peer, first_held=self._log.compacted_index + 1)
 
     def send_snapshot(self, target: ReplicaId, snapshot: Snapshot, now: Instant) -> None:
-        """Send a snapshot that the caller has created for a lagging replica, as requested in `Ready.snapshots_wanted`.
+        """Send a lagging replica the partition snapshot that the caller has created in response to `Ready.snapshots_wanted`.
 
-        `snapshot` must come from `snapshot_point`. If this replica is not the leader, it sends the snapshot only if `target` is
-        the candidate that it voted for. So a snapshot for a follower is dropped if leadership was lost meanwhile.
+        `snapshot` must come from the `snapshot_point` method. If this replica is not the leader, it sends the snapshot only if
+        `target` is the candidate that it voted for. So a leader that has since stepped down drops a snapshot meant for a
+        follower.
         """
         progress = self._progress.get(target)
         if progress is not None:
@@ -532,7 +536,7 @@ class Leader(Follower):
         self._send(InstallSnapshot(self.replica, target, self._epoch, snapshot))
 
     def report_snapshot_failed(self, target: ReplicaId, now: Instant) -> None:
-        """Tell the leader that sending a snapshot to a follower failed, so that it checks the follower's log position again."""
+        """Report that a partition snapshot could not be sent to a follower. The leader then probes that follower's log again."""
         progress = self._progress.get(target)
         if progress is not None and progress.state is SNAPSHOT:
             progress.end_snapshot()
@@ -541,9 +545,10 @@ class Leader(Follower):
     # --- leadership transfer
 
     def transfer_leadership(self, target: ReplicaId, now: Instant) -> Rejection | None:
-        """Start a leadership transfer: reject proposals until `target` has caught up, then set `Ready.transfer_to`.
+        """Start a leadership transfer to `target`, and reject new proposals until the transfer ends.
 
-        If the transfer times out, this replica resumes as leader.
+        Once `target` has the whole log, `Ready.transfer_to` asks the caller to assign it as leader. If the transfer times out,
+        this replica accepts proposals again.
         """
         if self._role is not LEADER or self._transfer_target:
             return self._not_leader()
@@ -559,7 +564,10 @@ class Leader(Follower):
         return None
 
     def _announce_transfer(self) -> None:
-        """Set `Ready.transfer_to`, once per leadership transfer, when the whole log is committed and the target has all of it."""
+        """Tell the caller, in `Ready.transfer_to`, that the target of a leadership transfer can take over.
+
+        This happens once per transfer, as soon as the whole log is committed and the target has stored all of it.
+        """
         progress = self._progress.get(self._transfer_target)
         if progress is None or self._transfer_announced:
             return
@@ -576,7 +584,7 @@ class Leader(Follower):
     # --- state digests
 
     def report_state_hash(self, index: int, digest: bytes) -> None:
-        """Record the checksum of this replica's applied state at a log index. A leader sends it to its followers to compare."""
+        """Record the checksum of this replica's applied state at a log index. A leader also sends it to followers to check."""
         self._store_state_hash(index, digest)
         if self._role is LEADER:
             for peer in self._progress:

@@ -110,7 +110,7 @@ class ReplicaLog:
         self.has_unemitted = self._emitted < self.last_index or self._truncated > 0
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Discard all entries, so that the log continues from the snapshot's index and epoch."""
+        """Discard all entries because a partition snapshot replaces them. The log resumes at the snapshot's index and epoch."""
         self._entries.clear()
         self.size_bytes = 0
         self._truncated = 0
@@ -119,7 +119,7 @@ class ReplicaLog:
         self._compacted_epoch = snapshot.epoch
 
     def compact_to(self, index: int) -> None:
-        """Drop the log entries up to `index` from memory. `emit` must already have returned them for writing to disk."""
+        """Drop the log entries up to `index` from memory. They must already have been handed out for writing to disk (`emit`)."""
         count = index - self.compacted_index
         if count == 0:
             return

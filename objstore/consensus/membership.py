@@ -29,7 +29,7 @@ __all__ = [
 ]
 
 ReplicaId = NewType("ReplicaId", str)
-"""The ID of a replica. A replica that was wiped or restored from a copy gets a new ID, since it may have forgotten votes."""
+"""The ID of a replica. A replica that was wiped or restored from a copy gets a new ID, since it may have lost its past votes."""
 
 NO_REPLICA = ReplicaId("")
 """The empty replica ID, for example while the leader is unknown."""

@@ -71,7 +71,10 @@ class EtcdSettings:
 _log = structlog.get_logger("objstore.etcd")
 
 Exchange = Callable[[HttpConnection, str, bytes], Awaitable[HttpAnswer]]
-"""A function that sends an authenticated request to etcd. The pool needs it because etcd 3.6 requires a login to list members."""
+"""A function that sends an authenticated request to etcd.
+
+The pool uses it to read a server's cluster ID from the member list, for which etcd 3.6 requires a login.
+"""
 
 
 class ServerPool:
@@ -181,7 +184,7 @@ class ServerPool:
 
 @cache
 def _warn_if_old(url: str, version: str) -> None:
-    """Warn if the server's etcd version has a known bug. Warns once per process, so short-lived clients do not repeat it."""
+    """Log a warning if the server's etcd version has a known bug. Each server is reported only once per process."""
     if fault := known_fault(version):
         _log.warning("etcd_is_old", endpoint=url, version=version, cause=fault)
 
@@ -195,7 +198,10 @@ def parse_endpoint(url: str) -> Endpoint:
 
 
 def _decoded(response: HttpAnswer, kind: type[T], url: str) -> T:
-    """Decode etcd's version or member list. Raises `OSError` on an HTTP error, `ControlStoreUnfit` if the server is not etcd."""
+    """Decode etcd's response to a version request or a member list request.
+
+    Raises `OSError` on an HTTP error, and `ControlStoreUnfit` if the server is not etcd.
+    """
     if response.status != _HTTP_OK:
         reason = response.body[:_REASON_BYTES].decode("utf-8", "replace").strip()
         raise ConnectionAbortedError(

@@ -75,7 +75,7 @@ class EtcdControlStore:
     # --- ControlStore
 
     generation = 0
-    """The change counter for caches. It is always 0 (do not cache), because other clients can change etcd without notice."""
+    """The number that caches compare to detect changes. Always 0, meaning "do not cache", as other clients can write to etcd."""
 
     async def revision(self) -> int:
         reply = await self._client.read(_RANGE, {"key": self._prefix, "limit": 1}, RangeReply)
@@ -104,9 +104,9 @@ class EtcdControlStore:
     ) -> int | None:
         """Write an item and return its new revision, or None if a condition fails.
 
-        The optional conditions are that the item has `expected_revision`, and that the lock `while_held` still has its revision.
-        `stamp` names an earlier write. If etcd was rolled back and lacks that write, this raises `HistoryForgotten` and writes
-        nothing.
+        There are two optional conditions: the item must have `expected_revision`, and the lock key in `while_held` must be
+        unchanged. `stamp` identifies an earlier write that etcd must still have. If etcd has lost that write in a rollback, this
+        method writes nothing and raises `HistoryForgotten`.
         """
         check(key.isascii(), "a key of the control store is not ASCII")
         check_value(value)
@@ -199,7 +199,7 @@ class EtcdControlStore:
     async def _transact(
         self, conditions: Sequence[dict[str, Any]], change: dict[str, Any], stamp: Stamp | None
     ) -> TxnReply:
-        """Run a put or delete in one etcd transaction, together with the marker writes in `stamp` that detect etcd rollbacks.
+        """Run a put or delete in one etcd transaction. `stamp` adds a condition and extra writes that detect etcd rollbacks.
 
         The put or delete comes first, because older objstore releases read only the first watch event of each revision.
         """
@@ -215,11 +215,11 @@ class EtcdControlStore:
         return reply
 
     async def _send_to_live_leader(self, request: dict[str, Any]) -> TxnReply:
-        """Send a transaction to etcd. If an election drops it, raise `Unavailable` early instead of waiting for the timeout.
+        """Send a transaction to etcd. If a leader election drops it, raise `Unavailable` instead of waiting for the timeout.
 
         An etcd member forwards a write to the leader that it knows, and never reports that the write was lost. A read, in
         contrast, returns once a new leader is elected. So this method reads the Raft term before it sends the write, and polls
-        the term while the write is slow.
+        the term while it waits for the response. It gives up shortly after the term changes.
         """
         term = await self._term()
 
@@ -296,7 +296,7 @@ class EtcdControlStore:
         return [change for reply in replies for change in reply.changes(len(self._prefix))]
 
     async def _probe(self, stream: WatchStream) -> Sequence[Change] | None:
-        """Check with a linearizable read that an idle watch's server still has a quorum. Return None if it does not."""
+        """Check that an idle watch's etcd server still has a quorum. Return an empty list of changes if so, or else None."""
         try:
             await self._read_at(stream, 0)
         except Unavailable:

@@ -20,7 +20,7 @@ from objstore.cluster.etcd.initial_members import NodeAddress, members_count, ta
 __all__ = ["ZONES_MIN", "ZoneSpread"]
 
 ZONES_MIN: Final = 3
-"""The minimum number of zones for spreading etcd members. With fewer, one zone always holds a majority of the members."""
+"""The minimum number of zones over which etcd members are spread. With fewer, one zone always holds a majority of the members."""
 
 
 class ZoneSpread(NamedTuple):
@@ -40,7 +40,8 @@ class ZoneSpread(NamedTuple):
     ) -> int:
         """Return how many members etcd should have, or 0 if `node` is not a member and should not join.
 
-        If `node` should replace a member from a zone that has too many, the result counts both of them and is therefore even.
+        The result is normally odd. It is one higher if `node` should replace a member from a zone that has too many, because
+        `node` joins before that member leaves.
         """
         size = self._size({*members, *candidates})
         if not size or node in members or node not in candidates:
@@ -72,5 +73,5 @@ class ZoneSpread(NamedTuple):
         return Counter(map(self._zone, nodes))
 
     def _zone(self, node: NodeAddress) -> str:
-        """Return a node's zone. If the address is unknown, as just after an address change, return the first zone by name."""
+        """Return a node's zone. If it is unknown, for example after an address change, return the alphabetically first zone."""
         return self.zones.get(node) or min(self.zones.values(), default="")

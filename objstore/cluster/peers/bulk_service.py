@@ -108,7 +108,7 @@ class BulkService:
             self._threads.discard(current_thread())
 
     def _handshake(self, stream: BulkStream) -> str:
-        """Exchange handshakes and return the caller's node ID."""
+        """Authenticate an incoming connection, exchange handshake messages, and return the remote node's ID."""
         stream.set_timeout(HANDSHAKE_S)
         stream.verify()
         remote = stream.read_handshake()

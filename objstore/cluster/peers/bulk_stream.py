@@ -129,7 +129,10 @@ class BulkStream:
     def receive(
         self, kind: type[_Frame], take: Allocator, until_s: float | None = None
     ) -> tuple[_Frame, memoryview]:
-        """Read the next frame, and its payload into a buffer from `take`. `until_s` is an optional monotonic-clock deadline."""
+        """Read and return the next message's header and payload.
+
+        `take` allocates the payload buffer. `until_s` is an optional deadline for the payload, on the monotonic clock.
+        """
         length = int.from_bytes(self._read(LENGTH_BYTES), "big")
         if length > _FRAME_BYTES_MAX:
             raise CorruptRecord("a frame has an invalid length", size=length)

@@ -161,7 +161,10 @@ def _context(protocol: int, trusted: bytes, chain: bytes) -> ssl.SSLContext:
 
 
 def _load_chain(context: ssl.SSLContext, chain: bytes) -> None:
-    """Load a private key and certificate from an in-memory file, because `ssl` needs a path and the key must not reach a disk."""
+    """Load a private key and certificate chain into a TLS context.
+
+    It uses an in-memory file, because `ssl` accepts only a path and the key must not be written to disk.
+    """
     descriptor = machine.shared_memory(len(chain))
     try:
         os.pwrite(descriptor, chain, 0)

@@ -35,7 +35,7 @@ __all__ = [
 ]
 
 RPC_BYTES_MAX: Final = 1 << 20
-"""The maximum size of an RPC frame. Larger messages use separate bulk connections, because they would delay heartbeats."""
+"""The maximum size of an RPC frame. Larger messages would delay heartbeats, so they are sent over separate bulk connections."""
 CONNECT_S: Final = 2.0
 """The TCP connect timeout. It allows for one retransmitted SYN, which takes a second."""
 

@@ -53,9 +53,12 @@ NAME_FOR_TLS: Final = "objstore"
 HANDSHAKE_BYTES_MAX: Final = 64 * 1024
 LENGTH_BYTES: Final = 4
 CLOCK_ALARM_MS: Final = 1_000
-"""Clock skew between two nodes above this is reported to the operator, because it makes timestamps wrong."""
+"""The clock skew between two nodes at which the operator is warned. Such skew makes timestamps wrong."""
 _CLOCK_SKEW_MAX_MS: Final = 60_000
-"""Nodes whose clocks differ by this much refuse to connect, unless both can fall back to the majority's time (`cluster_time`)."""
+"""The clock skew at which two nodes refuse to connect.
+
+The limit does not apply if both nodes can replace a wrong clock with the time that a majority of the nodes agrees on.
+"""
 
 
 class ConnectionKind(Enum):
@@ -98,7 +101,7 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     session: int = 0
     """Identifies one run of the node's process. It changes at every restart."""
     connection: int = 0
-    """A counter of the sender's connections. The listener uses it to drop an old connection that arrives after a newer one."""
+    """This connection's sequence number in the sending process. The listener drops a connection if it already has a newer one."""
     clock: Instant = Instant(0)
     address: str = ""
     """The HOST:PORT at which other nodes reach the sender. Empty for a client that is not a node."""
@@ -108,16 +111,16 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     nodes: tuple[str, ...] = ()
     """The sender's `--join` addresses while the cluster is being bootstrapped.
 
-    The list is empty afterwards, because older releases report an error if the lists of two nodes conflict.
+    Once the cluster exists, the sender leaves this empty, because older releases report an error if two nodes' lists conflict.
     """
     objection: str = ""
     """In a response, the reason why the listening node rejects the connection. Empty if it accepts."""
     expels: bool = False
-    """Whether the dialing node is rejected because `cluster recover` declared it permanently lost. That node must then stop."""
+    """In a response: whether the dialing node must stop, because the `cluster recover` command declared it permanently lost."""
     cluster: str = ""
     """The sender's cluster ID, or empty if it has none yet. Older releases do not send this field."""
     corrects_clock: bool = False
-    """Whether the sender uses the majority's time when its own clock is wrong. False for the CLI and for release 0.1.0."""
+    """Whether the sender corrects a wrong local clock to the time of a majority of nodes. False for the CLI and release 0.1.0."""
 
     @property
     def name(self) -> str:
@@ -125,7 +128,7 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.address or "a command"
 
     def is_after(self, other: Handshake) -> bool:
-        """Return whether this handshake was sent later than `other`, by the same process."""
+        """Return whether the same process sent both handshakes, and sent this one later than `other`."""
         return self.session == other.session and self.connection > other.connection
 
 
@@ -200,7 +203,7 @@ class ClockReading:
 
     @property
     def ahead_ms(self) -> int:
-        """The minimum by which the peer's clock is ahead of the local one; negative if behind, 0 if network delay explains it."""
+        """How far the peer's clock is ahead of the local one, excluding what network delay could explain. Negative if behind."""
         return max(self.theirs - self.received_at, 0) + min(self.theirs - self.sent_at, 0)
 
     def objection(self, own: Handshake, other: Handshake) -> str:

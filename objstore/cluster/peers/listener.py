@@ -65,7 +65,7 @@ class PeerListener:
         self._unauthenticated = asyncio.Semaphore(_UNAUTHENTICATED_MAX)
         self._connections: dict[str, dict[asyncio.Task[None], Handshake]] = {}
         self.on_call: Callable[[Handshake], None] = lambda _handshake: None
-        """A callback that receives the caller's handshake whenever an RPC connection is accepted."""
+        """A callback that receives the remote node's handshake whenever an incoming RPC connection is accepted."""
 
     def callers(self) -> list[Handshake]:
         """Return the handshakes of the nodes that have an RPC connection to this one."""
@@ -189,7 +189,7 @@ class PeerListener:
     def _handle(
         self, node_id: str, connection: asyncio.Task[None], method: str, body: bytes
     ) -> Awaitable[bytes]:
-        """Dispatch an RPC request. If the calling node was expelled from the cluster since it connected, disconnect it."""
+        """Dispatch an RPC request. If `cluster recover` has declared the calling node lost, close its connection instead."""
         if node_id in self._local.expelled:
             connection.cancel()
             raise Unavailable("the caller was expelled from the cluster")

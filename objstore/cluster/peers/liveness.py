@@ -24,8 +24,8 @@ __all__ = ["LivenessMonitor"]
 _POLL_S: Final = 0.5
 """The longest interval, in seconds, between checks for event loop lag.
 
-Without these checks, a process that was paused would conclude that its peers had been silent. Heartbeats are sent at the same
-moments as the checks run, so the measured lag also shows how late the heartbeats were sent.
+Without these checks, a process that was paused would wrongly conclude that its peers had been silent. This node sends its
+heartbeats on the same timer ticks, so the measured lag also shows how late it sent them.
 """
 
 _log = structlog.get_logger("objstore.peers")
@@ -61,7 +61,7 @@ class LivenessMonitor:
         self._wakeup.set()
 
     async def run(self) -> None:
-        """Run the failure detector until cancelled. It measures event loop lag first, so a local stall is not blamed on peers."""
+        """Run the failure detector until cancelled. It also measures event loop lag, to avoid blaming peers for a local stall."""
         while True:
             self._wakeup.clear()
             pause_s = self._pause_s()

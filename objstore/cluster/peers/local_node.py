@@ -25,7 +25,11 @@ class HandshakeRejected(Exception):
     """A peer handshake was rejected, and an operator must fix the cause that the message names."""
 
     def __init__(self, reason: str, *, is_copy: bool = False, is_expelled: bool = False) -> None:
-        """`is_copy`: one node runs on a clone of the other's drives. `is_expelled`: `cluster recover` declared this node lost."""
+        """Create the error, with `reason` as its message.
+
+        `is_copy` means that one of the two nodes runs on a clone of the other's drives. `is_expelled` means that the `cluster
+        recover` command has declared this node permanently lost.
+        """
         super().__init__(reason)
         self.is_copy = is_copy
         self.is_expelled = is_expelled
@@ -48,7 +52,7 @@ class LocalNode:
     """The IDs of the nodes that the `cluster recover` command declared permanently lost. Their connections are rejected."""
 
     def respond_to(self, remote: Handshake) -> Handshake:
-        """Return this node's reply to a caller's handshake. If the caller is rejected, the reply includes the reason."""
+        """Return this node's response to a dialing node's handshake. If that node is rejected, the response gives the reason."""
         response = self.handshake(self._objection(remote))
         return msgspec.structs.replace(response, expels=remote.node_id in self.expelled)
 
@@ -58,7 +62,7 @@ class LocalNode:
         return objection(self.about, remote)
 
     def handshake(self, objection: str = "") -> Handshake:
-        """Return the handshake for a new connection."""
+        """Return this node's handshake for a new connection. `objection` is the reason for rejecting the peer, if any."""
         return msgspec.structs.replace(
             self.about,
             clock=self.clock.now(),
@@ -72,7 +76,7 @@ class LocalNode:
         return host.strip("[]"), int(port)
 
     def validate_response(self, remote: Handshake, reading: ClockReading) -> None:
-        """Validate a peer's handshake response. Raises `HandshakeRejected` if either side objects to the connection."""
+        """Validate a peer's handshake response. Raises `HandshakeRejected` if the peer or this node rejects the connection."""
         reason = remote.objection or self._objection(remote)
         if reason := reason or reading.objection(self.about, remote):
             is_copy = self.about.node_id == remote.node_id != ""

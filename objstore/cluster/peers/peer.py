@@ -30,7 +30,7 @@ __all__ = ["BEAT", "Beat", "NodeView", "Peer", "explain"]
 
 _BEAT_S: Final = 0.5
 _SILENT_S: Final = 10.0
-"""After this long without a heartbeat response, the connection is redialed, because a new one may take a working route."""
+"""The timeout for a heartbeat response. The peer is then redialed, because a new connection may take a working network route."""
 _PAUSE_FIRST_S: Final = 0.1
 _PAUSE_MAX_S: Final = 1.0
 _REJECTED_PAUSE_S: Final = 2.0
@@ -44,7 +44,7 @@ class Beat(msgspec.Struct, frozen=True, omit_defaults=True):
 
     clock: Instant
     control_position: tuple[int, ...] = ()
-    """How up to date the responding node's local copy of etcd is, as a `Position` tuple. Older releases do not send it."""
+    """The responding node's progress in replicating etcd to its local copy, as a `Position` tuple. Older releases omit it."""
 
 
 BEAT: Final = Method[None, Beat]("beat", _SILENT_S)
@@ -55,7 +55,10 @@ class NodeView(msgspec.Struct, frozen=True, kw_only=True):
 
     address: str
     state: str
-    """The node's health: `self`, `alive`, `suspect`, `down`, `out`, `refused` (at the handshake) or `unreached` (never seen)."""
+    """The node's health as the reporting node sees it: `alive`, `suspect`, `down` or `out`.
+
+    It can also be `self` (the reporting node), `refused` (the handshake was rejected) or `unreached` (never connected).
+    """
     node_id: str = ""
     zone: str = ""
     version: str = ""
@@ -134,7 +137,7 @@ class Peer:
         return self._bulk.exchange(method, body, payload, deadline_s=deadline_s)
 
     def on_incoming(self) -> None:
-        """Record that the peer has connected to this node. That proves it is up, so any wait before redialing it ends now."""
+        """Record that the peer has connected to this node. The peer is evidently up, so stop waiting to redial it."""
         self._redial.set()
 
     def view(self) -> NodeView:

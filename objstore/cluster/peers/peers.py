@@ -50,7 +50,7 @@ class Peers:
         take: Allocator = fresh_buffer,
         roster: Roster | None = None,
     ) -> None:
-        """`take` allocates the buffers for large payloads. `roster` lists the cluster's nodes; the default is `--join`."""
+        """`take` allocates buffers for large payloads. `roster` lists the cluster's nodes, by default those in `--join`."""
         about = local.about
         self.local = local
         self.roster = roster or Roster(
@@ -73,7 +73,7 @@ class Peers:
         self.control_position: Callable[[], tuple[int, ...]] = tuple
         """A callback that returns how up to date this node's local copy of etcd is. Heartbeat responses include the result."""
         self.expelled = local.expelled
-        """The IDs of the nodes that `cluster recover` declared permanently lost. A request from one closes its connection."""
+        """The IDs of the nodes that `cluster recover` declared permanently lost. If one sends a request, it is disconnected."""
         self.callers: Callable[[], Sequence[Handshake]] = tuple
         """A callback that returns the handshakes of the nodes that have an RPC connection to this node."""
         self._allocate = take
@@ -144,9 +144,9 @@ class Peers:
     async def first_contact(self, retry_timeout_s: float) -> tuple[str, ...]:
         """At startup, wait for the first connection attempt to each peer, and return any errors that must stop this node.
 
-        The wait ends after `retry_timeout_s`. Offline peers cause no error, and rejections are ignored if any peer accepts this
-        node. However, it is always an error if this node's drives are a clone of a running node's, because both would vote under
-        one ID.
+        The wait ends after `retry_timeout_s`. An offline peer is not an error, and a rejected handshake is one only if no peer
+        accepts this node. However, it is always an error if this node's drives are a clone of a running node's drives, because
+        both nodes would vote under the same ID.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(retry_timeout_s):

@@ -29,7 +29,7 @@ from objstore.cluster.nodes import REMOVED, NodeRecord
 __all__ = ["FOUNDERS_MIN", "DiscoveryReport", "DiscoveryRound", "Roster"]
 
 FOUNDERS_MIN: Final = 3
-"""Bootstrapping a cluster needs at least this many nodes with data directories, unless `--join` lists each node explicitly."""
+"""The minimum number of nodes with drives that can bootstrap a cluster. It is waived if `--join` lists each node explicitly."""
 
 
 class DiscoveryReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -39,7 +39,7 @@ class DiscoveryReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     """The addresses of all cluster nodes. Empty unless the responding node already belongs to a cluster."""
     founders: tuple[str, ...] = ()
     seen: tuple[str, ...] = ()
-    """The addresses, including its own, that the responding node reached when it last queried all of its `--join` entries."""
+    """The addresses that the responding node reached when it last queried its `--join` entries, including its own address."""
     has_directories: bool = False
 
 
@@ -92,10 +92,10 @@ class Roster:
         return listed + _ordered(found.difference(listed))
 
     def drop_absent(self, connected: Mapping[str, str]) -> None:
-        """Drop the `provisional` addresses: those assumed to be cluster members because they were found at startup.
+        """Stop treating addresses as cluster members merely because they were discovered at startup (`provisional`).
 
-        An address is kept only if its node is connected and has not yet written its node record. Call this once the cluster has
-        its first metadata ring. `connected` maps the address of each connected peer to its node ID.
+        Such an address is kept only if its node is connected and has not yet written its node record. Call this once the cluster
+        has its first metadata ring. `connected` maps the address of each connected peer to its node ID.
         """
         recorded = {record.node_id for record in self.records if record.address}
         self.provisional = [
@@ -121,8 +121,9 @@ class Roster:
     def learn(self, survey: DiscoveryRound, *, is_isolated: bool = False) -> str:
         """Update the list of cluster members from the responses of the nodes in `--join`.
 
-        Return why startup must wait, or an empty string. The responses are ignored if the control store already lists members,
-        unless this node reaches none of them (`is_isolated`), because they may all have been replaced while it was offline.
+        Return why startup must wait, or an empty string. If the control store already lists members, the responses are used only
+        when this node can reach none of those members (`is_isolated`). In that case the members may all have been replaced while
+        this node was offline.
         """
         if not is_isolated and any(record.address for record in self.records):
             return ""
@@ -168,7 +169,7 @@ class Roster:
     def gateways(self) -> Collection[str]:
         """Return the addresses of the gateway-only nodes, which have no drives.
 
-        An address shared with a storage node is left out.
+        An address is left out if it also appears in the record of a node that has drives.
         """
         storing = {record.address for record in self.records if record.has_drives}
         return {record.address for record in self.records} - storing
