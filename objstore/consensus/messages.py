@@ -106,8 +106,8 @@ class FetchRequest(Addressed, frozen=True):
 class FetchReply(Addressed, frozen=True):
     """A voter's response to a candidate's request for log entries.
 
-    If both logs agree at the requested position (`matched`), the reply carries the entries after that position. Otherwise it
-    gives an earlier index to retry from, or announces a snapshot.
+    `matched` is True if both logs agree at the requested position, and the reply then carries the entries after that position.
+    Otherwise the reply gives an earlier index to retry from, or announces that the voter will send a Raft-style snapshot.
     """
 
     matched: bool
@@ -121,7 +121,7 @@ class AppendRequest(Addressed, frozen=True):
     """A leader's request to append log entries, like AppendEntries in Raft. It also carries the leader's commit index.
 
     A request without entries probes the follower's log position, announces a commit, or checks before a read that the sender is
-    still the leader. `round` is the sequence number of the latest such check.
+    still the leader. `round` is the sequence number of the latest leadership check.
     """
 
     previous_index: int
@@ -146,13 +146,13 @@ class AppendReply(Addressed, frozen=True):
 
 
 class InstallSnapshot(Addressed, frozen=True):
-    """Tells a replica to replace its state and log with a snapshot. The transport layer sends the snapshot's data."""
+    """Tells a replica to replace its state and log with a Raft-style snapshot. The transport layer sends the snapshot data."""
 
     snapshot: Snapshot
 
 
 class EpochRefused(Addressed, frozen=True):
-    """Rejects a message from an outdated epoch. It carries the rejecting replica's higher epoch and that epoch's leader."""
+    """The reply to a message from an outdated epoch. The reply carries its sender's higher epoch and that epoch's leader."""
 
     leader: ReplicaId
 

@@ -59,7 +59,7 @@ class Progress:
         self.paused = False
         """Whether sending to the follower is paused until it replies to a probe, or until old entries are read from disk."""
         self.needs_heartbeat = False
-        """Whether the leader must send this follower an append even without new entries, because it lags or is silent."""
+        """Whether the leader must send an append even without new entries, because the follower lags or has not replied."""
         self.heard_at = Instant(0)
         self.is_unresponsive = False
         """Whether the follower timed out and has not replied since. If so, the leader reads no old entries from disk for it."""
@@ -124,13 +124,13 @@ class Progress:
         self.paused = True
 
     def needs_snapshot(self, *, index: int, deadline: Instant) -> None:
-        """Pause sending until the follower has installed a snapshot that covers the log up to `index`, or until `deadline`."""
+        """Pause sending until the follower has installed a Raft-style snapshot of the log up to `index`, or until `deadline`."""
         self.state = SNAPSHOT
         self.snapshot_index = index
         self.snapshot_deadline = deadline
 
     def end_snapshot(self) -> None:
-        """Record that a snapshot transfer to the follower failed or timed out, and go back to probing its log position."""
+        """Record that sending a Raft-style snapshot failed or timed out, and go back to probing the follower's log position."""
         self.state = PROBE
         self.next = self.match + 1
         self.paused = False

@@ -44,7 +44,7 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     inflight_bytes_max: int = 32 * 1024 * 1024
     """Maximum total payload size of the entries that the leader has accepted but not yet applied. Only `bytes` payloads count."""
     pending_reads_max: int = 8_192
-    """Maximum number of reads waiting for a majority to confirm the leader. Further `request_read` calls return `SlowDown`."""
+    """Maximum number of reads that wait for a quorum to confirm this replica's leadership. Further reads get `SlowDown`."""
     message_entries_max: int = 512
     message_bytes_max: int = 1024 * 1024
     """Maximum payload bytes in one message that carries log entries. An entry that is larger is sent alone."""
@@ -54,15 +54,18 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Maximum number of committed entries to apply in one batch. This keeps transactions small while a follower catches up."""
     retained_entries: int = 1_024
     retained_bytes: int = 1024 * 1024
-    """Maximum total size of the already applied log entries that stay in memory, so that lagging followers can catch up."""
+    """Maximum total size of the applied log entries that are kept in memory for sending to lagging followers."""
     has_history: bool = False
-    """Whether log entries dropped from memory remain on disk. If so, lagging followers get them instead of a snapshot."""
+    """Whether log entries dropped from memory remain on disk, so that a lagging follower can catch up without a Raft snapshot."""
     expects_rollback: bool = False
-    """Whether a replica may return with an older state under the same ID, as after restoring a VM snapshot. See `DESIGN.md`."""
+    """Whether to guard against a replica that rejoins with older data under the same ID, as after a VM snapshot is restored.
+
+    See "Rollback under the same ID" in `DESIGN.md`.
+    """
     resend_ms: int = 500
     """How long a leader or candidate waits for a response before it resends. No timer runs if no response is outstanding."""
     snapshot_ms: int = 60_000
-    """How long a snapshot transfer may take. After that, the leader checks the follower's log position again."""
+    """The timeout for sending a Raft-style snapshot to a follower. After it, the leader probes the follower's log again."""
     transfer_ms: int = 2_000
     """How long a leadership transfer may take before it is aborted. The leader rejects proposals during a transfer."""
     state_hash_every: int = 10_000
@@ -136,7 +139,7 @@ class SoftState(msgspec.Struct, frozen=True):
 
 
 class ReadState(msgspec.Struct, frozen=True):
-    """A linearizable read for which a majority has confirmed the leader. Serve it once the log is applied up to `index`."""
+    """A linearizable read whose quorum check of leadership has passed. Serve the read once the log is applied up to `index`."""
 
     context: object
     index: int
@@ -161,7 +164,7 @@ class Ready(msgspec.Struct, frozen=True):
 
     hard_state: HardState | None = None
     snapshot: Snapshot | None = None
-    """A snapshot that the caller must install before anything else. It replaces the replica's applied state and whole log."""
+    """A Raft-style snapshot that the caller must install first. It replaces the replica's applied state and its whole log."""
     truncate_from: int = 0
     """The index from which the caller must delete stored log entries before it writes `entries`; 0 to delete none."""
     entries: Sequence[Entry] = ()
@@ -172,11 +175,11 @@ class Ready(msgspec.Struct, frozen=True):
     reads_dropped: Sequence[object] = ()
     """The `context` values, as passed to `request_read`, of the reads that failed because this replica lost leadership."""
     snapshots_wanted: Sequence[ReplicaId] = ()
-    """Replicas that need a snapshot. The caller creates one and passes it to `PartitionLog.send_snapshot`."""
+    """Replicas that need a Raft-style snapshot. The caller creates the snapshot and passes it to `PartitionLog.send_snapshot`."""
     compact_to: int = 0
     """The index up to which the caller may delete stored log entries; 0 if there is nothing new to delete."""
     transfer_to: ReplicaId = NO_REPLICA
-    """The target of a leadership transfer, once it has caught up. The caller must assign it as leader in the control store."""
+    """The target of a leadership transfer, once its log has caught up. The caller must make it leader in the control store."""
     soft_state: SoftState | None = None
     trace: Sequence[Trace] = ()
     entries_wanted: Sequence[EntriesWanted] = ()

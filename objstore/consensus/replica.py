@@ -99,7 +99,7 @@ class ReplicaState:
         """Whether the role, epoch or leader may have changed since the caller last took a `Ready`."""
         self._snapshot: Snapshot | None = None
         self._may_have_rare_output = False
-        """Whether the next `Ready` may hold rare output, such as a role change. If False, a fast path builds that `Ready`."""
+        """Whether the next `Ready` (batch of work) may report a rare event, such as a role change. False allows a fast path."""
         self._messages: list[Message] = []
         self._reads: list[ReadState] = []
         self._reads_dropped: list[object] = []
@@ -153,7 +153,7 @@ class ReplicaState:
         return self._is_replicated
 
     def snapshot_point(self, data: object = None) -> Snapshot:
-        """Return a `Snapshot` with the index, epoch and membership of the applied state. `data` is the handle to its contents."""
+        """Return a Raft-style `Snapshot` of the state at the applied index. `data` is the caller's handle to the contents."""
         epoch = self._log.epoch_at(self._applied)
         check(epoch is not None, "the applied entry is not in the log")
         return Snapshot(self._applied, epoch or 0, self._membership_at(self._applied), data)
@@ -225,7 +225,7 @@ class ReplicaState:
         self._forget_memberships_from(index)
 
     def _restore(self, snapshot: Snapshot) -> None:
-        """Reset the log, the membership, and the commit and applied indexes to those of a snapshot."""
+        """Reset the log, the membership, and the commit and applied indexes to those of a Raft-style snapshot."""
         check(snapshot.index > self._commit, "a snapshot must not take anything back")
         self._log.restore(snapshot)
         self._memberships = [(snapshot.index, snapshot.membership)]

@@ -49,7 +49,7 @@ class Candidate(Leader):
         self._source = NO_REPLICA
         self._retry_at: Instant | None = None
         self._awaits_all = False
-        """Whether the candidate waits one timeout for all votes, not just a majority, because a voter may have lost entries."""
+        """Whether the candidate waits up to `resend_ms` for all votes, not just a majority, as a voter may have lost entries."""
 
     def become_leader(self, epoch: Epoch, now: Instant) -> NotLeader | None:
         """Start the election for an epoch that the control store has assigned to this replica. Idempotent.
@@ -131,8 +131,8 @@ class Candidate(Leader):
     def _try_open(self, now: Instant) -> None:
         """Once the candidate has enough votes, become leader, or first fetch entries from a voter whose log is ahead.
 
-        A majority is normally enough. If a voter's disk may have been rolled back, the candidate waits up to one timeout for
-        all voters.
+        A majority is normally enough. If a voter may have lost log entries, as after a restore of its disk, the candidate waits
+        up to `resend_ms` for the votes of all voters.
         """
         if self._source or not self._has_promises():
             return
@@ -180,7 +180,7 @@ class Candidate(Leader):
             self._fetch(self._log.last_index, self._log.last_epoch, now)
 
     def _on_install_snapshot(self, message: InstallSnapshot, now: Instant) -> None:
-        """Install a snapshot. If this candidate got it while catching up from a voter, go on to fetch the entries after it."""
+        """Install a Raft-style snapshot. If it came from the voter whose log this candidate is fetching, resume that fetch."""
         super()._on_install_snapshot(message, now)
         if self._is_from_source(message.source, message.epoch):
             self._continue_fetch(now)

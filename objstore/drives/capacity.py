@@ -69,7 +69,7 @@ def _filesystem(data_dir: _Directory, mounts: Mapping[Path, Mount]) -> str:
 
 
 class CapacityJob(Job):
-    """Records the capacity of drives that are resized or replaced while the node runs."""
+    """A job that records the capacity of the node's drives every 30 seconds, so that a resized or replaced drive is noticed."""
 
     name = "drive-capacity"
     scope = Scope.NODE

@@ -33,7 +33,10 @@ DIRECTORIES: Final = Method[str, list[PublishedDirectory]]("store.sites", 5.0, r
 """The RPC that lists a node's drives. The request is the caller's store ID; a node of another store returns an empty list."""
 _POLL_S: Final = 1.0
 _OFFLINE_POLL_S: Final = 0.2
-"""Interval for polling a node's drive list while the node or one of its drives is offline. Short, so writes resume soon."""
+"""The interval for polling a node's drive list while the node or one of its drives is offline.
+
+It is short, so that writes to a drive resume soon after the drive returns.
+"""
 _HEALTH_S: Final = 0.5
 """Interval for checking which nodes are in the cluster."""
 
@@ -110,7 +113,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         return [entry for node in self._nodes.values() for entry in node.describe()]
 
     def remote_in_service(self) -> set[DriveId]:
-        """Return the IDs of the other nodes' drives that can be reached."""
+        """Return the IDs of the remote drives that are in service on a reachable node."""
         self._merge()
         drives = (drive for drive, _ in self._remote.values())
         return {drive.drive_id for drive in drives if isinstance(drive, RemoteDrive)}
@@ -154,7 +157,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
                 self._merge()
 
     def _merge(self) -> None:
-        """Rebuild the map of remote drives from the nodes' drive lists. If two nodes list a drive, use the online one."""
+        """Rebuild the map of remote drives from each node's drive list. For a drive in two lists, an online entry wins."""
         remote: dict[DriveId, tuple[Drive, _Node]] = {}
         for node in self._nodes.values():
             for slot, drive in node.drives().items():
@@ -193,7 +196,7 @@ class _Node:
         return self._detector.health(self.peer.node_id)
 
     async def poll(self) -> bool:
-        """Fetch the remote node's drive list and return whether it changed. A reformatted drive is a change, as its ID is new."""
+        """Fetch the remote node's drive list and return whether it changed. A reformatted drive's new ID counts as a change."""
         published = await DIRECTORIES.call(self.peer, self._store)
         self.is_polled = True
         if published == self._published:

@@ -16,7 +16,7 @@ from objstore.model.errors import ObjstoreError
 __all__ = ["FOLDER", "cluster_known_in"]
 
 FOLDER: Final = "cluster"
-"""Name of the folder, in a node's first data directory, that holds its local copy of the cluster's control store."""
+"""Name of the folder that holds a node's local copy of the cluster's control store. It is in the node's first data directory."""
 
 
 def cluster_known_in(directory: Path) -> str:

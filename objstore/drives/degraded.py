@@ -1,7 +1,7 @@
 """Builds the messages that `/_/health/ready` returns while data directories are offline. Does no I/O.
 
 If nothing can be stored or nothing can be read, the node is not ready and load balancers route elsewhere. If only some requests
-fail, the node stays ready and reports what is missing to the operator. Directories are counted but not named, because the
+fail, the node stays ready and tells the operator which requests fail. Directories are counted but not named, because the
 endpoint is public; the log has their names.
 """
 
@@ -48,9 +48,9 @@ def degraded_state(
 ) -> str:
     """Describe the offline directories and the requests that fail as a result, or return "" if everything is online.
 
-    `is_reduced` means that new data uses the reduced-redundancy storage class, which survives the loss of one drive. The flag
-    affects only which reads are reported as failing. It does not affect writes, because while a drive is offline all new data
-    uses `scheme`, the standard replication or erasure coding scheme.
+    `scheme` is the standard replication or erasure coding scheme. `is_reduced` means that data is normally written in the
+    reduced-redundancy storage class, which survives the loss of one drive. The flag affects only which reads are reported as
+    failing, because while a drive is offline all writes use `scheme`.
     """
     if not state.offline and state.readable == state.writable == state.partitions:
         return ""

@@ -4,8 +4,8 @@ With a replicated catalog, no directory has a special role.
 
 A data directory holds one drive. Its *slot* is its permanent name in the data placement rings. Its drive ID changes whenever the
 directory is wiped and reformatted or is replaced, so a new drive incarnation is never mistaken for the old one. Drives are
-recorded in the control store. Every server start has a higher *run number* than the last, and writes it to each online drive, so
-that an outdated copy of a drive can be detected.
+recorded in the control store. Every server start has a higher *run number* than the last. The server writes it to each online
+drive, so that an outdated copy of a drive can be detected.
 
 After a filesystem error, a directory is unused until it is remounted or a delay has passed (`failed_mount`). Its databases are
 then re-read from the drive, as after a crash, because the page cache may hold data that never reached it. The drive may still
@@ -152,8 +152,8 @@ class DataDirectories:
     ) -> Self:
         """Inspect the data directories and plan how to open them. Raises `StartupError` if they cannot be opened safely.
 
-        `wanted`, if set, is the store ID that the directories must have. With `keeps_layout`, the plan adds, replaces and
-        reinitializes no drive. This call blocks.
+        `wanted`, if set, is the store ID that the directories must have. If `keeps_layout` is True, no drive will be added,
+        replaced or reinitialized. This call blocks.
         """
         seen, known = discover_directories(directories)
         plan = decide(seen, known, wanted=wanted)
@@ -270,9 +270,9 @@ class DataDirectories:
     async def record_run(self, control: ControlStore, data_dirs: Iterable[DataDirectory]) -> None:
         """Record which drives are online at this server start, so that a later start can recognize an outdated copy of a drive.
 
-        Each start has a higher *run number* than the one before. The number is written to the drives first, in order, and then to
-        the control store. So only an outdated copy of a drive can hold a lower number than the control store has for that drive.
-        If a drive cannot be written, the control store is not updated.
+        Each start has a higher *run number* than the one before. The number is written to each online drive first, and to the
+        control store only if all those writes succeed. So if a directory holds a lower number than the control store has for its
+        drive, the directory must be an outdated copy.
         """
         runs = await _runs(control)
         if not self._has_run:
@@ -309,7 +309,10 @@ class DataDirectories:
         write_mark(data_dir.directory, StoreMark(data_dir.drive_id, self._run, is_closed, paths))
 
     def finish_bootstrap(self) -> None:
-        """Remove from each drive the marker of an unfinished first startup. Call before storing data. Raises `StartupError`."""
+        """Delete the file on each drive that marks the first startup as unfinished. Raises `StartupError`.
+
+        Call this before any object data is stored.
+        """
         for data_dir in self.listed:
             try:
                 if data_dir.drive is not None:

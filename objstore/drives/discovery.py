@@ -1,4 +1,4 @@
-"""Inspects the data directories, their sibling directories and their mounts without changing them, for `startup_plan`."""
+"""Collects the input for `startup_plan` by inspecting the data directories, their siblings and their mounts. Changes nothing."""
 
 from __future__ import annotations
 
@@ -334,8 +334,9 @@ def _claims(directory: Path) -> tuple[str, frozenset[str]]:
 def missing_mount(directory: Path, others: Iterable[Path], *, wanted: Path = _FSTAB) -> str:
     """Return a message that explains why an empty directory looks like a missing mount, or "" if it does not.
 
-    It does if the fstab file `wanted` lists an unmounted mount point at or above the directory, or if one of the `others` (the
-    configured data directories) is on a filesystem that is mounted next to the directory (or to its nearest existing parent).
+    There are two signs. First, the fstab file `wanted` lists a mount point at or above the directory, but nothing is mounted
+    there. Second, the directory (or its nearest existing parent) is empty and has nothing mounted on it, but a sibling of it is
+    the mount point of one of `others`, the configured data directories.
     """
     folder = Path(os.path.realpath(directory))
     for point in _points(wanted):

@@ -1,9 +1,9 @@
 """The retry policy for a data directory whose filesystem has failed.
 
 A remount clears the error, so the directory is retried then. The filesystem may also recover without a remount (a loose cable, a
-full storage pool, one bad sector), and only a write can show that it has recovered. A drive that is not needed for a majority is
-retried after 1 minute. The delay doubles with each further failure, up to 1 hour, because every retry copies the drive's catalog
-again. A drive that is needed for a majority is retried after 2 seconds.
+full storage pool, one bad sector), and only a write can show that it has recovered. A drive is normally retried after 1 minute.
+The delay doubles with each further failure, up to 1 hour, because every retry copies the catalog to the drive again. A drive
+without which the catalog replicas lack a quorum is retried after 2 seconds.
 """
 
 from __future__ import annotations

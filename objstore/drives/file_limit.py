@@ -21,7 +21,10 @@ __all__ = ["connections_that_fit", "drive_settings", "raise_file_limit"]
 FILES_BASE: Final = 64
 """File descriptors that a process needs in addition to those for its connections and data directories."""
 FILES_PER_DIRECTORY: Final = 32
-"""File descriptors reserved per data directory, for databases, WALs, the lock and one per I/O thread. An idle one uses 14."""
+"""The number of file descriptors reserved for each data directory.
+
+They cover its databases, their WALs and its lock file, plus one descriptor per I/O thread. An idle directory uses 14.
+"""
 NO_LIMIT: Final = 1 << 20
 NO_LIMIT_MACOS: Final = 10_240
 """The open file limit to request on macOS, which reports an unlimited hard limit but rejects a soft limit above this value."""

@@ -28,7 +28,10 @@ _NAMES: Final = (
 
 
 def foreign_files(directories: Sequence[Path]) -> dict[Path, str]:
-    """Return an error message for each writable directory that contains a file that this process cannot access."""
+    """Return an error message for each data directory in which this process cannot read and write a database or a subfolder.
+
+    Only the server's own top-level files and folders are checked. A directory that is itself not writable is skipped.
+    """
     found = {directory: _why_foreign(directory) for directory in directories}
     return {directory: cause for directory, cause in found.items() if cause}
 

@@ -83,8 +83,8 @@ class NodeReplicas(ReplicaStores):
     async def place(self, drives: Sequence[DriveId]) -> None:
         """Distribute the catalog replicas over this node's `drives` and the drives of any other nodes.
 
-        A new version of the metadata ring is published if the set of drives has changed. If `drives` are too few to hold all
-        replicas of a partition, this node's drives that are no longer configured stay in the ring.
+        A new version of the metadata ring is published if the set of drives has changed. A drive that is no longer configured on
+        this node leaves the ring, unless `drives` alone are too few to hold all replicas of a partition.
         """
         if len(drives) < domains_needed(await read_tolerance(self._control)):
             drives = [*drives, *self._unlisted]
@@ -99,7 +99,10 @@ class NodeReplicas(ReplicaStores):
             store.stamp_by(self.stamp)
 
     async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
-        """Return whether drives other than `drive` hold all committed catalog entries, or do so within `retry_timeout_s`."""
+        """Return whether every committed log entry would remain on a majority of its replicas without the catalog on `drive`.
+
+        Waits up to `retry_timeout_s` for the other replicas to catch up.
+        """
         return await can_do_without(
             self.coordinator, ReplicaId(drive), retry_timeout_s=retry_timeout_s
         )

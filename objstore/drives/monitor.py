@@ -68,18 +68,25 @@ _Step: TypeAlias = Callable[[DataDirectory], Awaitable[None]]
 POLL_INTERVAL_S: Final = 0.5
 FAST_POLL_S: Final = 0.05
 NEAR_RESERVE_BYTES: Final = 32 * MIB
-"""A drive with less than this much space above its free-space reserve is polled faster, because it could fill up quickly."""
+"""The margin of free space above a drive's reserve. With less, the monitor polls faster, because the drive may soon be full."""
 FAST_POLLS: Final = 100
-"""Number of polls at the fast rate after a drive becomes full. They are fast because one more full drive would stop writes."""
-SETTLED_POLLS: Final = 3
-"""Number of polls for which a wiped directory must stay unchanged before reuse, because the wipe may still be running."""
-RETRY_TIMEOUT_S: Final = 12.0
-"""How long the monitor waits for the other drives to hold all committed entries, before it discards a drive's catalog.
+"""The number of health checks that run at the short interval `FAST_POLL_S` after a drive becomes full.
 
-The wait applies to a catalog that is corrupt or may have lost writes. After a timeout, the catalog is kept.
+A full drive is watched closely at first, because writes would stop if one more drive became full.
+"""
+SETTLED_POLLS: Final = 3
+"""The number of consecutive health checks that must find a wiped directory unchanged before it is used again.
+
+The monitor waits this long because the deletion of the files may still be running.
+"""
+RETRY_TIMEOUT_S: Final = 12.0
+"""The longest time that the monitor waits for the other drives to catch up, so that it can discard one drive's catalog.
+
+A catalog that is corrupt or may have lost writes is discarded only once the other drives hold all committed log entries. If the
+wait times out, the catalog is kept.
 """
 STALLED_S: Final = 1.0
-"""A drive counts as hung if none of its pending operations has completed for this long."""
+"""The time after which a drive counts as hung if it has pending operations and completes none of them."""
 GUARD_EVERY_S: Final = 0.2
 PROBE_NAME: Final = "objstore-probe"
 PROBE_EVERY_S: Final = 10.0
@@ -102,7 +109,7 @@ class DriveState(Enum):
 class _Health(NamedTuple):
     state: DriveState
     changed_ns: int = 0
-    """The latest directory mtime on a drive that was wiped or lost its catalog. It changes while files are being deleted."""
+    """The latest directory mtime on a drive that was wiped or lost its catalog. It shows whether deletion is still running."""
     lacks_room: bool = False
     is_near_reserve: bool = False
     """Whether the drive's free space is only slightly above its free-space reserve."""
@@ -130,7 +137,7 @@ class ControlOnDrives(ControlStore, Protocol):
     async def adopt(self, name: str, path: Path, *, instead_of: str) -> None:
         """Create or resync the control store copy at `path` on drive `name`. Raises `ObjstoreError` if that is not possible now.
 
-        `instead_of` is the ID of the drive whose copy it replaces, or equals `name` if it replaces none.
+        `name` is a drive ID. `instead_of` is the ID of the old drive that this drive replaces, or equals `name` if there is none.
         """
         ...
 
@@ -150,7 +157,10 @@ class ReplicasOnDrives(Protocol):
         ...
 
     async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
-        """Return whether drives other than `drive` hold all committed catalog entries, or do so within `retry_timeout_s`."""
+        """Return whether every committed log entry would remain on a majority of its replicas without the catalog on `drive`.
+
+        Waits up to `retry_timeout_s` for the other replicas to catch up.
+        """
         ...
 
 
@@ -171,7 +181,7 @@ class DriveMonitor:
         self._on_return = on_return
         self._recovery_lock = asyncio.Lock()
         self._recorded: set[DriveId] = set()
-        """The drives that the control store already lists as possibly having lost writes, so that each is recorded only once."""
+        """The drives that this monitor has marked in the control store as possibly missing writes. Each is marked only once."""
         self._logged: dict[str, str] = {}
         """The last recovery error that was logged for each directory, so that the same error is not logged at every poll."""
 
@@ -356,9 +366,9 @@ class DriveMonitor:
         await self._control.adopt(data_dir.drive_id, path, instead_of=data_dir.drive_id)
 
     async def _admit(self, data_dir: DataDirectory, *, instead_of: DriveId) -> None:
-        """Put a recovered drive into service. It is first recorded in the control store, so that no unknown drive holds data.
+        """Put a recovered drive into service, after recording it in the control store so that no unrecorded drive holds data.
 
-        `instead_of` is the ID of the drive that it replaces, or its own ID if it replaces none.
+        `instead_of` is the ID of the old drive that this drive replaces, or this drive's own ID if it replaces none.
         """
         control, replicas = self._control, self._replicas
         try:
@@ -392,7 +402,8 @@ async def suspend_hung_drives(
 ) -> None:
     """Make requests to a hung drive fail immediately until the drive responds again. Runs until cancelled.
 
-    If more than one drive and more than a third of all `drives_count` drives hang, requests wait for them instead.
+    If many drives hang at once, requests wait for them instead of failing. Many means at least two, and also more than a third of
+    `drives_count`, the node's total number of drives.
     """
     lag = SchedulingLag()
     while True:
@@ -449,7 +460,7 @@ def _exists(path: Path) -> bool:
 
 
 def _state_of(error: Exception) -> DriveState:
-    """Map an error from a health check to `FAILING` if it indicates a filesystem failure, and otherwise to `DAMAGED`."""
+    """Return `FAILING` if a health check's error indicates a filesystem failure, and `DAMAGED` for any other error."""
     reason = error if isinstance(error, OSError) else error.__cause__
     has_failed = isinstance(reason, OSError) and reason.errno in FAILURES
     return DriveState.FAILING if has_failed else DriveState.DAMAGED
@@ -478,9 +489,10 @@ def _probe(data_dir: DataDirectory) -> DriveState:
 def verify_writable(data_dir: DataDirectory, *, is_needed: bool = False) -> None:
     """Verify that a directory is usable by writing and syncing a file. Raises `DriveUnavailable`. This call blocks.
 
-    A real write is needed because the mount flags do not always show that a filesystem became read-only after an error.
-    `is_needed` is set for a drive that returns with its existing catalog. A full filesystem then passes the check, because it can
-    still serve reads and deletes.
+    A real write is needed because the mount flags do not always show that a filesystem became read-only after an error. After a
+    filesystem failure, the check fails until a remount or the end of the retry delay. `is_needed` is set for a drive that returns
+    with its existing catalog. It shortens that delay, and lets a full filesystem pass, because a full drive can still serve reads
+    and deletes.
     """
     failed = data_dir.failed_mount
     if failed is not None and not failed.may_retry(data_dir.directory, is_needed=is_needed):

@@ -19,7 +19,7 @@ class Mount(NamedTuple):
     point: Path
     kind: str = ""
     source: str = ""
-    """The directory within the filesystem that is the root of this mount."""
+    """The directory that is mounted, as a path within its own filesystem: `/`, except for bind mounts and subvolumes."""
     device: str = ""
     """The device number as `major:minor`. Unlike `st_dev`, it is the same for all subvolumes of a btrfs filesystem."""
 

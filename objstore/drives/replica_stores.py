@@ -28,14 +28,14 @@ class ReplicaStores:
 
     def __init__(self, host: ReplicaHost, transport: LocalTransport) -> None:
         self.stamp: Clock | None = None
-        """The clock for timestamping log entries. Set only if other nodes, whose clocks may differ, also serve clients."""
+        """The clock with which leaders timestamp log entries. Set only in a cluster, because its nodes' clocks may differ."""
         self._host = host
         self._transport = transport
         self._unusable: dict[DriveId, Exception] = {}
         self._left: dict[DriveId, ReplicaStore] = {}
 
     def join(self, data_dir: DataDirectory, *, is_new: bool) -> None:
-        """Put a drive's catalog file into service, creating it if `is_new`. Partitions that it lacks come from other drives."""
+        """Put a drive's catalog file into service, creating it if `is_new`. Missing partitions are copied from other drives."""
         store = self.open_store(data_dir, is_new=is_new)
         if store is not None:
             self._host.add(store)

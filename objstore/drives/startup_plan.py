@@ -73,7 +73,7 @@ class DirectoryProbe(Struct, frozen=True, kw_only=True):
     node: NodeId = NO_NODE
     """ID of the node that last used this directory; empty if none is recorded."""
     run: int = 0
-    """The sequence number of the last server start that used this drive; 0 if none is recorded."""
+    """The run number of the last server start that used this drive; 0 if none is recorded. Later starts have higher numbers."""
     is_closed: bool = True
     """Whether the server shut down cleanly when it last used this drive. Also True if the drive records no server start."""
     is_copied: bool = False
@@ -82,7 +82,7 @@ class DirectoryProbe(Struct, frozen=True, kw_only=True):
     """Whether the directory holds a readable copy of the control store."""
     has_catalog: bool = False
     is_bootstrap: bool = False
-    """Whether the drive was formatted during a first startup that did not finish, so that it holds no data yet."""
+    """Whether the drive was formatted during a first startup that did not finish. Such a drive holds no data yet."""
     is_of_other_user: bool = False
     """Whether the directory is unusable because it, or the file that holds its drive ID, belongs to another user."""
     is_prepared: bool = False
@@ -100,7 +100,7 @@ class DirectoryProbe(Struct, frozen=True, kw_only=True):
 
 
 class RecordedLayout(Struct, frozen=True, kw_only=True):
-    """The drives and replica sets that startup expects to find, according to the newest copy of the control store."""
+    """The drives that startup expects, from the newest control store copy, and their replica sets, from the catalog files."""
 
     node: NodeId = NO_NODE
     """ID of the node that the data directories belong to."""
@@ -110,13 +110,13 @@ class RecordedLayout(Struct, frozen=True, kw_only=True):
     control: frozenset[DriveId] = frozenset()
     """The drives that hold a copy of the control store. Startup needs a majority of them."""
     groups: frozenset[frozenset[DriveId]] = frozenset()
-    """The sets of drives that replicate a catalog partition. Startup needs a majority of each set."""
+    """The replica sets of the catalog partitions, each given as a set of drives. Startup needs a majority of each set."""
     is_complete: bool = True
-    """Whether the first startup has finished, so that a catalog must exist."""
+    """Whether the store's first startup has finished. If it has, a catalog must exist."""
     run: int = 0
-    """The sequence number of the latest recorded server start."""
+    """The run number of the latest recorded server start. Each start has a higher run number than the one before."""
     runs: Mapping[DriveId, int] = field(default_factory=dict)
-    """For each drive, the sequence number of the last server start that used it."""
+    """For each drive, the run number of the last server start that used it. Later starts have higher numbers."""
     cluster: str = ""
     """ID of the cluster that the store has joined; empty for a standalone store."""
 
@@ -155,16 +155,16 @@ class StartupPlan(Struct, frozen=True, kw_only=True):
     node: NodeId = NO_NODE
     """This node's ID; empty if it has none yet."""
     run: int = 1
-    """The lowest sequence number that this server start may have: one more than that of any recorded earlier start."""
+    """The lowest run number that this server start may use. It is one more than the highest recorded for any earlier start."""
     is_bootstrap: bool = False
-    """Whether this is the store's first startup, or resumes an interrupted first startup. If so, it holds no data yet."""
+    """Whether this is the store's first startup, or resumes an interrupted one. In both cases the store holds no data yet."""
     is_replicated: bool
     places: tuple[DirectoryPlan, ...]
     """The plan for each configured directory. If the catalog is not replicated, the first directory holds it."""
     unlisted: Mapping[DriveId, str] = field(default_factory=dict)
     """The last known path of each drive that belongs to this node but was not found in any configured directory."""
     is_live_copy: bool = False
-    """Whether all data directories are copies that were made while the server was running. If so, objects may be missing."""
+    """Whether all data directories are copies that were made while the server was running. Such copies may lack object data."""
 
 
 def decide(
@@ -223,7 +223,10 @@ def without_layout_changes(plan: StartupPlan) -> StartupPlan:
 
 
 def most_common_node(nodes: Iterable[NodeId]) -> NodeId:
-    """Return the most frequent node ID (the first in a tie), so that a drive moved from another node cannot rename this node."""
+    """Return the most frequent of the node IDs found on a node's drives, or the first of them in a tie.
+
+    The most frequent ID is used so that a drive moved here from another node cannot change this node's ID.
+    """
     counts = Counter(node for node in nodes if node)
     return max(counts, key=counts.__getitem__, default=NO_NODE)
 
@@ -362,7 +365,7 @@ def _remedy(s: DirectoryProbe) -> str:
 
 
 def _reject_unmounted(probes: Iterable[DirectoryProbe]) -> None:
-    """Raise `StartupError` if a blank directory looks like a mount point whose drive is not mounted, so it is not formatted."""
+    """Raise `StartupError` if a blank directory looks like an unmounted mount point, because startup must not format it."""
     for s in probes:
         if s.missing_mount_hint and not s.drive:
             raise StartupError(
@@ -455,8 +458,8 @@ def _is_live_copy(s: DirectoryProbe) -> bool:
 def _plan_missing(s: DirectoryProbe, was_here: DriveId) -> DirectoryPlan:
     """Decide what startup does with a directory that no longer holds the drive that was recorded at its path.
 
-    `was_here` is the ID of that drive. The directory replaces it if the directory is already formatted or is safe to format.
-    Otherwise it stays offline.
+    `was_here` is the ID of that missing drive. If the directory holds another drive or is safe to format, it replaces the missing
+    drive. Otherwise the directory stays offline.
     """
     if s.drive or s.is_prepared:
         return _plan_new(s, was_here)

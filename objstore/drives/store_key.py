@@ -109,10 +109,10 @@ async def open_store_key(control: ControlStore, directories: Sequence[Path]) -> 
 
 
 async def find_store_key(control: ControlStore, directories: Sequence[Path]) -> Secret:
-    """Find the key that encrypts S3 secret keys, or generate a new one if nothing is encrypted yet. Writes no key file.
+    """Find the store key, which encrypts S3 secret keys, or generate one if nothing is encrypted yet. Writes no key file.
 
-    If the key is lost or unreadable, this raises `StartupError`, unless the operator has created `RESET_FILE`. In that case it
-    deactivates all access keys and generates a new key.
+    Raises `StartupError` if the store key is lost or unreadable. But if the operator has created `RESET_FILE`, this function
+    instead deactivates all access keys and generates a new store key.
     """
     copies = await asyncio.to_thread(_read_copies, directories)
     recorded = await control.get(FINGERPRINT_KEY)
@@ -216,12 +216,12 @@ def _by_fingerprint(copies: Iterable[_Copy], recorded: Item | None) -> bytes | N
 
 
 def _by_secrets(copies: Sequence[_Copy], sealed: Sequence[AccessKey]) -> bytes | None:
-    """Choose the key that encrypts access key secrets, when the data directories hold different key files.
+    """Choose the store key, which encrypts the secrets of access keys, among the candidates in the directories' key files.
 
-    `sealed` are the access keys with encrypted secrets. Prefer a key of full length, then the one that decrypts the most secrets,
-    then the one with the most copies, then the first. Earlier releases accepted a truncated key file, so a shorter key qualifies
-    too, but only if it decrypts a secret. Return None if no key qualifies, or if there are encrypted secrets and no key decrypts
-    any.
+    `sealed` are the access keys with encrypted secrets. Prefer a candidate of full length, then the one that decrypts the most
+    secrets, then the one with the most copies, then the first. Earlier releases accepted a truncated key file, so a shorter
+    candidate qualifies too, but only if it decrypts a secret. Return None if no candidate qualifies, or if there are encrypted
+    secrets and none of them can be decrypted.
     """
     counts = Counter(copy.key for copy in copies if copy.key is not None)
     opened = {key: sum(_open_with(key, one) is not None for one in sealed) for key in counts}

@@ -21,11 +21,11 @@ WAIT_MAX_S: Final = 0.008
 IN_FLIGHT_MAX_S: Final = 0.025
 """The longest time that the next batch waits for a running commit, which may itself be waiting for a quorum."""
 EXPECTED_MAX: Final = 32
-"""A batch with at least this many commands is committed without waiting for more."""
+"""The maximum number of commands that a commit waits to collect. Once this many are queued, they are committed at once."""
 
 
 class CommitBatching:
-    """Decides when to commit the queued catalog commands, and then calls `commit`, which must tolerate an empty queue."""
+    """Decides when to commit the queued catalog commands, and then calls `commit`. That callback may find the queue empty."""
 
     def __init__(self, commit: Callable[[], None]) -> None:
         self._commit = commit
@@ -56,7 +56,7 @@ class CommitBatching:
             self._timer = asyncio.get_running_loop().call_later(wait_s, self._run)
 
     def note_started(self) -> None:
-        """Record the start of a commit. Under load, new commands then wait for it to end, for at most `IN_FLIGHT_MAX_S`."""
+        """Record the start of a commit. Under load, the next commit waits up to `IN_FLIGHT_MAX_S` for this one to end."""
         self._started_s = monotonic()
         self._until_s = self._started_s + IN_FLIGHT_MAX_S
 

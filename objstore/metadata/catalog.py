@@ -6,8 +6,8 @@ Every implementation guarantees:
     * Reads are linearizable: they see every command acknowledged before they began.
     * A read of a bucket that is missing, is being deleted, or was deleted and re-created raises `NoSuchBucket`.
     * LIST, GET and version listings read the same rows.
-    * With `BucketRecord.snapshot` set, `find` and the listings of objects and versions read that snapshot, or raise
-      `NoSuchSnapshot`. A snapshot has at most one version of a key.
+    * With `BucketRecord.snapshot` set, `find` and the listings of objects and versions read that bucket snapshot, or raise
+      `NoSuchSnapshot`. A bucket snapshot has at most one version of a key.
     * A read of several partitions is linearizable for each of them, but it may see them at different points in time.
     * No database cursor stays open after a call. A listing reads at most `SLICE_ROWS_MAX` rows per transaction.
 """
@@ -48,25 +48,25 @@ __all__ = [
 ]
 
 ANY_TIME_MS: Final = 2**62
-"""A cutoff time later than any timestamp, even one from a clock that ran ahead. A query for older entries returns them all."""
+"""A time later than any timestamp, even from a clock that ran ahead. Use it as a query's cutoff to match entries of any age."""
 
 DueItem: TypeAlias = tuple[PartitionId, BucketId, DueEntry]
 
 
 class VersionState(Struct, frozen=True):
-    """The result of `Catalog.find`: the bucket's versioning state, and the object version, or None if it was not found."""
+    """The result of `Catalog.find`: the bucket's versioning status and the object version. `version` is None if not found."""
 
     versioning: Versioning
     version: ObjectVersion | None
 
 
 class PartitionState(Struct, frozen=True, array_like=True):
-    """The versioning state and the usage of a bucket in one of its partitions."""
+    """The versioning status and storage usage that one catalog partition has recorded for a bucket."""
 
     partition: PartitionId
     versioning: Versioning
     generation: int
-    """A counter of the bucket's versioning changes. If the bucket's partitions disagree, the higher value is the newer state."""
+    """A counter of changes to the bucket's versioning status. If partitions disagree on the status, a higher value is newer."""
     usage: Usage
 
 
@@ -87,7 +87,7 @@ class VersionsPage(Struct, frozen=True):
 
 
 class UploadsPage(Struct, frozen=True):
-    """A page of open multipart uploads, sorted by key and then by start time. `last_marker` identifies its last entry."""
+    """A page of open multipart uploads, sorted by key and then by start time. `last_marker` identifies the page's last entry."""
 
     uploads: Sequence[Upload]
     common_prefixes: Sequence[bytes]
@@ -126,20 +126,21 @@ class Catalog(Protocol):
     async def list_current(
         self, bucket: BucketRecord, *, prefix: bytes, delimiter: bytes, after: bytes, limit: int
     ) -> ListPage:
-        """Return current objects and common prefixes strictly after `after` (s3 rules 5.1, 5.2.1)."""
+        """Return a page of the current objects and common prefixes that sort strictly after `after` (s3 rules 5.1, 5.2.1)."""
         ...
 
     async def list_changed(
         self, bucket: BucketRecord, *, prefix: bytes, after: bytes, limit: int
     ) -> ListPage:
-        """Return the keys that were written or deleted since the snapshot `bucket.snapshot`. Ignore a row's other fields.
+        """List the keys that were written or deleted since the bucket snapshot `bucket.snapshot` was taken.
 
-        A key may be listed even if it was changed back and now holds the same object as in the snapshot.
+        Only the key in each returned row is meaningful. A key may be listed even if it was changed back and now holds the same
+        object as in the snapshot.
         """
         ...
 
     async def snapshots(self, bucket: BucketRecord) -> Sequence[tuple[PartitionId, SnapshotRow]]:
-        """Return a bucket's snapshots as (partition, record) pairs. Each partition has its own record of a snapshot."""
+        """Return the point-in-time snapshots of a bucket as (partition, record) pairs. Each partition has its own records."""
         ...
 
     async def list_versions(
@@ -194,7 +195,10 @@ class Catalog(Protocol):
     async def usage(self, bucket: BucketRecord) -> Usage: ...
 
     async def partition_states(self, bucket: BucketRecord) -> Sequence[PartitionState]:
-        """Return a bucket's versioning state and usage in each of its partitions, in any order. Older releases lack this call."""
+        """Return a bucket's versioning status and usage as recorded in each of its partitions, in any order.
+
+        Nodes that run an older release do not support this call.
+        """
         ...
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:
@@ -228,7 +232,10 @@ class Catalog(Protocol):
     async def local_changes(
         self, bucket_id: BucketId, partition: PartitionId, after: int, limit: int
     ) -> LogPage:
-        """Return a page of a bucket's change log in a partition that this node leads. It can be stale after a leader change."""
+        """Return a page of a bucket's change log from a partition that this node leads.
+
+        `after` is the sequence number of the last change already read. The page can be stale if the leader has just changed.
+        """
         ...
 
     async def local_versions(
@@ -237,7 +244,10 @@ class Catalog(Protocol):
         partition: PartitionId,
         names: Sequence[tuple[ObjectKey, VersionId]],
     ) -> Sequence[ObjectVersion | None]:
-        """Look up versions, with inline data, in a partition that this node leads. Results can be stale after a leader change."""
+        """Look up object versions by (key, version ID) in a partition that this node leads. A missing version gives None.
+
+        The results include the data of small objects that are stored inline. They can be stale if the leader has just changed.
+        """
         ...
 
     async def local_version_names(
@@ -279,8 +289,8 @@ class Catalog(Protocol):
         """Return the lifecycle rule evaluations that are scheduled at or before `until`, in the partitions that this node leads.
 
         `lane` selects the queue: `METADATA_LANE` for actions that change only metadata, or `REWRITE_LANE` for transitions that
-        copy data. `limit` is divided equally among the (bucket, partition) pairs that have due entries. The result has the
-        earliest entries of each pair, and at least one.
+        copy data. `limit` is divided equally among the (bucket, partition) pairs that have due entries, and each pair contributes
+        its earliest ones. Each pair contributes at least one entry, so the result can exceed `limit`.
         """
         ...
 

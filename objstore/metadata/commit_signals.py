@@ -1,4 +1,4 @@
-"""Notifies the job that reads the buckets' change logs of each catalog commit, so that the job need not poll frequently.
+"""Sends a notification after each catalog commit, so that the job that reads the buckets' change logs need not poll often.
 
 On each node, the catalog's writers and the job run on one event loop, so listeners are registered per loop. A notification is
 only a hint, because the job also polls.
@@ -34,11 +34,11 @@ _LISTENERS: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, list[_Listener]]]
 
 
 def listeners_of(loop: asyncio.AbstractEventLoop) -> list[_Listener]:
-    """Return the list of callbacks that are notified of catalog commits on an event loop. To subscribe, append a callback."""
+    """Return the list of callbacks that `loop` runs after each catalog commit. To subscribe, append a callback to the list."""
     return _LISTENERS.setdefault(loop, [])
 
 
 def signal_commits(batch: Sequence[Submitted]) -> None:
-    """Notify the listeners of the running event loop that a batch of commands has finished."""
+    """Pass a batch of finished catalog commands to each callback that is registered for the running event loop."""
     for listener in _LISTENERS.get(asyncio.get_running_loop(), ()):
         listener(batch)

@@ -10,7 +10,7 @@ __all__ = ["Connectivity", "is_quorum"]
 
 
 def is_quorum(nodes: Collection[NodeId], electorate: Collection[NodeId]) -> bool:
-    """Return whether `nodes` include a majority of the nodes that elect the coordinator. True if `electorate` is empty."""
+    """Return whether `nodes` include a majority of `electorate`, the nodes that elect the coordinator. True if there are none."""
     return not electorate or 2 * sum(node in nodes for node in electorate) > len(electorate)
 
 
@@ -42,5 +42,8 @@ class Connectivity:
         return {(node, other) for node, others in self._cuts.items() for other in others}
 
     def isolated(self) -> set[NodeId]:
-        """Return the nodes that have no working network link to any other node, such as a removed node that still runs."""
+        """Return the reporting nodes whose network links to all other reporting nodes are broken.
+
+        An example is a node that was removed from the cluster but still runs.
+        """
         return {node for node, cuts in self._cuts.items() if len(cuts) == len(self._down) - 1}

@@ -1,7 +1,7 @@
 """Coordinator decisions: assigns partition leaders from the status reports of nodes. Does no I/O.
 
-* Nothing is decided until a majority of the electorate (the nodes of the metadata ring) reports, and the other nodes have had
-  time to report.
+* Nothing is decided until a majority of the electorate (the nodes that elect the coordinator) has sent reports, and the other
+  nodes have had time to do so.
 * A replica can lead if its node reports, its own log lists it as a voter, and it reaches a majority of the voters in that log.
 * Of these, only the replicas that the most nodes reach are eligible. If a network link breaks, leadership therefore moves away
   from the nodes at both of its ends.
@@ -34,17 +34,26 @@ __all__ = ["Coordinator", "NodeReport"]
 FRESH_S: Final = 3.0
 """How long a node's status report stays valid for the coordinator's decisions. Nodes send a report twice per second."""
 GRACE_S: Final = 2.0
-"""How long the coordinator waits for new status reports after its election, a stall of its process, or a metadata ring change."""
+"""The longest time that the coordinator waits for missing or outdated node status reports before it assigns leaders.
+
+The wait starts when the coordinator is elected, when its process resumes after a stall, or when the metadata ring changes.
+"""
 CUT_S: Final = 1.5
-"""How long two nodes that cannot reach each other must both keep reporting before that counts as a network fault, not a crash."""
+"""The time after which the coordinator treats a broken link between two nodes as a network fault.
+
+Both nodes must keep sending status reports for this long, which shows that neither of them has crashed.
+"""
 TAKEOVER_S: Final = 3.0
 """How long a newly assigned leader may take to learn of its assignment and start serving before it is replaced."""
 TAKEOVER_S_MAX: Final = 24.0
-"""Upper limit of the time that a new leader gets to start serving. The time doubles after each timeout, for slow drives."""
+"""The maximum time that a new leader gets to start serving. The allowed time doubles after each timeout, up to this value.
+
+The doubling lets a leader on a slow drive succeed eventually.
+"""
 
 Assignments = Mapping[PartitionId, LeaderAssignment]
 _Cuts = tuple[int, int]
-"""Two counts of a node's broken network links: those to nodes that elect the coordinator, and those to any node."""
+"""A node's number of broken network links, as a pair: (links to nodes that elect the coordinator, links to any node)."""
 _NO_CUTS: Final[_Cuts] = (0, 0)
 
 
@@ -57,36 +66,48 @@ class NodeReport(msgspec.Struct, frozen=True, array_like=True):
     serving: dict[PartitionId, Epoch] = {}
     """The partitions that the node leads and serves, with their epochs."""
     promised: dict[PartitionId, Epoch] = {}
-    """For each partition whose leader on this node stepped down or cannot lead: the epoch that the next leader must exceed."""
+    """The partitions whose assigned leader is on this node, but has stepped down or cannot lead.
+
+    Each maps to the highest epoch that is known to be used, so the next leader must be assigned a higher one.
+    """
     down: tuple[NodeId, ...] = ()
     """The peers that the node's failure detector considers down."""
     members: dict[PartitionId, Membership] = {}
-    """Each partition's voters and learners according to the node's own log, if they differ from those in the metadata ring."""
+    """The voters and learners in the node's own log of each partition, listed only where they differ from the metadata ring."""
     handed_over: dict[PartitionId, ReplicaId] = {}
-    """The leadership transfers that the coordinator can now complete: for each partition, the new leader, which has caught up."""
+    """For each leadership transfer that is ready, the partition and the target replica, which can now be assigned as leader."""
     ring_version: int | None = None
     """The metadata ring version that the node used for this report. Older releases omit this field and all fields after it."""
     blank: tuple[PartitionId, ...] = ()
     """The partitions that the metadata ring assigns to the node, but for which the node has no replica log yet."""
     epochs_sum: int | None = None
-    """The sum of all partitions' epochs as the node knows them. A sum below the coordinator's shows missed leader assignments."""
+    """The sum of the epochs of all partitions, as this node knows them.
+
+    Each leader assignment raises an epoch. So if the coordinator's own sum is higher, the node has missed an assignment.
+    """
 
 
 class Coordinator:
-    """Assigns partition leaders from node status reports. There is one instance per term. Times are monotonic seconds."""
+    """Assigns partition leaders from node status reports. Each `now` argument is a monotonic time in seconds.
+
+    A node creates a new instance each time it is elected coordinator.
+    """
 
     def __init__(self, layout: Layout) -> None:
         self.layout = layout
         self.promised: dict[PartitionId, Epoch] = {}
-        """The highest epoch that nodes have reported as used in each partition. The next leader assignment must exceed it."""
+        """For each partition, the highest epoch that a node has reported as used. The next leader must get a higher epoch."""
         self._members: dict[PartitionId, Membership] = {}
-        """The membership of each partition, as its leader has reported it since the metadata ring last changed."""
+        """Each partition's voters and learners, as last reported by its leader. Cleared when the metadata ring changes."""
         self._reports: dict[NodeId, tuple[float, NodeReport]] = {}
         self._decided_at = float("-inf")
         self._grace_until = 0.0
         self._broken_since: dict[tuple[NodeId, NodeId], float] = {}
         self._lagging: dict[NodeId, tuple[int, float]] = {}
-        """For each node that has missed leader assignments: the sum of epochs at which it catches up, and when it fell behind."""
+        """The nodes that have missed leader assignments, each with a target and the time at which it fell behind.
+
+        The target is the sum of all partitions' epochs at that time. The node has caught up once it reports at least that sum.
+        """
         self._unserved_since: dict[PartitionId, float] = {}
         self._takeover_s: dict[PartitionId, float] = {}
         self._balance = LeaderBalance()
@@ -94,7 +115,7 @@ class Coordinator:
         """The planned leadership transfers (partition to new leader) that have not been sent to the current leader's node yet."""
         self._ready_transfers: dict[PartitionId, ReplicaId] = {}
         self._settled: object = None
-        """The inputs of the last assignment round, or None if work is pending. A round with the same inputs can be skipped."""
+        """The inputs of the last leader assignment round if it left nothing to do, else None. Used to skip identical rounds."""
 
     def change_layout(self, layout: Layout) -> None:
         self._settled = None
@@ -104,10 +125,11 @@ class Coordinator:
         self.layout = layout
 
     def record_report(self, report: NodeReport, now: float) -> bool:
-        """Record a node's status report. Return whether leaders should be assigned now instead of at the next tick.
+        """Record a node's status report. Return whether leaders should be assigned now instead of at the next periodic run.
 
-        That is so for a node's first report, a ready leadership transfer, or a change of its health or ring version, because
-        client requests may be waiting for a new leader.
+        The result is True for a node's first report, for a leadership transfer that is ready to complete, and when the node's
+        usable replicas, unreachable peers or ring version have changed. In these cases client requests may be waiting for a new
+        leader.
         """
         node = report.node_id
         if node in self._reports and now - self._reports[node][0] > CUT_S:
@@ -209,9 +231,9 @@ class Coordinator:
     def _has_enough_reports(self, fresh: Mapping[NodeId, NodeReport], now: float) -> bool:
         """Return whether the coordinator has enough node status reports to assign leaders.
 
-        A majority of the nodes that elect the coordinator must be reporting. For `GRACE_S` after an election, a stall, a ring
-        change or a lost majority, two more conditions apply: all reports must reflect the current metadata ring, and most reports
-        must list each silent node as down.
+        A majority of the nodes that elect the coordinator must be reporting. Two more conditions apply for `GRACE_S` after an
+        election, a stall of this process, a ring change or a period without that majority. All reports must be based on the
+        current metadata ring, and each node that is not reporting must be listed as down in more than half of the reports.
         """
         has_quorum = bool(fresh) and is_quorum(fresh, self.layout.electorate)
         if not has_quorum or now - self._decided_at > GRACE_S:
@@ -230,7 +252,10 @@ class Coordinator:
         return report.ring_version in {None, self.layout.ring_version}
 
     def _cuts(self, links: Connectivity, now: float) -> Mapping[NodeId, _Cuts]:
-        """Count each node's broken network links, except links to a fully isolated node, which could reach no leader anyway."""
+        """Count each node's network links that have been broken for at least `CUT_S`.
+
+        Links to a node that is cut off from all others are not counted, because no choice of leader would help that node.
+        """
         self._broken_since = {link: self._broken_since.get(link, now) for link in links.cut_links()}
         isolated = links.isolated()
         cuts: dict[NodeId, _Cuts] = {}
@@ -244,7 +269,7 @@ class Coordinator:
     def _behind(
         self, fresh: Mapping[NodeId, NodeReport], assignments: Assignments, now: float
     ) -> Collection[NodeId]:
-        """Return the nodes with outdated leader assignments or an outdated metadata ring, as when they cannot reach etcd."""
+        """Return the nodes whose copy of the leader assignments or metadata ring is outdated, as when they cannot reach etcd."""
         newest = sum(assignment.epoch for assignment in assignments.values())
         lagging = {}
         for node, report in fresh.items():
@@ -284,10 +309,10 @@ class Coordinator:
     def _replace_removed(
         self, picture: ReplicaView, healthy: Collection[ReplicaId], candidates: _Candidates
     ) -> dict[PartitionId, ReplicaId]:
-        """Choose new leaders for the partitions whose current leader is no longer one of their replicas in the metadata ring.
+        """Choose a new leader for each partition that is led by a replica which the metadata ring no longer assigns to it.
 
-        A partition keeps its leader until all replicas that the ring assigns to it have become voters. The new leader's own log
-        must also list it as a voter. Otherwise it would refuse to lead, and the partition would be left without a leader.
+        A partition keeps its leader until all replicas that the ring assigns to it have become voters. A replica is chosen only
+        if its own log lists it as a voter, because it would otherwise refuse to lead and leave the partition without a leader.
         """
         unwanted = [p for p in self._members if picture.leader_of(p) not in picture.wanted[p]]
         if not unwanted:
@@ -310,7 +335,7 @@ class Coordinator:
 
 
 class _Candidates:
-    """Determines which replicas are eligible to lead, from one snapshot of the node reports."""
+    """Determines which replicas are eligible to lead partitions, from the nodes' status reports at one point in time."""
 
     def __init__(
         self,
@@ -371,10 +396,10 @@ class _Candidates:
         return voters
 
     def _rank(self, replica: ReplicaId, partition: PartitionId) -> tuple[bool, _Cuts] | None:
-        """Rank a replica as a leader candidate, lower being better. Return None if it cannot lead.
+        """Return a sort key for a replica as a candidate to lead a partition (lower is better), or None if it cannot lead.
 
-        A replica ranks first if the healthy voters that it can reach form a majority. Ties go to the replica whose node has fewer
-        broken network links.
+        A replica is preferred if a majority of the partition's voters are both healthy and reachable from it. In a tie, the
+        replica whose node has fewer broken network links is preferred.
         """
         node = self._usable[replica]
         report, homes = self._fresh[node], self._layout.homes

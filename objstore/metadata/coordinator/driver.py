@@ -36,13 +36,16 @@ __all__ = ["CoordinatorDriver", "CoordinatorJob"]
 
 TICK_S: Final = 0.5
 WRITE_S: Final = 2.5
-"""Timeout of one attempt at the coordinator election and leader assignment, as etcd may drop writes during its own election."""
+"""The timeout for one round of coordinator election and leader assignment.
+
+A timeout is needed because etcd may drop a write without a response while it elects its own leader.
+"""
 PROBE_S: Final = 1.5
 PROBE_KEY: Final = "steward-probe"
 """A control store key that is never written. It is not cached locally, so reading it tests the connection to etcd."""
 RETRY_S: Final = 0.1
 QUICK_RETRIES: Final = 5
-"""Number of times that a failed coordinator task is retried after `RETRY_S`. Later retries come every `TICK_S`."""
+"""The number of retries of a failing coordinator task that use the short delay `RETRY_S`. Later ones come every `TICK_S`."""
 
 CoordinatorJob = Callable[[ControlStore], Awaitable[None]]
 
@@ -73,7 +76,7 @@ class CoordinatorDriver:
         self._problems: dict[str, str] = {}
         """The last error message of each coordinator activity that is currently failing, such as the election or a job."""
         self._early: dict[NodeId, tuple[NodeReport, float]] = {}
-        """The latest status report of each node, with its arrival time, from before this node was ready to act as coordinator."""
+        """The status reports that arrived before this node was ready to act as coordinator: per node, (report, arrival time)."""
         self._wake_step = asyncio.Event()
         self._wake_jobs = asyncio.Event()
         self.wake = self._wake_step.set
@@ -107,7 +110,10 @@ class CoordinatorDriver:
         return core.moves_from(report.node_id, lambda partition: assignments[partition].leader)
 
     async def run(self, jobs: Sequence[CoordinatorJob] = ()) -> None:
-        """Run leader assignment, the etcd probe and `jobs` until cancelled. Separate tasks keep jobs from delaying failover."""
+        """Run leader assignment, the check of the etcd connection and `jobs` until cancelled.
+
+        Each of the three has its own task, so that a slow job cannot delay the replacement of a failed leader.
+        """
         async with asyncio.TaskGroup() as group:
             group.create_task(self._repeat("step", self.step, WRITE_S, self._wake_step))
             group.create_task(self._repeat("probe", self.probe, PROBE_S, asyncio.Event()))
@@ -127,7 +133,7 @@ class CoordinatorDriver:
             self._problems.pop(activity, None)
 
     async def step(self) -> None:
-        """Take part in the coordinator election. If elected, assign leaders to the partitions that have none."""
+        """Take part in the coordinator election. If elected, assign a leader to each partition that needs a new one."""
         term = await self._election.term()
         if term != self._term:
             self._term = term
