@@ -39,7 +39,7 @@ KEY_END: Final = b"\xff"
 STEP_FIRST: Final = 64
 STEP_MIN: Final = 4
 _REACH_MAX: Final = 8_000
-"""The approximate limit on the rows that one scan examines, if the cursor filters rows out (as for a bucket snapshot)."""
+"""The approximate maximum number of rows that one scan examines when it lists a bucket snapshot and so has to skip rows."""
 
 Row: TypeAlias = tuple[Any, ...]
 """A database row in a bucket listing. Its first column is the object key."""
@@ -56,7 +56,7 @@ class Position(NamedTuple):
 
 
 class Cursor(Protocol):
-    """A source of rows in key order."""
+    """A source of database rows for a bucket listing, in the order of their object keys."""
 
     def scan(self, start: Position, upper: bytes, limit: int) -> Sequence[Row]:
         """Return up to `limit` listing rows, beginning at `start`, whose object keys sort before `upper`."""
@@ -196,7 +196,7 @@ def _walk_grouped(cursor: Cursor, start: Position, upper: bytes, grouping: _Grou
 
 
 def _after(row: Row) -> Position:
-    """Return the scan position after a listing row. The row's last column orders the rows of one object key."""
+    """Return the scan position just after a listing row: its object key, and its last column, which orders that key's rows."""
     return Position(row[0], row[-1])
 
 

@@ -71,7 +71,7 @@ P = TypeVar("P")
 _START: Final[Mapping[PartitionId, Any]] = MappingProxyType({})
 _FIRST_REPAIR: Final[RepairPosition] = (Instant(-1), DataId(b""), -1)
 SCANS_PER_TURN: Final = 8
-"""A listing yields to the event loop after this many database scans."""
+"""The number of database scans that a listing runs before it yields to the event loop."""
 
 _Scan = Callable[[CatalogReader, Sequence[int], Position, bytes, int], Sequence[Row]]
 
@@ -177,10 +177,9 @@ class SqlCatalog:
         limit: int,
         with_arrivals: bool = False,
     ) -> VersionsPage:
-        """List object versions.
+        """List object versions, starting after the marker `after` (an object key and a version ID).
 
-        If the version named in the marker `after` was deleted, restart at that key's newest version, so that no version is
-        skipped.
+        If the marker's version has been deleted, restart at that key's newest version, so that no version is skipped.
         """
 
         async def read(
@@ -476,7 +475,10 @@ class SqlCatalog:
     def _check_cuts(
         self, bucket: BucketRecord, partitions: Sequence[PartitionId], cursor: Cursor
     ) -> None:
-        """Raise an error if the bucket snapshot being listed was deleted, or its replica replaced, while the page was read."""
+        """After reading a listing page of a bucket snapshot, check that the page is still valid.
+
+        Raise an error if, during the read, the bucket snapshot was deleted or a partition replica that was read was replaced.
+        """
         if isinstance(cursor, SnapshotCursor):
             cuts = self._reader(partitions).cuts(bucket.bucket_id, partitions, bucket.snapshot)
             if cuts != cursor.cuts:

@@ -1,4 +1,4 @@
-"""Metrics of the catalog. All backends export the same names; an unreplicated catalog reports no replicas."""
+"""Metrics of the catalog. Replicated and unreplicated catalogs export the same names; the latter report zero replicas."""
 
 from __future__ import annotations
 

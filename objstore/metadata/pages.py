@@ -60,7 +60,10 @@ class PageKind(Generic[P]):
     key_of: Callable[[Any], bytes]
     id_of: Callable[[Any], Any]
     resume_at: Callable[[_Marker], Any]
-    """Converts the last marker of a truncated page to the next request's `after`, or to None if the page must be read again."""
+    """Converts the last marker of a truncated listing page to the `after` argument of the request that continues it.
+
+    Returns None if continuing is unsafe, in which case the page is read again from its start with a higher limit.
+    """
 
 
 CURRENT_PAGES: Final = PageKind[ListPage](

@@ -27,10 +27,10 @@ __all__ = [
 PARTITIONS_COUNT: Final = 256
 STANDALONE_SPREAD: Final = 1
 CLUSTER_SPREAD: Final = 32
-"""The number of partitions of a new bucket in a cluster.
+"""The number of partitions over which a cluster spreads the keys of a new bucket.
 
-Fewer partitions balance worse: with 16, one of six nodes holds up to 1.75 times its share of a bucket. More partitions make
-listings, CreateBucket and DeleteBucket proportionally slower.
+Fewer partitions balance worse: with 16, one node in a six-node cluster can hold 1.75 times its fair share of a bucket. More
+partitions make listings, CreateBucket and DeleteBucket proportionally slower.
 """
 
 

@@ -1,4 +1,4 @@
-"""Merges per-partition queues to find the oldest entries, while reading few more entries than it returns. Pure.
+"""Finds the oldest entries across per-partition queues, reading only slightly more entries than it returns. Pure.
 
 With hundreds of buckets, hundreds of partitions have entries. Reading a full page from each, and discarding most of it, would
 delay all requests.

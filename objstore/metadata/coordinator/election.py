@@ -133,7 +133,7 @@ class Election:
         """The coordinator term that this process has won, identified by the revision of the coordinator record in etcd."""
 
     async def term(self) -> Precondition | None:
-        """Try to become or stay the coordinator. Raises `Unavailable`.
+        """Try to become or stay the coordinator. Raises `Unavailable` if the control store cannot be reached.
 
         Return this node's term, as a precondition for its control store writes, or None if another node is the coordinator.
         """

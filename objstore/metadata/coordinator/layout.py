@@ -25,7 +25,7 @@ class Layout:
     With three or more zones, some nodes of a large zone are left out, so that a majority remains if that zone fails.
     """
     homes: Mapping[ReplicaId, NodeId]
-    """The node of each replica in any metadata ring version, because a replica that left the ring votes until it is replaced."""
+    """The node that holds each replica. Replicas of older rings are included, because they vote until replaced."""
     wanted: Mapping[PartitionId, tuple[ReplicaId, ...]]
 
     @classmethod
@@ -42,9 +42,10 @@ class Layout:
 
 
 def _electorate(ring: Ring, removed: Collection[NodeId]) -> frozenset[NodeId]:
-    """Return the nodes that elect the coordinator. With three or more zones, trim any zone that has half of them or more.
+    """Return the nodes that elect the coordinator, chosen so that, if possible, a majority survives the loss of a zone.
 
-    Trimming stops at a partition's replica count, so that the election survives as many node losses as a partition does.
+    With three or more zones, nodes are left out of any zone that has half of the electing nodes or more. The result is never
+    reduced below a partition's replica count, so that the election survives as many node losses as a partition does.
     """
     zones = {member.node: member.zone for member in ring.members if member.node not in removed}
     while len(zones) > ring.width and len(counts := Counter(zones.values())) > 2:

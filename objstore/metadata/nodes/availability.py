@@ -32,7 +32,10 @@ POLL_S: Final = 2.0
 RETRY_S: Final = 0.5
 """The interval between availability polls of the leader nodes while any partition is unavailable."""
 FAILOVER_S: Final = 10.0
-"""How long a partition may be unavailable before that affects this node's readiness. Requests wait even longer for a leader."""
+"""The time allowed for a leader failover. Until it has passed, an unavailable partition does not make this node unready.
+
+The exception is a node that reaches no majority of the nodes. Client requests wait longer than this for a leader.
+"""
 
 _REMEDY: Final = (
     "start the missing nodes and check that etcd works. If nodes or drives were lost, emptied or restored from snapshots, "

@@ -15,7 +15,7 @@ _log = structlog.get_logger("objstore.replicas")
 
 
 class BackgroundCalls:
-    """A set of fire-and-forget RPC tasks. A failed RPC counts as a lost message; any other exception is logged."""
+    """A set of fire-and-forget RPC tasks. RPC failures are ignored, like lost messages; any other exception is logged."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()

@@ -32,8 +32,8 @@ It returns the result, and which of those leaders the node's replicas still foll
 class BucketRead(Generic[T]):
     """Reads a bucket's partitions from the nodes that lead them, for one client request.
 
-    A majority of each partition's voters must confirm its leader. The confirmations are kept for further reads of the same
-    request.
+    A result counts only if a majority of each partition's voters confirms that its leader still leads. If the request needs
+    several rounds of reads, the later rounds reuse these confirmations.
     """
 
     def __init__(self, nodes: Sequence[NodeRead[T]], claims: Sequence[Claim]) -> None:

@@ -53,11 +53,14 @@ RETRY_S: Final = 0.05
 RPC_BYTES_MAX: Final = 256 * 1024
 """A catalog request above this size uses the bulk transport, because it would delay heartbeats on the RPC connection."""
 FRAMED_ROWS_MAX: Final = {"list_current": 400, "list_versions": 400, "list_uploads": 16}
-"""For each listing method, the most rows that are sure to fit into one RPC frame. Upload rows are large: they hold metadata."""
+"""For each listing method, the maximum number of rows that is sure to fit into one RPC frame.
+
+The limit for multipart uploads is low because their rows include the object's metadata.
+"""
 
 
 class ClusterCatalog(RoutedCatalog):
-    """`Catalog` over the partition leaders of all nodes."""
+    """The `Catalog` of a cluster. It routes each request to the partition's leader, unless local replicas can serve the read."""
 
     def __init__(
         self, partitions: PartitionMap, host: NodeHost, local: LocalPartitions, reads: LocalReads
@@ -169,7 +172,7 @@ class ClusterCatalog(RoutedCatalog):
         by_node: dict[RemoteNode | None, list[PartitionId]] = {}
         for group in by_replica.values():
             by_node.setdefault(self._leader(group[0]), []).extend(group)
-        # The responses cover a majority of any three voters only if the read calls all nodes, or all but one.
+        # The responses are sure to include two of a partition's three voters only if the read skips at most one node.
         if ring is None or len({member.node for member in ring.members}) > len(by_node) + 1:
             claims = []
         nodes = [partial(self._gather, node, read, group) for node, group in by_node.items()]
@@ -194,7 +197,10 @@ class ClusterCatalog(RoutedCatalog):
         return result_decoder(name).decode(response.result), response.votes
 
     def _leader(self, partition: PartitionId) -> RemoteNode | None:
-        """Return the remote node that leads a partition, or None if this node does. Raises `NotLeader` if it is unreachable."""
+        """Return the remote node that leads a partition, or None if this node leads it.
+
+        Raises `NotLeader` if the partition has no known leader, or if the leader's node is not connected.
+        """
         if self._map.is_local(partition):
             return None
         node = self._map.remote_node_of(self._map.names[partition].leader)

@@ -33,13 +33,19 @@ _IS_STORED: Final = Codec[bool](
 )
 
 STAGE: Final = BulkMethod[_Staging, bool]("replicas.stage", STAGE_S, response=_IS_STORED)
-"""The RPC that sends one batch of snapshot rows and returns whether it was stored. An empty payload starts a transfer."""
+"""The RPC that sends a batch of rows of a partition snapshot to a replica, and returns whether the replica stored the batch.
+
+A call with an empty payload starts a new transfer.
+"""
 DIGEST: Final = BulkMethod[_Staging, bytes]("replicas.digest", 600.0)
-"""The RPC that returns the digest of the snapshot rows that a replica has received but not yet installed."""
+"""The RPC that returns the digest of the partition snapshot that a replica has received but not yet installed."""
 
 
 class RemoteTarget:
-    """A `SnapshotReceiver` for a replica on another node. Its methods block the calling thread while the RPC runs on `loop`."""
+    """A `SnapshotReceiver` that forwards a partition snapshot to a replica on another node.
+
+    Its methods block the calling thread while their RPCs run on the event loop `loop`.
+    """
 
     def __init__(
         self, node: RemoteNode, replica: ReplicaId, loop: asyncio.AbstractEventLoop
@@ -70,7 +76,7 @@ class CopyService:
     """RPC handlers that receive partition snapshots for the replicas on this node."""
 
     def __init__(self, target_of: Callable[[ReplicaId], SnapshotReceiver | None]) -> None:
-        """`target_of` returns the snapshot receiver for a replica, or None if that replica is not in service on this node."""
+        """`target_of` returns a replica's receiver of partition snapshots, or None if the replica is not in service here."""
         self._target_of = target_of
 
     def register(self, router: Router) -> None:

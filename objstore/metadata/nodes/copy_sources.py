@@ -1,7 +1,7 @@
-"""The check that a damaged partition has an intact replica elsewhere, before its catalog file is discarded.
+"""The check, before a damaged catalog file is discarded, that each damaged partition has an intact replica elsewhere.
 
-If a row is damaged in every replica, no replica can fill a new file, because a snapshot transfer verifies each row. In that case
-the damaged file stays in service, and the scrub repairs the row or marks it as lost.
+A new file is filled from partition snapshots, and their transfer fails at any row with a bad checksum. So if a row is damaged in
+every replica, the damaged file stays in service, and the scrub repairs the row or marks it as lost.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from objstore.rpc.router import Router, is_unknown_method
 __all__ = ["INTACT_REPLICAS", "CopySources"]
 
 RESULT_S: Final = 15.0
-"""A replica's checksum scan is aborted, or its successful result is forgotten, if no caller has polled it for this long."""
+"""How long a replica's checksum scan is kept without being polled. Then it is aborted, or its successful result is dropped."""
 RESCAN_FACTOR: Final = 10
-"""If a checksum scan fails, the failure is cached for this many times the scan's run time, so rescans do not hog the drive."""
+"""How long a failed checksum scan is cached, as a multiple of its run time. This keeps rescans from saturating the drive."""
 
 INTACT_REPLICAS: Final = Method[PartitionId, list[ReplicaId]]("replicas.intact", 3.0)
-"""The RPC that returns those of a node's replicas of a partition in which every row has a valid checksum.
+"""The RPC that asks a node which of its replicas of a partition are intact, meaning that every row has a valid checksum.
 
 The first call only starts the checksum scans in the background, so callers must poll.
 """

@@ -40,14 +40,14 @@ class ExportRequest(msgspec.Struct, frozen=True):
 
     partition: PartitionId
     token: str = ""
-    """The continuation token from the previous export page, or empty to start an export from a new snapshot."""
+    """The continuation token from the previous export page, or empty to start a new export of the partition's current state."""
 
 
 class ExportPage(msgspec.Struct, frozen=True):
     """One page of the rows of an exported partition snapshot. The last page is empty."""
 
     slices: list[bytes]
-    """Batches of snapshot rows, each a `Slice` encoded in MessagePack."""
+    """Batches of the exported partition's rows. Each batch is a `Slice` encoded in MessagePack."""
     token: str = ""
     """A single-use token for the next page. It is empty after the last page."""
 
@@ -95,7 +95,10 @@ class PartitionExport:
 
 
 def _pages(path: Path, partition: PartitionId) -> _Pages:
-    """Yield the verified rows of a partition snapshot in batches, using blocking I/O. Closing the generator ends the snapshot."""
+    """Yield a partition's rows in pages, with checksums verified, from one read transaction. Uses blocking I/O.
+
+    Closing the generator ends the transaction.
+    """
     with closing(open_catalog_reader(path)) as connection:
         connection.execute("BEGIN")
         page, size = list[bytes](), 0

@@ -33,14 +33,14 @@ __all__ = ["NodeHost"]
 
 TICK_S: Final = 0.1
 IDLE_TICK_S: Final = 0.5
-"""The interval between checks for stalled or full drives while no local replica store is busy or full.
+"""The interval between checks for stalled or full drives, while no local catalog file is being written or is out of space.
 
-It is shorter than the time that a drive must be stalled or full to count as such, so it does not delay detection.
+A drive counts as stalled or full only after a longer time than this, so the interval does not delay detection.
 """
 RECONCILE_S: Final = 0.4
-"""The shortest interval between two attempts to move partitions toward their target members."""
+"""The minimum interval between two rounds of the membership changes that move replicas to where the ring assigns them."""
 RESIGN_S: Final = 5.0
-"""How long a read that found a damaged row keeps retrying, after the leader has asked the coordinator to replace it."""
+"""How long reads that hit a damaged row are retried while the coordinator is asked to give the partition another leader."""
 RESIGN_AGAIN_S: Final = 600.0
 """The minimum interval between a leader replica's requests to be replaced because of a damaged row.
 
@@ -89,7 +89,10 @@ class NodeHost(ReplicaHost):
         return store
 
     def _show_healthy(self) -> None:
-        """Allow local reads only from the replica stores that respond and are not known to be damaged, even on full drives."""
+        """Publish which replica stores may serve local reads: those that have not failed, do not hang and have no known damage.
+
+        A store on a full drive may still serve them.
+        """
         self.board.show(
             [
                 store
@@ -153,8 +156,8 @@ class NodeHost(ReplicaHost):
     ) -> bool:
         """Record that a read found the local leader's replica damaged, and return whether the read should be retried.
 
-        If only another node can take over, ask the coordinator for a new leader. That may take long if etcd is down, so the
-        damaged replica keeps serving its intact rows until it is replaced.
+        If no other local replica can take over, ask the coordinator for a leader on another node. That can take long if etcd is
+        down, so the damaged replica keeps serving its intact rows until the new leader is assigned.
         """
         if super()._mark_unreadable(store, partition, error):
             return True
@@ -172,7 +175,7 @@ class NodeHost(ReplicaHost):
     # --- other nodes
 
     def rejoined(self, replicas: Collection[ReplicaId]) -> None:
-        """Make local leaders probe the logs of the given replicas again, because their node has restarted or was unreachable."""
+        """Make local leaders find out again where these replicas' logs end, because their node restarted or was unreachable."""
         for replica in replicas:
             self._retention.record_return(replica, monotonic())
             for partition, store in self._serving.items():
@@ -180,7 +183,7 @@ class NodeHost(ReplicaHost):
                     store.post(Rejoined(partition, replica))
 
     def note_down(self, down: frozenset[NodeId]) -> None:
-        """Record the nodes that are down, and retain log entries for their replicas."""
+        """Record the nodes that are down, and start retaining the log entries that their replicas will need to catch up."""
         for node in down - self._down:
             for replica in self._map.replicas_on(node):
                 self._retention.leave(replica, monotonic())

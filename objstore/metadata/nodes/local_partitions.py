@@ -37,7 +37,7 @@ __all__ = [
 
 
 WALKS: Final = frozenset({"extents", "readable", "references"})
-"""The names of the `Catalog` reads that scan a partition in batches. Each returns a batch and the next position."""
+"""The names of the `Catalog` methods that scan a partition in batches. Each returns a batch and the position to resume from."""
 
 
 class PartitionRequest(msgspec.Struct, frozen=True, array_like=True):
@@ -59,8 +59,9 @@ class Submitted(msgspec.Struct, frozen=True, array_like=True):
 class GatherRequest(msgspec.Struct, frozen=True, array_like=True):
     """An RPC request to read several partitions of a bucket from the node that leads them.
 
-    `claims` lists the leaders that the caller expects, also for the partitions that it reads from other nodes. The response says
-    which of them this node's replicas still follow. The caller thus confirms each leader without another round trip.
+    `claims` lists the expected leaders of all partitions that the caller is reading, including those led by other nodes. The
+    response says which of these leaders the responding node's replicas still follow, so the caller can confirm each leader
+    without another round trip.
     """
 
     read: PartitionRequest
@@ -74,7 +75,10 @@ class Votes(msgspec.Struct, frozen=True, array_like=True):
     """
 
     unproven: dict[PartitionId, Sequence[ReplicaId]]
-    """The partitions that the node read without a quorum read check, each with its voters. The caller must do that check."""
+    """The partitions that the node read without confirming that it still leads them, each mapped to its voters.
+
+    The caller must check that a majority of those voters confirms the leader.
+    """
     confirmed: dict[ReplicaId, list[PartitionId]]
     """For each replica on the responding node, the partitions in which it confirms the leader that the caller expects."""
 
@@ -125,9 +129,9 @@ class LocalPartitions:
     ) -> tuple[Any, Votes]:
         """Run the `Catalog` read method `name`, and also report which partition leaders this node's replicas still follow.
 
-        `claims` lists the leaders that the caller expects. If the expected leader of a partition is serving on this node, the
-        caller must check from all responses that a majority follows it. For any other partition, this node confirms its
-        leadership before it reads.
+        `claims` lists the leaders that the caller expects. If a partition is served here by its expected leader, it is read at
+        once, and the caller must check in all nodes' responses that a majority follows that leader. For the remaining
+        `partitions`, this node confirms its leadership with a quorum before it reads.
         """
         host, votes = self._host, Votes({}, {})
         for store in host.stores:

@@ -38,7 +38,7 @@ __all__ = ["UNREAD", "LocalReads"]
 UNREAD: Final = object()
 """The sentinel that `LocalReads.read` returns if the local replicas cannot serve a read, so the caller must use the leader."""
 AVOID_S: Final = 1.0
-"""How long local reads avoid a peer after a request for its log indexes failed, such as by a timeout or an unknown RPC."""
+"""How long local reads stop asking a peer for its log indexes after such a request has failed or timed out."""
 
 
 class LocalReads:
@@ -52,9 +52,9 @@ class LocalReads:
         file_of: Callable[[int], Store | None],
         thread: ReadThread[Store],
     ) -> None:
-        """`words` holds this node's `SettledBoard`: one integer per partition, with a log index and a catalog file number.
+        """`words` is the table of readable local replicas (`SettledBoard`): per partition, a log index and a catalog file ID.
 
-        `file_of` returns the open catalog file with such a number. `thread` runs the reads.
+        `file_of` returns the open catalog file with a given ID. `thread` runs the reads.
         """
         self._map = partitions
         self._node_id = node_id
@@ -65,7 +65,7 @@ class LocalReads:
         self._nodes: dict[NodeId, _OtherNode] = {}
         self._ring: Ring | None = None
         self._holders: dict[PartitionId, list[_OtherNode]] = {}
-        """For each partition, the other nodes that the ring assigns it to, in the order in which local reads query them."""
+        """For each partition, the other nodes that hold its replicas, in the order in which they are asked for log indexes."""
 
     async def close(self) -> None:
         await self._calls.close()
@@ -101,7 +101,10 @@ class LocalReads:
             return UNREAD
 
     def _majority(self, partition: PartitionId, local: LocalReplica) -> list[_OtherNode] | None:
-        """Choose the other nodes whose voters form a majority with the local one. Return None if too few are reachable."""
+        """Choose enough peers to form a majority of the partition's voters together with the local replica.
+
+        Return None if too few peers are reachable.
+        """
         needed, now = local.voters_count // 2, monotonic()
         chosen: list[_OtherNode] = []
         for other in self._holders_of(partition):
@@ -127,17 +130,20 @@ class LocalReads:
         return self._nodes[node_id]
 
     def _ask_last(self, other: _OtherNode) -> None:
-        """Move a peer to the end of the query order. It did not confirm the local log index, so it may be catching up."""
+        """Make later reads ask this peer last, because it did not confirm the local log index and may still be catching up."""
         other.rank = 1 + max(each.rank for each in self._nodes.values())
         self._holders = {}
 
 
 class _OtherNode:
-    """Fetches the log indexes at which a peer's replicas are fully committed (*settled*), with one RPC in flight at a time."""
+    """Fetches from a peer the last log index of each replica whose whole log is committed. Has one RPC in flight at a time."""
 
     def __init__(self, peer: Callable[[], RemoteNode | None], calls: BackgroundCalls) -> None:
         self.rank = Random().random()  # noqa: S311 - spreads the load
-        """This peer's place in the query order, lowest first. All partitions use one order, so their reads can share an RPC."""
+        """The sort key that decides which peers are asked for their log indexes, lowest first.
+
+        All partitions use the same order, so that concurrent reads ask the same peer and can share an RPC.
+        """
         self.avoid_until = 0.0
         self._peer = peer
         self._calls = calls
@@ -178,9 +184,9 @@ class _OtherNode:
 
 
 class _Files:
-    """Maps the partitions of one local read to their catalog files, which were confirmed to be current.
+    """Maps the partitions of one local read to their catalog files, which were confirmed to be up to date.
 
-    Each lookup records the file with the read thread, so that a hang or an error can be attributed to that file.
+    Each lookup tells the read thread which file is in use, so that a hang or an error can be attributed to that file.
     """
 
     def __init__(self, files: Mapping[PartitionId, Store], thread: ReadThread[Store]) -> None:

@@ -85,7 +85,7 @@ class PartitionMap:
         self._removed: set[NodeId] = set()
         self._peers = peers
         self._node_ids: dict[ReplicaId, NodeId] = {}
-        """The node of each replica in any ring version, because a replica that left the ring votes until it is replaced."""
+        """The node that holds each replica. Replicas of older rings are included, because they vote until replaced."""
         self._changed = asyncio.Event()
         self._in_flight: dict[PartitionId, set[asyncio.Task[object]]] = {}
         jitter = Random()  # noqa: S311 - spreads retries
@@ -95,7 +95,7 @@ class PartitionMap:
             LEADERS: self._apply_assignments,
             COORDINATOR_KEY: self._apply_coordinator,
         }
-        """For each control store key prefix, the function that applies its changes to this map."""
+        """For each control store key prefix, the function that updates the partition map when a key with that prefix changes."""
         self._views = [
             ControlView(control, prefix, jitter=jitter, on_change=take)
             for prefix, take in self.handlers.items()

@@ -34,17 +34,17 @@ from objstore.rpc.router import Router
 __all__ = ["CONFIRM", "Claim", "Promises", "QuorumReadCheck", "confirms", "is_quorum_confirmed"]
 
 HEDGE_S: Final = 0.3
-"""If a node has not confirmed a leader after this time, the quorum read check also queries other voters."""
+"""How long a leader waits for a voter to confirm its leadership before a read. After that, it also asks other voters."""
 LATE_S: Final = 1.0
-"""After a node responds slowly or fails, quorum read checks prefer other nodes for this long."""
+"""How long leaders prefer other nodes for confirming their leadership, after a node has responded slowly or failed."""
 CALLS_MAX: Final = 2
-"""The limit of concurrent leader confirmation RPCs to one node. Further requests wait and share the next RPC."""
+"""The maximum number of leader confirmation RPCs in flight to one node. Further requests wait and share the next RPC."""
 
 Promises: TypeAlias = Mapping[PartitionId, tuple[Epoch, ReplicaId]]
 
 
 class Claim(msgspec.Struct, frozen=True, array_like=True):
-    """A statement that a replica leads a partition in an epoch. The quorum read check asks the voters to confirm it."""
+    """A claim that a replica leads a partition in an epoch. A majority of the voters must confirm this for each read."""
 
     partition: PartitionId
     epoch: Epoch
@@ -66,7 +66,10 @@ def confirms(promises: Promises, claim: Claim) -> bool:
 
 
 def is_quorum_confirmed(voters: Collection[ReplicaId], confirming: Collection[ReplicaId]) -> bool:
-    """Return whether the confirming replicas are a majority of the voters. Pass only confirmations made after the read began."""
+    """Return whether the replicas that confirmed a leader are a majority of the voters.
+
+    For a linearizable read, `confirming` must contain only replicas that confirmed the leader after the read began.
+    """
     return has_majority(voters, confirming)
 
 
@@ -99,7 +102,8 @@ class QuorumReadCheck:
     ) -> bool:
         """Ask a partition's voters whether they still follow the local leader in `claim`, and return whether a majority does.
 
-        Only confirmations that are made after this call count. Slow voters are awaited only while `is_assigned` returns True.
+        Only confirmations that are made after this call count. The wait for slow voters ends early if `is_assigned` returns
+        False, which means that this node no longer serves the partition.
         """
         confirming: list[ReplicaId] = []
         others: list[tuple[_Batcher, ReplicaId]] = []
@@ -149,7 +153,10 @@ class _Response:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.prompt: asyncio.Future[bool] = loop.create_future()
-        """Resolves to whether the replica confirmed the leader, or to False once it is overdue. `final` keeps waiting."""
+        """Resolves to whether the replica confirmed the leader, or to False as soon as the response is overdue.
+
+        An overdue response is still delivered through the future `final`.
+        """
         self.final: asyncio.Future[bool] = loop.create_future()
 
     def mark_late(self) -> None:

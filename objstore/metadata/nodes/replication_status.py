@@ -1,7 +1,7 @@
 """Replication status of the catalog: each leader reports which replicas have all committed entries.
 
-The status is checked before a catalog file is discarded, and by operators before they shut a node down. On a standalone node,
-`replicas.discard_check` makes the check before a discard.
+A cluster node checks the status before it discards a catalog file, and operators check it before they shut a node down. A
+standalone node uses `replicas.discard_check` instead.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ __all__ = [
 
 RETRY_S: Final = 0.5
 LAG_MAX_S: Final = 1.0
-"""A replica that needs longer than this to store the committed entries counts as lagging."""
+"""The maximum time that a status check waits for a replica to store the committed log entries before it counts as lagging."""
 
 
 class Holders(msgspec.Struct, frozen=True, array_like=True):
@@ -55,7 +55,7 @@ class ReplicationStatus(msgspec.Struct, frozen=True, array_like=True):
     usable: tuple[ReplicaId, ...]
     """The node's replicas that are in service."""
     led: dict[PartitionId, Holders]
-    """The voters of each partition that the node leads."""
+    """For each partition that the node leads, its voters and which of them have stored all committed log entries."""
     down: tuple[NodeId, ...] = ()
     """The peers that the reporting node considers down. Nodes of older releases do not send this field."""
 
@@ -131,13 +131,20 @@ class ReplicationStatusBoard:
         return self._map.electorate
 
     async def surviving(self, *, is_local: bool = False) -> int:
-        """Count the partitions that survive the loss of any one node. With `is_local`, count only those that this node leads."""
+        """Count the partitions that would stay available after the loss of any one node.
+
+        With `is_local`, count only those that this node leads.
+        """
         statuses = await self.collect()
         safe = surviving(statuses, self._map.electorate)
         return len(safe.intersection(statuses[self._map.node_id].led) if is_local else safe)
 
     async def can_do_without(self, replica: ReplicaId, *, retry_timeout_s: float) -> bool:
-        """Wait until a majority holds all committed log entries even without the given replica. Return False on timeout."""
+        """Wait until the catalog file of `replica` can be discarded safely. Return False on timeout.
+
+        That is the case when, in each of its partitions, the other replicas with all committed log entries form a majority, and
+        each of its unreadable partitions has an intact replica elsewhere.
+        """
         until = monotonic() + retry_timeout_s
         while not await self._can_spare(replica):
             if monotonic() >= until:

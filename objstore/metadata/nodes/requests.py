@@ -1,4 +1,4 @@
-"""Catalog read requests. Their types are derived from the methods of `Catalog`.
+"""The RPC encoding of catalog reads. The request and response types are derived from the method signatures of `Catalog`.
 
 The arguments are a MessagePack map by parameter name, and the response is the method's return value. A new parameter needs a
 default, because older nodes do not send it.

@@ -30,7 +30,7 @@ SETTLED: Final = Method[None, bytes]("replicas.settled", 0.3)
 The index is 0 unless the node has a voter of that partition whose whole log is known to be committed.
 """
 FILES_WORD: Final = SERVING_WORD - 1
-"""The position in shared memory of a counter that increases whenever the list of readable catalog files changes."""
+"""The index of the shared memory word that counts changes to the list of readable catalog files."""
 
 _INDEX: Final = struct.Struct("<Q")
 _VOTERS_BITS: Final = 4
@@ -73,9 +73,9 @@ class SettledBoard:
 
     def __init__(self) -> None:
         self.words = [0] * (SERVING_WORD + PARTITIONS_COUNT)
-        """This process's copy of the board that workers see in shared memory. Each partition has one packed `LocalReplica`."""
+        """The main process's copy of the table that it shares with workers: one packed `LocalReplica` per partition."""
         self._files: dict[int, ReplicaStore] = {}
-        """The healthy replica stores, by the number that identifies their catalog file to readers. Numbers are never reused."""
+        """The healthy replica stores, keyed by the file ID that readers use to find them. File IDs are never reused."""
         self._numbers = count(1)
         self._indexes = bytearray(PARTITIONS_COUNT * _INDEX.size)
         self._page: WritableWords = self.words
@@ -88,7 +88,10 @@ class SettledBoard:
         router.register_immediate(SETTLED, lambda _request: bytes(self._indexes))
 
     def share(self, router: Router, page: WritableWords) -> None:
-        """Start writing the board to the shared memory `page`, and register the RPC by which workers list its catalog files."""
+        """Start publishing the readable replicas in the shared memory `page`, for worker processes.
+
+        Also register the RPC with which workers get the list of catalog files to open.
+        """
         router.register_immediate(FILES, self._served_files)
         self._page = page
         self._show_all()

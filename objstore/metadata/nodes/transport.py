@@ -31,7 +31,7 @@ __all__ = ["DELIVER", "NodeTransport"]
 RPC_BYTES_MAX: Final = 128 * 1024
 """A batch of consensus messages above this size uses the bulk transport, so as not to delay heartbeats on the RPC connection."""
 IN_FLIGHT_MAX: Final = 64
-"""The limit of large message batches in flight to one node. Further batches are dropped, and consensus retransmits them."""
+"""The maximum number of large message batches in flight to one node. Further ones are dropped and later retransmitted."""
 
 _Batch: TypeAlias = list[tuple[ReplicaId, list[tuple[PartitionId, Message]]]]
 _ENCODER: Final = msgspec.msgpack.Encoder(enc_hook=memoryview)
@@ -52,7 +52,7 @@ class NodeTransport(LocalTransport):
         self.leader_commits: dict[ReplicaId, dict[PartitionId, int]] = defaultdict(dict)
         """For each remote replica and partition, the last commit index that the replica sent to this node as leader.
 
-        If that replica's log later ends before this index, its drive was rolled back.
+        If that replica's log is later found to end below this index, its drive has been reverted to an older state.
         """
 
     def register(self, router: Router) -> None:

@@ -32,14 +32,14 @@ from objstore.tasks import until_tick
 __all__ = ["MainProcessNode", "WorkerCatalog"]
 
 _NO_NODE: Final = NodeId("worker")
-"""The node ID that a worker process uses, so that no partition counts as local. Real node IDs are hex digits."""
+"""A placeholder node ID for worker processes. It matches no real (hexadecimal) ID, so a worker treats every leader as remote."""
 _FILES_POLL_S: Final = 1.0
 
 
 class MainProcessNode:
-    """An adapter that lets a worker process call its main process in the same way as another cluster node.
+    """An adapter that makes the main process look like a remote cluster node to a worker process.
 
-    It uses the connection that the worker inherited.
+    It sends RPCs over the connection that the worker inherited from the main process.
     """
 
     address = ""

@@ -33,7 +33,7 @@ CommandPosition: TypeAlias = tuple[PartitionId, int, int]
 
 
 class PoisonError(Exception):
-    """A command fails in the same way on every replica, so all replicas must reject it instead of applying it."""
+    """Raised when applying a command fails in a way that is the same on every replica. All replicas then reject the command."""
 
     def __init__(self, at: CommandPosition) -> None:
         super().__init__("a command cannot be applied")
@@ -41,7 +41,7 @@ class PoisonError(Exception):
 
 
 class DamagedError(Exception):
-    """A replica's state is damaged, so it must stop."""
+    """Raised when a replica finds damaged data while applying log entries. That replica must stop; the others continue."""
 
     def __init__(self, partition: PartitionId, cause: Exception) -> None:
         super().__init__(str(cause))
@@ -60,7 +60,7 @@ class EntryApplier:
         self.hashes: list[tuple[PartitionReplica, int, bytes]] = []
         """The hashes of replica state to compare with other replicas, as (replica, log index, hash at that index)."""
         self.poisoned: set[CommandPosition] = set()
-        """The commands that raised `PoisonError` in an earlier attempt of this transaction. The retry rejects them outright."""
+        """The commands that failed with `PoisonError`. When the transaction is retried, they are rejected without being run."""
 
     def apply(self, replica: PartitionReplica) -> None:
         """Apply a replica's committed entries. After `PoisonError` or `DamagedError`, the caller must roll back."""

@@ -46,7 +46,7 @@ _RETRYABLE: Final = (DriveUnavailable, NotLeader, TimeoutError)
 """Errors that leave the outcome of a catalog request unknown. The request is then retried on the current leader."""
 
 RETRY_S: Final = 0.02
-"""The delay before a failed catalog call is retried, if all its partitions have a serving leader."""
+"""The delay before a failed catalog call is retried. If a partition lacks a leader, the call waits for a leader instead."""
 
 
 class Replicas(Stores, Protocol):
@@ -92,7 +92,7 @@ class _TrackedStores:
         self._replicas = replicas
         self._lane = lane
         self.scanned: tuple[PartitionId, ...] = ()
-        """The partition that a scan over all partitions visited last, as a 1-tuple. A read error is attributed to it."""
+        """The partition that a scan of all partitions is reading, as a 1-tuple. It is reported as suspect if the read fails."""
 
     def at(self, partition: PartitionId) -> Store:
         store = self._replicas.at(partition)
@@ -144,7 +144,7 @@ class ReplicatedCatalog(RoutedCatalog):
         return self._read(read.partitions(arguments), call)
 
     async def change_logs(self) -> Sequence[LogPage]:
-        """Return the active bucket change logs. Skips the per-partition scan if no catalog file has any, as is usual."""
+        """Return the active change logs of buckets. If no catalog file has any, as is usual, no partition is scanned."""
 
         async def read() -> Sequence[LogPage]:
             if not any(reader.has_change_logs() for reader in self._tracked.files()):
@@ -154,9 +154,10 @@ class ReplicatedCatalog(RoutedCatalog):
         return await self._read((), read)
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
-        """Return the lifecycle checks that are scheduled at or before `until` in one work queue (`lane`).
+        """Return the lifecycle rule evaluations that are scheduled at or before `until`.
 
-        Usually no catalog file has any, and the scan of each partition is then skipped.
+        `lane` selects the queue: metadata-only actions, or transitions that copy data. Usually nothing is due in any catalog
+        file, and the scan of each partition is then skipped.
         """
 
         async def read() -> Sequence[DueItem]:
@@ -190,7 +191,7 @@ class ReplicatedCatalog(RoutedCatalog):
         *,
         is_write: bool = False,
     ) -> T:
-        """Run `call` once all its partitions have leaders. Retry until it succeeds, is rejected or the timeout expires."""
+        """Run `call` when all `partitions` have serving leaders, and retry it after transient errors until the retry timeout."""
         until = monotonic() + self.retry_timeout_s
         failure: Exception | None = None
         has_waited = False
@@ -242,7 +243,7 @@ def rejection_error(error: Unavailable, *, after: Exception | None) -> Unavailab
     """Return the error to raise when a request is rejected for overload or lack of space.
 
     `after` is the error of an earlier attempt, if any. That attempt's write may still commit, so the returned error then says
-    that the outcome is unknown. This keeps the caller from deleting the object data.
+    that the outcome is unknown. Otherwise the caller would delete object data that the committed write refers to.
     """
     return error if after is None else DriveUnavailable("the outcome is unknown")
 

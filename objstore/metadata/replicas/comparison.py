@@ -1,8 +1,9 @@
 """Read-only comparison of catalog replicas. It also works while a server has the files open.
 
 Two replicas that have applied the same entries must have the same rows, and the same rolling hash of all command results. A
-replica that has applied fewer is lagging, which is normal because followers apply late. A replica that is up to date but not yet
-a voter is reported as joining, because until it is promoted, losing a drive may leave no majority.
+replica that has applied fewer is lagging, which is normal because followers apply committed entries later than the leader. A
+replica that is up to date but not yet a voter is reported as joining, because until it is promoted, losing a drive may leave no
+majority.
 """
 
 from __future__ import annotations
@@ -36,7 +37,11 @@ class ReplicaReading(NamedTuple):
     rows: bytes
     """A digest of all catalog rows of this replica."""
     damage: str = ""
-    """A description of the first damaged row, or empty. Versions that the operator replaced, deleted or wrote off are ignored."""
+    """A description of the replica's first damaged row, or empty if there is none.
+
+    Damage in a noncurrent object version is ignored if the operator has since overwritten or deleted the object, or dismissed the
+    scrub's alarm.
+    """
     end: LogEnd | None = None
     """The end of the replica's log. None in an unreplicated catalog."""
 
@@ -59,8 +64,8 @@ def read_replicas(
 ) -> dict[PartitionId, ReplicaReading]:
     """Return the state of each partition replica in a catalog file. If `only` is given, read just that partition.
 
-    `history` is used to ignore damaged versions that the operator has since replaced, deleted or written off. Raises `apsw.Error`
-    or `UnknownFormat` if the file cannot be opened.
+    `history` has the scrub's earlier findings. It is used to ignore damaged object versions that have since been overwritten or
+    deleted, or whose alarm the operator has dismissed. Raises `apsw.Error` or `UnknownFormat` if the file cannot be opened.
     """
     with closing(open_catalog_reader(path)) as connection:
         cursors: list[Any] = connection.execute(_CURSORS).fetchall()

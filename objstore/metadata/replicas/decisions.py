@@ -36,12 +36,12 @@ class ReplicaView:
 
 @dataclass(frozen=True, slots=True)
 class MembershipSteps:
-    """The next leader changes and membership changes that bring partitions closer to their target members."""
+    """The next leader changes and membership changes that move partitions toward the replicas that the ring assigns to them."""
 
     moves: dict[PartitionId, ReplicaId] = field(default_factory=dict)
     """The new leader for each partition whose current leader is not among the replicas that the ring assigns to it."""
     aligning: dict[PartitionId, tuple[ReplicaId, ...]] = field(default_factory=dict)
-    """The partitions whose leader should propose a membership change. Each maps to its permanently lost voters."""
+    """For each partition whose leader should propose a membership change, the voters that are permanently lost (often none)."""
 
 
 def missing_leaders(
@@ -50,10 +50,10 @@ def missing_leaders(
     is_late: Callable[[PartitionId], bool],
     full: Collection[ReplicaId] = (),
 ) -> dict[PartitionId, ReplicaId]:
-    """Choose new leaders for the partitions whose leader is unusable or did not start serving in time.
+    """Choose new leaders for the partitions whose leader is unusable or did not start serving in time (`is_late`).
 
-    `full` lists the replicas on full drives. Such a leader stays if a majority of the voters is on full drives, because no other
-    leader could write either.
+    `full` lists the replicas whose drives are out of space. A serving leader on such a drive is kept if most voters' drives are
+    out of space too, because no other leader could commit writes either.
     """
     load: dict[ReplicaId, int] = {}
     missing = []
@@ -89,10 +89,11 @@ def next_steps(
     usable: Collection[ReplicaId],
     kept: Collection[ReplicaId],
 ) -> MembershipSteps:
-    """Plan the next step for each partition in `unaligned`, whose replicas differ from those that the ring assigns.
+    """Plan the next step for the partitions in `unaligned`, whose replicas differ from those that the ring assigns.
 
-    The step is normally a membership change. Once all assigned replicas are voters, a leader that is not one of them is
-    replaced. `kept` has the replicas that are in use or may return; all other voters count as permanently lost.
+    The step is normally a membership change. Once all assigned replicas are voters, a leader that is not one of them is replaced.
+    A partition is skipped unless it has a serving leader and all its assigned replicas are in `usable`. `kept` has the replicas
+    that are in use or may return; all other voters count as permanently lost. At most `STEPS_MAX` steps are planned.
     """
     steps = MembershipSteps()
     for partition in unaligned:

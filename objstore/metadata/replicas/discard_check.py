@@ -19,9 +19,9 @@ from objstore.model.names import PartitionId
 __all__ = ["SAMPLE_GAP_S", "ReplicaProgress", "can_do_without", "holds_everything", "read_progress"]
 
 RESPONSE_S: Final = 1.0
-"""How long the discard check waits for a leader to report its replication progress. After that, the attempt fails."""
+"""How long to wait for a leader to report its replication progress, when checking whether a catalog file can be discarded."""
 SAMPLE_GAP_S: Final = 0.05
-"""The delay between two samples of replication progress. It lets healthy followers store what was committed at the first."""
+"""The delay between reading a partition's commit index and checking that its followers have reached that index."""
 RETRY_S: Final = 0.1
 
 

@@ -58,14 +58,14 @@ class Deliver(msgspec.Struct, frozen=True):
 
 
 class Lead(msgspec.Struct, frozen=True):
-    """The coordinator has assigned this replica as the leader of an epoch."""
+    """Tells a replica that the coordinator has assigned it as the partition's leader for `epoch`."""
 
     partition: PartitionId
     epoch: Epoch
 
 
 class LeaderChanged(msgspec.Struct, frozen=True):
-    """The coordinator has assigned another replica as the leader of an epoch."""
+    """Tells a replica that the coordinator has assigned another replica, `leader`, as the partition's leader for `epoch`."""
 
     partition: PartitionId
     epoch: Epoch
@@ -84,7 +84,7 @@ class Reconcile(msgspec.Struct, frozen=True):
 
 
 class TransferLeadership(msgspec.Struct, frozen=True):
-    """Start a leadership transfer. The leader accepts no new commands until the target has caught up."""
+    """Tells a leader to prepare a leadership transfer: it stops accepting commands and brings `target` up to date."""
 
     partition: PartitionId
     target: ReplicaId
@@ -118,7 +118,7 @@ class Bootstrap(msgspec.Struct, frozen=True):
 
 
 class Stage(msgspec.Struct, frozen=True):
-    """A request to store one batch of rows of an incoming snapshot until the snapshot is installed.
+    """A request to store one batch of rows of an incoming partition snapshot. The rows are kept aside until it is installed.
 
     `piece` is the batch, or None to start a new transfer. `copy` identifies the transfer.
     """
@@ -127,21 +127,24 @@ class Stage(msgspec.Struct, frozen=True):
     copy: CopyId
     piece: Slice | None
     done: Callable[[bool], None]
-    """Called after the batch's transaction commits. Its argument is False if a newer transfer began and the batch was dropped."""
+    """Called with True once the batch of rows is committed, or with False if it was dropped because a newer transfer began."""
 
 
 class SnapshotRead(msgspec.Struct, frozen=True):
-    """A snapshot transfer to a follower has ended. `snapshot` is None if it failed."""
+    """Tells a leader that sending a partition snapshot to the follower `target` has ended. `snapshot` is None if it failed."""
 
     partition: PartitionId
     target: ReplicaId
     snapshot: Snapshot | None
     damage: Exception | None = None
-    """The read error, if the snapshot transfer failed because the sender's catalog file is damaged or unreadable."""
+    """The read error, if sending the partition snapshot failed because the sender's catalog file is damaged or unreadable."""
 
 
 class InspectLogs(msgspec.Struct, frozen=True):
-    """A request to call `inspect` with the partition logs between transactions. It must keep no reference to the logs."""
+    """A request to call `inspect` on the writer thread, between transactions, with the consensus log of each partition.
+
+    `inspect` must not keep a reference to the logs after it returns.
+    """
 
     inspect: Callable[[Mapping[PartitionId, PartitionLog]], None]
 
@@ -172,7 +175,7 @@ class Serving(msgspec.Struct, frozen=True):
 
 
 class SteppedDown(msgspec.Struct, frozen=True):
-    """The replica is no longer the leader."""
+    """Reports that a replica has stopped being the leader of a partition."""
 
     partition: PartitionId
     epoch: Epoch
@@ -212,20 +215,20 @@ class Reconfigured(msgspec.Struct, frozen=True):
 
 
 class Damaged(msgspec.Struct, frozen=True):
-    """A replica has stopped participating, because it found a damaged row or its state has diverged."""
+    """Reports that a replica has stopped taking part in consensus, because it found a damaged row or diverged from the others."""
 
     partition: PartitionId
     cause: str
 
 
 class Resumed(msgspec.Struct, frozen=True):
-    """A replica that had stopped because of damage is participating again."""
+    """Reports that a replica which had stopped because of damage is taking part in consensus again."""
 
     partition: PartitionId
 
 
 class Unreadable(msgspec.Struct, frozen=True):
-    """Reports that a leader could not read a row while sending a snapshot. Another replica should lead and send it instead."""
+    """Reports that a leader could not read a row while sending a partition snapshot, so another replica should take over."""
 
     partition: PartitionId
     cause: Exception

@@ -27,11 +27,11 @@ class LogHistory:
 
     def __init__(self, replica: ReplicaId, log: ReplicaLog) -> None:
         self.retained_for: frozenset[ReplicaId] = frozenset()
-        """The recently offline replicas for which log entries are retained. Other threads replace this set to update it."""
+        """The recently offline replicas for which log entries are retained. Other threads update it by assigning a new set."""
         self._replica = replica
         self._log = log
         self._surplus: dict[PartitionId, tuple[PartitionReplica, int, int]] = {}
-        """For each partition with retained log entries: its replica, the highest deletable index, and the retained bytes."""
+        """For each partition with deferred log compaction: (its replica, the index to compact up to, the retained bytes)."""
 
     def compact(self, replica: PartitionReplica) -> None:
         """Compact a replica's log in the open transaction, unless its entries are retained for an offline replica."""
@@ -54,7 +54,7 @@ class LogHistory:
 
     @property
     def has_surplus(self) -> bool:
-        """Whether any log entries that were retained for offline replicas are no longer needed."""
+        """Whether the catalog file has log entries that were retained for offline replicas and can now be deleted."""
         return self._next() is not None
 
     def shorten(self) -> None:

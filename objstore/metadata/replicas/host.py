@@ -55,15 +55,18 @@ __all__ = ["RETRY_TIMEOUT_S", "AssignmentTable", "ReplicaHost"]
 RETRY_TIMEOUT_S: Final = 15.0
 """How long a catalog command may wait to be committed by a majority of the replicas before it fails."""
 STALLED_S: Final = 1.0
-"""If a drive operation takes longer than this, the drive counts as stalled, and its partitions get other leaders."""
+"""How long a drive operation may take before the drive counts as stalled and the partitions led from it get other leaders."""
 SUSPECT_S: Final = 10.0
 """How long a replica store on a stalled drive remains ineligible for leadership after the drive responds again."""
 FULL_S: Final = 0.8
-"""A replica store counts as full if its writes fail for lack of space for this long, even after it freed its reserved space."""
+"""How long writes to a catalog file must keep failing for lack of space before its drive counts as full.
+
+The time starts only after the replica store has released the space that it had set aside for this case.
+"""
 CONDEMNED_S: Final = 15.0
 """How long the scrub's request to replace a damaged catalog file stays valid.
 
-The scrub keeps renewing the request, but only while the other replicas are able to take over from that file.
+The scrub keeps renewing the request, but only while the other replicas can take over that file's partitions.
 """
 
 _log = structlog.get_logger("objstore.replicas")
@@ -102,7 +105,7 @@ class ReplicaHost:
         self._stuck: frozenset[PartitionId] = frozenset()
         """Partitions that reject all writes because drives are full."""
         self._unassigned: frozenset[PartitionId] = frozenset()
-        """Partitions that need a new leader, but cannot get one because the control store is full."""
+        """Partitions that need a new leader, but cannot get one because the control store has no space for the assignment."""
         self._changed = asyncio.Event()
         self._wake = asyncio.Event()
         self._publish: Callable[[PartitionId, ReplicaStore | None], None] = lambda *_: None
@@ -151,13 +154,13 @@ class ReplicaHost:
     ) -> bool:
         """Handle a failed read of a catalog file, and return whether a retry may succeed on another replica.
 
-        If the file cannot be read at all, its replica store is taken out of service. If it is only damaged, its replicas stop
-        leading those affected partitions that may have an intact replica elsewhere.
+        If the file cannot be read at all, its replica store is taken out of service. If only some data is damaged, the store
+        stops leading each of the given partitions for which another replica may be intact.
         """
         local = next((local for local in self.stores if local is store), None)
         if local is None or isinstance(error, apsw.ConnectionClosedError | apsw.BusyError):
             return True
-        if is_seal_error(error):  # Every replica has the same sealed record.
+        if is_seal_error(error):  # No replica has an intact copy of the record.
             return False
         if not isinstance(error, Corrupt):
             self._probe(local)
@@ -187,8 +190,8 @@ class ReplicaHost:
     def condemn(self, replica: ReplicaId) -> None:
         """Request that a drive's damaged catalog file be replaced.
 
-        Until the file is replaced, its replicas still vote. But they give up leadership, so that no snapshot is sent from the
-        damaged file.
+        Until the file is replaced, its replicas still vote. But they give up leadership, so that no partition snapshot is sent
+        from the damaged file.
         """
         self._condemned_until[replica] = monotonic() + CONDEMNED_S
         self._wake.set()
@@ -197,13 +200,13 @@ class ReplicaHost:
         return monotonic() < self._condemned_until.get(replica, 0.0)
 
     def limit(self, replica: ReplicaId, *, lacks_room: bool) -> None:
-        """Record whether a drive is down to its free-space reserve, and recompute which partitions must reject new data."""
+        """Record whether a drive's free space has fallen to its reserve, and recompute which partitions must reject new data."""
         if lacks_room or self._low.replicas:
             self._low.note(replica, monotonic(), lacks_room=lacks_room)
             self._reject_growth()
 
     def limit_remote(self, low: frozenset[ReplicaId]) -> None:
-        """Record which drives of other nodes are down to their free-space reserve."""
+        """Record the drives of other nodes whose free space has fallen to the reserved minimum."""
         if low or self._low_remote:
             self._low_remote = low
             self._reject_growth()
@@ -254,8 +257,9 @@ class ReplicaHost:
     ) -> None:
         """Register the callbacks that keep worker processes informed of the state of the partitions.
 
-        `show` gets a partition and the catalog file that serves it. `show_full` gets the partitions whose drives are full. Both
-        are called immediately, and then at each change before anything acts on that change.
+        `show` gets a partition and the replica store that serves it, or None. `show_full` gets the partitions that reject writes
+        because drives are full. Both are called immediately with the current state, and then whenever it changes, before this
+        process acts on the change.
         """
         self._publish, self._publish_full = show, show_full
         show_full(self._stuck)
@@ -263,7 +267,7 @@ class ReplicaHost:
             show(partition, store)
 
     def fault_of(self, replica: ReplicaId) -> Exception | None:
-        """Return the error that took a replica store out of service or that describes its damage, or None if it is healthy."""
+        """Return the error that took a replica store out of service, or an error for its damaged data. Return None if healthy."""
         store = self._stores.get(replica)
         if store is not None and store.failure is not None:
             return store.failure
@@ -278,7 +282,7 @@ class ReplicaHost:
         return None
 
     def unreadable_in(self, replica: ReplicaId) -> list[PartitionId]:
-        """Return the partitions in which reads found the given replica damaged, and of which it is still a member."""
+        """Return the partitions that reads found damaged in the catalog file of `replica`, except those that it has left."""
         found = self._trust.unreadable_of(replica, monotonic())
         return [partition for partition, _ in found if replica in self._voters[partition].members]
 
@@ -301,7 +305,7 @@ class ReplicaHost:
         return [p for p, members in self._voters.items() if replica in members.voters]
 
     def voters_of(self, partition: PartitionId) -> Sequence[ReplicaId]:
-        """Return the voters of a partition that this node serves."""
+        """Return the replicas that vote in a partition. Call it only for a partition that this node serves."""
         return self._voters[partition].voters
 
     def can_spare(self, replica: ReplicaId, *, include_suspect: bool = False) -> bool:
@@ -490,7 +494,7 @@ class ReplicaHost:
             self._stall(store)
 
     def _stalled(self) -> set[ReplicaStore]:
-        """Return the catalog files whose drives are stalled, because a read hangs or a write takes too long.
+        """Return the replica stores whose drives are stalled, because a read hangs or a write takes too long.
 
         If most drives are slow, the machine is assumed to be overloaded. A slow write then marks a drive as stalled only if that
         drive had already stalled recently.
@@ -547,7 +551,7 @@ class ReplicaHost:
     def _responding(self) -> set[ReplicaId]:
         """Return the local replicas that are usable and whose drives are not stalled at this moment.
 
-        This includes replicas whose drives stalled recently, which are chosen as leaders only as a last resort.
+        Unlike `_usable`, this includes replicas whose drives stalled recently. Those are chosen as leaders only as a last resort.
         """
         stalled = self._stalled()
         return {s.replica for s in self.stores if s.is_usable and s not in stalled}
