@@ -35,11 +35,11 @@ class Route(Enum):
     FIRST = auto()
     """The read goes to the bucket's first partition only."""
     CURSORS = auto()
-    """The read goes to each partition that is a key of the read's `after` argument, a mapping to change log positions."""
+    """The read goes to the partitions named in its `after` argument, which maps each partition to a change log position."""
     WALK = auto()
     """The read scans one partition in batches. Each call returns a batch and the position of the next one."""
     LOCAL = auto()
-    """The read stays on this node. It covers the partition in its `partition` argument, or else all that this node leads."""
+    """The read runs on this node only: on the partition in its `partition` argument, or else on all that the node leads."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ class Read:
     name: str
     route: Route
     merge: PageKind[Any] | Callable[[Sequence[Any]], Any]
-    """Combines the results that several nodes returned for this read."""
+    """How to merge the results that several nodes return for this read: a function, or a `PageKind` for a listing."""
     is_large: bool
     """Whether the response to this read can exceed the size limit of an RPC frame."""
 
@@ -78,7 +78,7 @@ def _routed(
     *,
     is_large: bool = False,
 ) -> Callable[Concatenate[RoutedCatalog, P], Coroutine[Any, Any, T]]:
-    """Build the `RoutedCatalog` counterpart of a `SqlCatalog` read method. It passes its arguments by name to `_dispatch`."""
+    """Wrap a `SqlCatalog` read method as a `RoutedCatalog` method, which passes its arguments by name to `_dispatch`."""
     read = Read(method.__name__, route, merge, is_large)
     _, *parameters = inspect.signature(method).parameters.values()
     names = [each.name for each in parameters]

@@ -22,14 +22,14 @@ __all__ = ["LeaderBalance", "balancing_moves"]
 STEADY_S: Final = 5.0
 STEADY_S_MAX: Final = 900.0
 FORGIVEN_S: Final = 900.0
-"""For every this many seconds that a replica stays healthy, leader balancing forgets one of its past failures.
+"""The number of seconds for which a replica must stay healthy so that leader balancing forgets one of its past failures.
 
-Fewer failures shorten the time for which the replica must be healthy before leadership is transferred to it.
+Failures matter because each one doubles the time for which the replica must be healthy before it is given leadership.
 """
 GAP_MIN: Final = 4
 MOVES_MAX: Final = 8
 EVERY_S: Final = 0.4
-"""The minimum interval between two leader balancing runs. It is below the cluster coordinator's tick, so each tick has one."""
+"""The minimum interval between leader balancing runs. It is below the cluster coordinator's tick, so every tick has a run."""
 
 
 class LeaderBalance:
@@ -39,7 +39,7 @@ class LeaderBalance:
         self._steady_s = steady_s
         self._healthy_since: dict[ReplicaId, float] = {}
         self._failures: dict[ReplicaId, float] = {}
-        """How often each replica has recently become unhealthy. The count decays while it is healthy, so it can be fractional."""
+        """The number of recent failures of each replica. It can be fractional, because it decays while the replica is healthy."""
         self._is_moving = False
         self._next_at = 0.0
 
@@ -87,9 +87,9 @@ def balancing_moves(
     gap_max: int,
     moves_max: int,
 ) -> dict[PartitionId, ReplicaId]:
-    """Return leadership transfers from the replica stores that lead the most partitions to those that lead the fewest.
+    """Return up to `moves_max` leadership transfers, from the drives that lead the most partitions to those that lead the fewest.
 
-    Nothing moves unless two leader counts differ by more than `gap_max`. Only stores listed in `fit` take part, and each
+    Only the drives in `fit` take part, and nothing moves unless two of their leader counts differ by more than `gap_max`. Each
     transfer goes to a voter of the partition and reduces the imbalance.
     """
     load = Counter(dict.fromkeys(fit, 0))

@@ -7,8 +7,8 @@ Unlike in a cluster, a leader need not confirm its leadership with a quorum befo
 * A partition stops serving, in the `ReplicaHost` routing table, before another leader is assigned.
 * The new leader serves only after it has applied the first log entry of its own epoch, and therefore everything that any earlier
   leader can have acknowledged.
-* Every read and acknowledgement of this process goes through that table. A lookup finds the leader and reads its file in one step
-  of the event loop.
+* Every read and acknowledgement of this process goes through that table. A lookup, which runs on the read thread, finds the
+  leader there just before it reads the leader's file.
 
 Worker processes read through the state that `publish_to` shares with them; `metadata.workers.serving_board` explains why that is
 safe.
@@ -45,16 +45,17 @@ __all__ = ["LocalCoordinator"]
 
 TICK_S: Final = 0.1
 FULL_GRACE_S: Final = 0.2
-"""How long failover is delayed after a drive becomes full, because the other drives may be about to fill too.
+"""How long leader failover is delayed after a drive becomes full, in case the other drives are about to fill too.
 
-If a majority of a partition's drives were full, its failover could not finish and would leave the partition unreadable.
+The delay matters because a failover cannot finish once a majority of the partition's drives is full, and the partition would then
+be unreadable.
 """
 TAKEOVER_S: Final = 1.5
 """How long an assigned leader may take to start serving before it is replaced."""
 TAKEOVER_S_MAX: Final = 24.0
-"""The upper limit of the time that a newly assigned leader has to start serving.
+"""The maximum timeout for a newly assigned partition leader to start serving requests.
 
-That time doubles with each failover attempt, because with a fixed timeout a failover on slow drives might never finish.
+The timeout doubles with each failover attempt, because with a fixed timeout a failover on slow drives might never finish.
 """
 
 _log = structlog.get_logger("objstore.replicas")
@@ -69,7 +70,7 @@ class LocalCoordinator(ReplicaHost):
         self._table = LeaderAssignments(control)
         super().__init__(self._table, wanted)
         self.away: frozenset[ReplicaId] = frozenset()
-        """Offline replicas that may return. They remain voters until their replacements have been promoted."""
+        """The offline replicas that may come back. One that is being replaced stays a voter until its replacement is a voter."""
         self.balance = LeaderBalance()
         self._last_error = ""
         """The error message of the previous coordinator tick, kept so that a repeated error is logged only once."""
@@ -161,7 +162,10 @@ class LocalCoordinator(ReplicaHost):
         self._unassigned = frozenset()
 
     async def _assign(self, leaders: Mapping[PartitionId, ReplicaId]) -> None:
-        """Stop serving the partitions, commit their new epochs, then notify the replicas. This order keeps reads linearizable."""
+        """Change the leaders of partitions: stop serving them, store the new leaders and epochs, then notify the replicas.
+
+        This order keeps reads linearizable.
+        """
         async with self._assigning:
             served = {p: self._serving[p] for p in leaders if p in self._serving}
             self._stop_serving(leaders)
@@ -196,7 +200,10 @@ class LocalCoordinator(ReplicaHost):
     # --- membership
 
     async def _reconcile(self) -> None:
-        """Move each partition one step toward its target members. A leader that must leave the partition is replaced last."""
+        """Make the next membership change of each partition whose replicas differ from those that the ring assigns to it.
+
+        If the leader's own replica must leave the partition, it is replaced last.
+        """
         unaligned = self.unaligned()
         if not unaligned:
             return

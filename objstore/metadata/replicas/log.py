@@ -69,10 +69,10 @@ _SLICE_END: Final = (
     "ORDER BY entry LIMIT ?)"
 )
 LOADED_BYTES: Final = 1024 * 1024
-"""The maximum size of the applied log entries that a replica loads into memory at startup. More may remain on disk."""
+"""The maximum total size of already applied log entries that a replica loads into memory at startup. Older ones stay on disk."""
 READ_ENTRIES: Final = 512
 READ_BYTES: Final = 1024 * 1024
-"""The maximum size of one read of log entries for a lagging follower. An entry above this size is read alone."""
+"""The maximum bytes of log entries that a leader reads from disk at once for a lagging follower. A larger entry is read alone."""
 SLICE_ENTRIES: Final = 8_192
 """The maximum number of log entries that one compaction transaction deletes."""
 
@@ -83,7 +83,7 @@ class LogEnd(NamedTuple):
     epoch: int
     entry: int
     membership: Membership
-    """The partition's membership as of the last log entry. The replica may not have applied it yet."""
+    """The partition's voters and learners as of the last log entry, even if the replica has not applied that entry yet."""
 
 
 def log_ends(
@@ -116,9 +116,9 @@ class ReplicaLog:
         self._execute = connection.execute
         self._many = connection.executemany
         self.promises: dict[PartitionId, tuple[Epoch, ReplicaId]] = {}
-        """The latest vote (epoch, leader) of this file's replica of each partition.
+        """For each partition, the latest vote (epoch, leader) that the replica in this catalog file has cast.
 
-        An entry is set before the vote is sent to the leader. Any thread may read this dictionary.
+        A vote is recorded here before it is sent to the leader. Any thread may read this dictionary.
         """
 
     def create(self) -> None:
@@ -128,9 +128,9 @@ class ReplicaLog:
         self.promises.update({partition: (epoch, leader) for partition, epoch, leader in rows})
 
     def bootstrap(self, memberships: Mapping[PartitionId, Membership]) -> None:
-        """Create the initial replicas of partitions. Existing replicas are left unchanged.
+        """Create this file's initial replica of each partition in `memberships`. Existing replicas are left unchanged.
 
-        If the file holds state from an unreplicated catalog, the log starts at that state's applied index.
+        If the file already has the partition's rows from an unreplicated catalog, the new log starts at their applied index.
         """
         for partition, membership in memberships.items():
             applied, epoch = self._cursor(partition)
@@ -188,9 +188,9 @@ class ReplicaLog:
         return epoch, entries
 
     def persist(self, partition: PartitionId, ready: Ready) -> None:
-        """Write a partition log's pending changes: snapshot metadata, truncation, new entries and the replica's vote.
+        """Write a partition log's pending changes: Raft snapshot metadata, truncation, new entries and the replica's vote.
 
-        If `ready` has a snapshot, the caller must install the snapshot's rows first.
+        If `ready` has a Raft snapshot, the caller must install that snapshot's rows first.
         """
         snapshot = ready.snapshot
         if snapshot is not None:

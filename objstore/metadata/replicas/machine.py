@@ -11,11 +11,11 @@ Three optimizations go beyond the contract and are safe:
   again.
 * A follower acknowledges that an entry is durable, not that it is applied. Committed entries wait in `behind` until there are
   enough for one larger transaction or the file is idle, so rows that every entry changes are written once. A replica applies
-  everything before it leads or provides a snapshot.
+  everything before it leads or sends a Raft snapshot.
 * A transaction that only applies entries is committed without its own fsync. The entries are already durable earlier in the same
   WAL, and the applied index is stored in the same transaction as the state. After a power failure, WAL recovery keeps a prefix,
-  so a lost transaction is applied again from the log. No durable transaction can follow a lost one, because its fsync covers
-  everything before it.
+  so a lost transaction is applied again from the log. No durable transaction can follow a lost one, because an fsync covers
+  everything written before it.
 """
 
 from __future__ import annotations
@@ -86,9 +86,10 @@ __all__ = ["ReplicaMachine"]
 _DIVERGED: Final = "its state differs from that of another replica"
 BEHIND_BYTES_MAX: Final = 8 * 1024 * 1024
 BEHIND_PARTITIONS: Final = 64
-"""If more partitions of a catalog file than this have committed but unapplied log entries, all those entries are applied.
+"""The maximum number of partitions in one catalog file that may have a backlog of committed but unapplied log entries.
 
-`BEHIND_BYTES_MAX` limits their total size in the same way. Both limits bound memory use and failover time.
+Followers normally delay applying entries, so that they can batch them. Above this limit, or if the backlogs total more than
+`BEHIND_BYTES_MAX`, all backlogs are applied at once. Both limits bound memory use and failover time.
 """
 
 
@@ -123,11 +124,11 @@ class ReplicaMachine:
         self._lagging: dict[PartitionId, PartitionReplica] = {}
         self._behind_bytes = 0
         self._unannounced: dict[PartitionId, PartitionReplica] = {}
-        """The leaders that have committed log entries and will send their commit index when the writer is next idle."""
+        """The leader replicas whose commit index has advanced. They send it to their followers when the writer is next idle."""
         self._applying: dict[PartitionId, PartitionReplica] = {}
-        """The replicas whose committed entries the next transaction applies."""
+        """The replicas that will apply their committed log entries in the next transaction."""
         self._backlog_scale = 1.0 + crc32(replica.encode()) % 64 / 64
-        """Multiplies the number and size of committed log entries that a follower may collect before it applies them.
+        """A factor from 1 to 2 that scales how many committed log entries, and bytes, a follower collects before it applies them.
 
         The factor differs per drive, so that the followers of a partition do not all pause to apply at the same time.
         """
@@ -171,13 +172,13 @@ class ReplicaMachine:
         return {partition: replica.log for partition, replica in self._replicas.items()}
 
     def snapshot_point(self, partition: PartitionId) -> Snapshot | None:
-        """Return the metadata for a snapshot of a partition, or None while its replica has committed entries left to apply."""
+        """Return the metadata for a partition's Raft snapshot, or None if the replica is not loaded or has entries to apply."""
         replica = self._replicas.get(partition)
         return None if replica is None or replica.behind else replica.log.snapshot_point()
 
     @property
     def has_cleanup(self) -> bool:
-        """Whether the catalog file has obsolete snapshot rows or log entries, which `clean_up` deletes during idle time."""
+        """Whether the catalog file has obsolete log entries or rows left over from Raft snapshots, for `clean_up` to delete."""
         return bool(self._leftovers) or self.history.has_surplus
 
     @property
@@ -193,10 +194,10 @@ class ReplicaMachine:
     # --- one round
 
     def work(self, now: Instant) -> bool:
-        """Run one round, which is one transaction: propose, persist, apply and send. Return False if there was nothing to do.
+        """Do the pending work of all replicas in one transaction: propose, persist, apply and send. Return False if idle.
 
-        Raises `apsw.FullError` if the drive is full. Nothing was written then, and the next call retries the same round. After
-        any other `apsw.Error` the outcome is unknown, and the file must not be used again.
+        Raises `apsw.FullError` if the drive is full. Nothing was written then, and the next call retries the same work. After any
+        other `apsw.Error` the outcome is unknown, and the file must not be used again.
         """
         if not self._readies:
             self._propose(now)
@@ -227,7 +228,7 @@ class ReplicaMachine:
         self.catch_up()
 
     def clean_up(self) -> None:
-        """Delete one batch of obsolete snapshot rows or log entries. Raises the same errors as `work`."""
+        """Delete one batch of obsolete log entries and rows left over from Raft snapshots. Raises the same errors as `work`."""
         try:
             with self._full_errors:
                 self._transaction.begin(is_synced=False)
@@ -277,7 +278,10 @@ class ReplicaMachine:
                             self._outlet.send(partition, message)
 
     def _choose_to_apply(self) -> None:
-        """Select the replicas that apply entries now: leaders, snapshot sources, and followers with a large backlog."""
+        """Select the replicas that apply their committed log entries in the next transaction.
+
+        A follower delays applying until its backlog is large. A leader, or a replica that must send a Raft snapshot, does not.
+        """
         if self._behind_bytes > BEHIND_BYTES_MAX or len(self._lagging) > BEHIND_PARTITIONS:
             self._applying.update(self._lagging)
             return
@@ -475,9 +479,9 @@ class ReplicaMachine:
             self._mark_dirty(replica)
 
     def _is_stale_snapshot(self, partition: PartitionId, message: Message) -> bool:
-        """Return whether a message asks to install a snapshot whose rows are not in this catalog file.
+        """Return whether a message asks to install a Raft snapshot whose rows are not in this catalog file.
 
-        That happens if a newer snapshot transfer has replaced them. The caller then drops the message.
+        The rows are sent ahead of the message, so a newer transfer may have replaced them. The caller then drops the message.
         """
         return isinstance(message, InstallSnapshot) and not self._stage.has_staged(
             partition, message.snapshot.index

@@ -42,7 +42,7 @@ __all__ = [
 _PAYLOAD: Final[RecordCodec[tuple[AnyCommand, ...]]] = RecordCodec(
     tuple[AnyCommand, ...], version=1
 )
-"""The payload of a log entry: one batch of commands for one partition."""
+"""The codec for the payload of a log entry on a standalone server: one batch of commands for one partition."""
 
 
 class _Stamped(msgspec.Struct, frozen=True, array_like=True):
@@ -56,20 +56,23 @@ class _Stamped(msgspec.Struct, frozen=True, array_like=True):
 _STAMPED: Final = RecordCodec(_Stamped, version=2)
 BEHIND_ENTRIES: Final = 64
 BEHIND_BYTES: Final = 1024 * 1024
-"""A follower applies its committed log entries once they total this many bytes, or once there are `BEHIND_ENTRIES` of them.
+"""The size in bytes at which a follower applies its backlog of committed log entries, which it collects to apply as a batch.
 
-Both limits are multiplied by a factor between 1 and 2 that differs per drive.
+`BEHIND_ENTRIES` is the same limit as a count. Both are multiplied by a factor between 1 and 2 that differs per drive.
 """
 COMPACT_EVERY: Final = 16
 COMPACT_BYTES: Final = 4 * 1024 * 1024
-"""A partition's on-disk log is compacted once this many bytes were appended since its last compaction.
+"""The number of bytes appended to a partition's on-disk log after which that log is due for another compaction.
 
-Otherwise it is compacted only after the in-memory log has been compacted `COMPACT_EVERY` times.
+With fewer bytes, it is due once the in-memory copy of the log has been compacted `COMPACT_EVERY` times.
 """
 RETAINED_BYTES: Final = 64 * 1024
 """How many bytes of applied entries each partition log keeps in memory for lagging followers. 256 logs keep 16 MiB in all."""
 SNAPSHOT_MS: Final = 15_000
-"""How long a leader waits for a follower's response to a snapshot before it retries. A running transfer is not restarted."""
+"""How long a leader waits for a follower to acknowledge a Raft snapshot before it retries.
+
+A retry does not restart a transfer that is still running.
+"""
 TRANSFER_MS: Final = 500
 """How long a leadership transfer may block writes before the leader abandons it."""
 
@@ -135,7 +138,7 @@ def commands_in(entries: Sequence[Entry]) -> list[Command]:
 
 
 class Pending(NamedTuple):
-    """A log entry that was proposed but is not applied yet. Each item of `tickets` identifies a caller that awaits a result."""
+    """A log entry that was proposed but is not applied yet. `tickets` has one handle per command, to deliver its result with."""
 
     epoch: Epoch
     tickets: list[object]
@@ -152,12 +155,12 @@ class PartitionReplica:
     applier: Applier | None = None
     pending: dict[int, Pending] = field(default_factory=dict)
     opening: tuple[Epoch, int] | None = None
-    """For a new leader that does not serve requests yet: its epoch, and the log index that it must apply first."""
+    """For a new leader that cannot serve requests yet: its epoch, and the log index up to which it must first apply entries."""
     behind: list[Entry] = field(default_factory=list)
     """The log entries that are known to be committed, but that this replica has not applied to the catalog tables yet."""
     behind_bytes: int = 0
     compact_to: int = 0
-    """Log entries up to this index may be deleted from the catalog file once they have been applied to its tables."""
+    """The highest log index that compaction may delete from the catalog file, once the entries up to it have been applied."""
     compactions: int = 0
     added_bytes: int = 0
 
@@ -176,7 +179,7 @@ class PartitionReplica:
             self.added_bytes += sum(payload_size(entry.payload) for entry in ready.entries)
 
     def note_applied(self) -> None:
-        """Forget the committed log entries and their waiting callers, once the entries are applied and the results delivered."""
+        """Clear the backlog of committed log entries and their pending proposals. Call this after their results are delivered."""
         for entry in self.behind:
             self.pending.pop(entry.index, None)
         self.behind = []
@@ -185,7 +188,7 @@ class PartitionReplica:
             self.compact_to = self.compactions = self.added_bytes = 0
 
     def is_far_behind(self, scale: float) -> bool:
-        """Return whether the backlog of committed entries is large enough to apply now. `scale` multiplies the size limits."""
+        """Return whether a follower has collected enough committed log entries to apply them. `scale` multiplies the limits."""
         return (
             len(self.behind) >= BEHIND_ENTRIES * scale or self.behind_bytes >= BEHIND_BYTES * scale
         )

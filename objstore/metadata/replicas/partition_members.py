@@ -34,7 +34,7 @@ class PartitionMembers:
         self._ends: dict[PartitionId, tuple[int, int]] = {}
         """For each partition, the last (epoch, index) of the replica log from which its current membership was read."""
         self._are_aligned = False
-        """Whether the last check found that all partitions have their target members. Cached, as checks run every 100 ms."""
+        """Whether all partitions are known to have their target members. It saves `unaligned` from a full check every 100 ms."""
         self.want(wanted)
 
     def want(self, wanted: Mapping[PartitionId, Sequence[ReplicaId]]) -> None:

@@ -37,9 +37,9 @@ WATCH_EVERY_S: Final = 0.2
 BLOCK_S: Final = 0.002
 """The longest time for which the event loop blocks to wait for lookup results. Later results arrive asynchronously."""
 TURN_S: Final = 0.05
-"""The time slice of a catalog lookup on the read thread.
+"""How long one catalog lookup may run on the shared read thread before other lookups get a turn.
 
-A lookup that yields after running this long is queued again. It has made progress, so its hang timeout starts over.
+After this time, the lookup moves to the back of the queue when it next yields, and its hang timeout starts over.
 """
 
 _FAULTS: Final = (Corrupt, apsw.Error)

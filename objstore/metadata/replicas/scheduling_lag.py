@@ -15,7 +15,7 @@ from typing import Final
 __all__ = ["SchedulingLag"]
 
 WAITS_PER_OPERATION: Final = 5
-"""The assumed number of scheduling delays in one drive operation: for a CPU, for the GIL, and behind other threads."""
+"""How many times one drive operation is assumed to wait to be scheduled: for a CPU, for the GIL, or behind other threads."""
 HALF_LIFE_S: Final = 5.0
 """The time in which an observed scheduling lag decays to half its value."""
 

@@ -1,4 +1,7 @@
-"""The interface for receiving a partition snapshot, and its local implementation. `metadata.nodes.copies` has the remote one."""
+"""The interface for receiving a partition's Raft snapshot, and its in-process implementation.
+
+The implementation for a receiver on another node is in `metadata.nodes.copies`.
+"""
 
 from __future__ import annotations
 
@@ -16,21 +19,21 @@ from objstore.model.names import PartitionId
 __all__ = ["STAGE_S", "LocalReceiver", "SnapshotReceiver", "StagingStore"]
 
 STAGE_S: Final = 30.0
-"""The timeout for a snapshot receiver to write one batch of rows."""
+"""The timeout for the receiver of a partition's Raft snapshot to write one batch of rows."""
 
 
 class SnapshotReceiver(Protocol):
-    """The receiving end of a snapshot transfer. Its methods block the calling thread, and may raise `Unavailable`."""
+    """The receiver of a partition's Raft snapshot. Its methods block the calling thread, and may raise `Unavailable`."""
 
     def stage(self, partition: PartitionId, copy: CopyId, piece: Slice | None) -> bool:
-        """Store one batch of snapshot rows (`piece`) for the transfer with the ID `copy`. A batch of None starts the transfer.
+        """Store one batch (`piece`) of a Raft snapshot's rows for the transfer with the ID `copy`. If `piece` is None, start it.
 
         Return False if a newer transfer of the partition has replaced this one.
         """
         ...
 
     def digest(self, partition: PartitionId) -> bytes:
-        """Return the digest of the snapshot rows that were received for a partition."""
+        """Return the digest of the rows received for a partition's Raft snapshot, so that the sender can verify them."""
         ...
 
 

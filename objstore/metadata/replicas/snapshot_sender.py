@@ -1,4 +1,4 @@
-"""Background snapshot transfers of partitions, from a local catalog file to other replicas.
+"""Background transfers of Raft snapshots of partitions, from a local catalog file to other replicas.
 
 A transfer's read transaction begins on the leader's writer thread, between two write transactions, so it sees exactly the state
 at the snapshot's log index. Reading, sending and verifying then run on a separate thread. Only a few transfers run at a time, and
@@ -36,14 +36,17 @@ __all__ = ["SnapshotSender"]
 
 TRANSFERS_MAX: Final = 2
 DAMAGE_RETRY_S: Final = 1.0
-"""The pause after a snapshot transfer hits damage in a partition for the second time or later. It prevents a tight retry loop."""
+"""How long a Raft snapshot transfer waits for a repair if it hits damage in a partition where an earlier transfer did too.
+
+The wait prevents a tight retry loop.
+"""
 
 _NUMBERS: Final = count()
-"""The source of snapshot transfer IDs. It is process-wide, so that a reopened replica store never reuses an ID."""
+"""The counter that numbers Raft snapshot transfers. It is process-wide, so that a reopened replica store never reuses an ID."""
 
 
 class _SourceError(Exception):
-    """The local catalog file is damaged or unreadable, so it cannot be the source of a snapshot."""
+    """The local catalog file is damaged or unreadable, so a partition's Raft snapshot cannot be read from it."""
 
     def __init__(self, cause: Exception) -> None:
         super().__init__(str(cause))
@@ -51,7 +54,7 @@ class _SourceError(Exception):
 
 
 class SnapshotSender:
-    """Sends partition snapshots from one replica store. Call `start` and `ended` on that store's writer thread."""
+    """Sends Raft snapshots of partitions from one replica store. Call `start` and `ended` on that store's writer thread."""
 
     def __init__(
         self,
@@ -68,21 +71,21 @@ class SnapshotSender:
         self._waiting: deque[tuple[PartitionId, ReplicaId]] = deque()
         self._running: set[tuple[PartitionId, ReplicaId]] = set()
         self._damaged: dict[PartitionId, ThreadEvent] = {}
-        """The partitions in which a snapshot transfer found damage, each with an event that is set when a row is repaired."""
+        """The partitions in which a Raft snapshot transfer found damage. Each has an event that is set when a row is repaired."""
         self.copied_rows = 0
-        """The number of snapshot rows sent so far, for metrics."""
+        """The number of catalog rows sent in Raft snapshots so far, for metrics."""
 
     def close(self) -> None:
-        """Cancel the snapshot transfers that have not started."""
+        """Cancel the Raft snapshot transfers that have not started."""
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     def note_repaired(self, partition: PartitionId) -> None:
-        """Record that a row of a partition was repaired, so that a running snapshot transfer does not report the old damage."""
+        """Record that a partition's row was repaired, so that a running Raft snapshot transfer does not report it as damaged."""
         if (repaired := self._damaged.pop(partition, None)) is not None:
             repaired.set()
 
     def start(self, partition: PartitionId, target: ReplicaId, point: Snapshot) -> None:
-        """Start or queue sending a snapshot of a partition to `target`. Does nothing if that transfer is already running."""
+        """Start or queue the transfer of a partition's Raft snapshot to `target`, unless that transfer is already running."""
         if (partition, target) in self._running:
             return
         if len(self._running) >= TRANSFERS_MAX:
@@ -102,7 +105,7 @@ class SnapshotSender:
         target: ReplicaId,
         point_of: Callable[[PartitionId], Snapshot | None],
     ) -> None:
-        """Record that a snapshot transfer has ended, and start the next queued one.
+        """Record that a Raft snapshot transfer has ended, and start the next queued one.
 
         `point_of` returns the metadata for a new snapshot of a partition. If it returns None, that queued transfer is dropped.
         """
@@ -156,7 +159,7 @@ class SnapshotSender:
 def _stage(
     store: SnapshotReceiver, partition: PartitionId, copy: CopyId, piece: Slice | None
 ) -> None:
-    """Send one batch of snapshot rows and wait until the receiver has written it. The wait bounds memory use."""
+    """Send one batch of a Raft snapshot's rows, and wait until the receiver has written it, so that memory use is bounded."""
     if not store.stage(partition, copy, piece):
         raise DriveUnavailable("a newer snapshot transfer replaced this one")
 

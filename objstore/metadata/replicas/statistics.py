@@ -21,10 +21,10 @@ class ReplicaStatistics(NamedTuple):
 
     states: Mapping[str, int]
     leads: Mapping[ReplicaId, int]
-    """The number of partitions that each in-service replica store leads."""
+    """The number of partitions that each replica store leads. Stores that have failed or whose drive is full are left out."""
     partitions: int
     writable: int
-    """The number of partitions that have a serving leader and a majority of their voters in service, even if drives are full."""
+    """The number of partitions that have a serving leader and a majority of voters in service, including on full drives."""
     unaligned: int = 0
     """The number of partitions whose replicas differ from those that the metadata ring assigns."""
     snapshot_rows: int = 0
@@ -43,8 +43,8 @@ def replica_statistics(
 ) -> ReplicaStatistics:
     """Count the replicas in each state, the leaders on each drive, and the writable partitions.
 
-    `leaders` has only the leaders that are serving. A voter that is not in `usable` counts as offline. `in_service` also includes
-    replicas on full drives, and decides whether a partition has a quorum.
+    `leaders` has only the leaders that are serving. A voter that is not in `usable` counts as offline. `in_service` is `usable`
+    plus the replicas on full drives, and a partition is writable only if a majority of its voters is in that set.
     """
     counts = dict.fromkeys(STATES, 0)
     for membership in members_of.values():

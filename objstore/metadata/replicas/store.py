@@ -69,7 +69,10 @@ QUEUE_BYTES_MAX: Final = 64 * MIB
 EVENTS_MAX: Final = 2_048
 """The maximum number of queued events that the writer thread processes in one transaction."""
 IDLE_S: Final = 0.02
-"""After this much idle time, leaders send their commit index, and followers apply their backlog of committed entries."""
+"""How long the writer thread must be idle before it does deferred work.
+
+Leaders then send their commit index, and followers apply the committed log entries that they have collected.
+"""
 FULL_RETRY_S: Final = 0.5
 _SENT_ONCE: Final = (Bootstrap, Force, SnapshotRead)
 
@@ -97,9 +100,9 @@ class ReplicaStore:
         self.full_since: float | None = None
         """The monotonic time at which writes began to fail because the drive is full. None while they succeed."""
         self.at_reserve: frozenset[PartitionId] = frozenset()
-        """The partitions that reject commands which add data, because a majority of their voters has only reserve space left."""
+        """The partitions that reject commands that add data, because most of their voters have only reserve space left."""
         self.stuck: frozenset[PartitionId] = frozenset()
-        """Partitions that reject all commands, including deletes, because drives are completely full."""
+        """The partitions that reject all commands, even deletes, because full drives prevent a quorum or a leader assignment."""
         self.busy_since: float | None = None
         """The monotonic start time of the drive operation in flight. None while the writer is idle."""
         self._transport = transport
@@ -115,7 +118,7 @@ class ReplicaStore:
         self._wal = WalLimiter(self._connection, self.stats, self._ballast, free_pages)
         self._machine = ReplicaMachine(self._connection, replica, self)
         self.promises = self._machine.promises
-        """This replica's latest vote (epoch, leader) in each partition. Any thread may read this dictionary."""
+        """For each partition, the latest vote (epoch, leader) that this store's replica has cast. Any thread may read this."""
         self.settled = self._machine.settled
         self.log_ends = log_ends(self._connection)
         """The last log position and the membership of each partition at the time when the catalog file was opened."""
@@ -123,9 +126,9 @@ class ReplicaStore:
         self.copies = SnapshotSender(path, replica, transport, self.post)
         self._queue: SimpleQueue[Event | None] = SimpleQueue()
         self._deferred: list[Event] = []
-        """Events that arrived while the drive was full. They precede those in the queue."""
+        """The events that were set aside while the drive was full. The writer thread processes them before the queued events."""
         self._batch_lock = threading.Lock()
-        """Held while a batch of commands is queued and while the writer drains the queue, so that a batch is not split midway."""
+        """The lock that keeps the writer thread from draining the queue while a batch of commands is only partly queued."""
         self._waiting: dict[_Future, tuple[Proposal, float]] = {}
         """The submitted commands that have no result yet, each with its submission time, oldest first."""
         self._queued_bytes = 0
@@ -136,7 +139,7 @@ class ReplicaStore:
         self._failure: Exception | None = None
         self._is_closing = False
         self._cleanup_at = 0.0
-        """The earliest time to try again to delete obsolete snapshot rows and log entries, after a full drive prevented it."""
+        """The earliest time to retry deleting obsolete log entries and Raft snapshot rows, if a full drive made it fail."""
         self._outgoing: dict[ReplicaId, list[tuple[PartitionId, Message]]] = {}
         self._results: list[tuple[object, Answer]] = []
         self._reports: list[Report] = []
@@ -154,9 +157,9 @@ class ReplicaStore:
         self._machine.clock = clock
 
     def retain_for(self, replicas: frozenset[ReplicaId]) -> None:
-        """Set the offline replicas for which this store retains log entries.
+        """Set the offline replicas for which this store retains log entries, so that they can catch up when they return.
 
-        If one of the previous replicas is no longer listed, wake the writer thread so that it deletes the unneeded entries.
+        If a replica drops out of that set, wake the writer thread so that it deletes the entries that are no longer needed.
         """
         history = self._machine.history
         is_over = not history.retained_for <= replicas
@@ -286,7 +289,10 @@ class ReplicaStore:
             raise DriveUnavailable("a replica could not be made the only voter", drive=self.replica)
 
     async def inspect_logs(self, inspect: Callable[[Mapping[PartitionId, PartitionLog]], T]) -> T:
-        """Run `inspect` on the writer thread with the partition logs, and return its result. Hangs if the thread has exited."""
+        """Call `inspect` with the partition logs on the writer thread, and return its result.
+
+        This hangs if that thread has exited, or if it drops the request because the drive is full.
+        """
         done = asyncio.Event()
         loop = asyncio.get_running_loop()
         found: list[T] = []
@@ -300,7 +306,7 @@ class ReplicaStore:
         return found[0]
 
     async def between_rounds(self, change: Callable[[apsw.Connection], T]) -> T:
-        """Call `change` with the write connection, on the writer thread between transactions. Hangs if that thread has exited."""
+        """Call `change` with the write connection, on the writer thread between transactions. Can hang like `inspect_logs`."""
         return await self.inspect_logs(lambda _logs: change(self._connection))
 
     def post(self, event: Event) -> None:
@@ -377,7 +383,7 @@ class ReplicaStore:
             self._close_file()
 
     def _close_file(self) -> None:
-        """Close the catalog file without a checkpoint, so that after a failure the next open recovers from the WAL."""
+        """Close the catalog file. Skip SQLite's checkpoint, so that after a failure the next open recovers from the WAL."""
         self.busy_since = None
         with contextlib.suppress(apsw.Error):
             close_writer(self._connection)
@@ -434,7 +440,8 @@ class ReplicaStore:
     def _wait_for_space(self) -> None:
         """Try to free space on a full drive. If that fails, wait `FULL_RETRY_S`, and reject commands meanwhile.
 
-        The events of `_SENT_ONCE` are kept until there is space. The senders of all others repeat them or time out.
+        Events that are never resent (`_SENT_ONCE`) are kept until there is space. Other events are dropped, because their senders
+        retry or time out.
         """
         if self._wal.free_space():
             return

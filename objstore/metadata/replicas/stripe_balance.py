@@ -23,9 +23,9 @@ from objstore.model.names import NodeId, PartitionId
 __all__ = ["stripe_swaps"]
 
 TOLERANCE: Final = 1.2
-"""Leaders are swapped once a node leads more than this multiple of its fair share of a bucket's partitions.
+"""The factor by which a node may exceed its fair share of one bucket's partition leaders before leaders are swapped.
 
-A node may always lead one partition more than its share.
+The fair share is the node's total leader count divided by `STRIPES`. One leader more than that, rounded up, is always allowed.
 """
 SWAPS_MAX: Final = 4
 
@@ -36,9 +36,10 @@ def stripe_swaps(
     fit: Collection[ReplicaId],
     node_of: Mapping[ReplicaId, NodeId],
 ) -> dict[PartitionId, ReplicaId]:
-    """Return the new leader of each partition that should change leaders to spread every bucket's leaders evenly over nodes.
+    """Return the leadership transfers, as partition to new leader, that spread each bucket's leaders more evenly over the nodes.
 
-    The changes come in pairs, in which two replicas swap partitions. Only the healthy replicas, given in `fit`, take part.
+    The transfers come in pairs, in which two replicas swap the leadership of two partitions. Only the replicas in `fit` (the
+    healthy ones) take part.
     """
     movable = {p: leader for p, leader in leaders.items() if leader in fit and leader in node_of}
     counts = Counter((node_of[leader], p % STRIPES) for p, leader in movable.items())

@@ -20,7 +20,7 @@ from objstore.model.names import PartitionId
 __all__ = ["LocalTransport"]
 
 QUEUED_MAX = 20_000
-"""Consensus messages to a replica store are dropped while it has at least this many events queued."""
+"""The length of a replica store's event queue at which further consensus messages to that store are dropped."""
 
 
 class LocalTransport:
@@ -42,7 +42,7 @@ class LocalTransport:
         return self._stores.get(replica)
 
     def target(self, replica: ReplicaId) -> SnapshotReceiver | None:
-        """Return the receiver of snapshots for a replica, or None if the replica is unreachable."""
+        """Return the object through which Raft snapshots are sent to a replica, or None if the replica is unreachable."""
         store = self.store(replica)
         return None if store is None else LocalReceiver(store)
 

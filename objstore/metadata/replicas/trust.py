@@ -24,7 +24,7 @@ __all__ = ["ReplicaTrust", "is_damage", "is_failure", "is_unreadable"]
 
 UNRECOVERABLE_S: Final = 600.0
 SETTLED_S: Final = 3.0
-"""How long an unreadable replica is kept before it is replaced, so that the failed lookup can first try the other replicas."""
+"""The delay before a replica in which a lookup found damage is replaced. The lookup uses it to try the other replicas first."""
 _DAMAGE: Final = (Corrupt, apsw.CorruptError, apsw.NotADBError)
 _FAILURE: Final = (apsw.IOError, apsw.ReadOnlyError, apsw.CantOpenError, OSError)
 
@@ -45,7 +45,7 @@ def is_unreadable(fault: Exception) -> bool:
 
 
 class ReplicaTrust:
-    """Tracks the replicas that have stopped because of damage or that failed a lookup, and decides which ones may lead."""
+    """Tracks which replicas have stopped because of damage and which have failed a lookup, and decides which voters may lead."""
 
     def __init__(self) -> None:
         self._damaged: set[tuple[ReplicaId, PartitionId]] = set()
@@ -107,10 +107,10 @@ class ReplicaTrust:
     def eligible(
         self, partition: PartitionId, voters: Collection[ReplicaId], *groups: Collection[ReplicaId]
     ) -> set[ReplicaId]:
-        """Return the voters that may lead a partition.
+        """Return the voters that may lead a partition. Voters that have stopped because of damage never may.
 
-        `groups` are sets of replicas in order of preference, and the result comes from the first set that has a suitable voter.
-        A voter on which a lookup has found damage is returned only if no set has an intact one.
+        `groups` are sets of candidates in order of preference, and the result comes from the first set that has an intact voter.
+        Only if no set has one does it come from the first set with a voter on which a lookup has found damage.
         """
         able = {voter for voter in voters if self.votes(voter, partition)}
         readable = {voter for voter in able if (voter, partition) not in self._unreadable}

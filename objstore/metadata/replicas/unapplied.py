@@ -51,7 +51,7 @@ _TAIL: Final = (
 
 
 class UnappliedWrites:
-    """The data extents that logged but not yet applied catalog commands may add or relocate."""
+    """The data extents that may be added or relocated by catalog commands that are in a replica's log but not yet applied."""
 
     def __init__(self) -> None:
         self._added: list[Extent] = []
@@ -114,10 +114,10 @@ class UnappliedWrites:
                     yield replace(extent, misplaced=move.misplaced, ring_version=version)
 
     def resolve(self, lost: Collection[DataId]) -> tuple[list[Owner], set[DataId]]:
-        """Find the objects that are affected by the loss of the extents whose data IDs are in `lost`.
+        """Start finding the objects that are affected by the loss of the extents whose data IDs are in `lost`.
 
-        Return the affected objects that unapplied commands write, and the data IDs to search for in the catalog tables to find
-        the other objects. If an unapplied command replaces an old extent with a lost one, those IDs include the old extent's.
+        Return a pair: the affected objects that unapplied commands write, and the data IDs that the caller must look up in the
+        catalog tables to find the rest. Those IDs are `lost`, plus any extent that an unapplied command replaces with a lost one.
         """
         ids = {*lost, *(old for new, old in self._replaces.items() if new in lost)}
         return [owner for data_id, owner in self._owners.items() if data_id in ids], ids
@@ -132,7 +132,7 @@ def _extents_of(command: PutVersion) -> list[Extent]:
 def read_unapplied(
     path: Path, partitions: Collection[PartitionId], logs: Iterable[Path]
 ) -> UnappliedWrites:
-    """Return the writes that are logged in any of the catalog files in `logs`, but not yet applied in the one at `path`."""
+    """Return the writes that appear in the log of any catalog file in `logs`, but that the file at `path` has not applied yet."""
     writes = UnappliedWrites()
     with closing(open_catalog_reader(path)) as connection:
         rows: list[Any] = connection.execute(_CURSORS).fetchall()

@@ -46,7 +46,7 @@ COMMAND_FAULTS: Final = (
 
 
 class Applier:
-    """Applies commands to one partition of a catalog file. It caches rows, so it must be re-created after a rollback."""
+    """Applies commands to one partition of a catalog file. An instance caches rows, so create a new one after a rollback."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class Applier:
     ) -> None:
         self.state = SqlState(connection, partition, inline_ids, is_replicated=is_replicated)
         self.is_cluster_entry = False
-        """Whether other cluster nodes also apply the current log entry. Their results must match even on an older release."""
+        """Whether the current log entry is from a cluster. If so, applying it must give the same results on older releases."""
         self._results = OpResults(connection, partition)
 
     def read_ahead(self, commands: Sequence[Command]) -> None:
@@ -94,7 +94,10 @@ class Applier:
         self._results.stage(command.op_id, Refused(*error.to_parts()))
 
     def finish_entry(self, index: int, at: Instant) -> None:
-        """Store a log entry's results, and update the applied index and state hash. Call `state.flush` before COMMIT."""
+        """Store the command results of log entry `index`, and update the applied index and the hash that replicas compare.
+
+        The caller must still call `self.state.flush` before COMMIT.
+        """
         state = self.state
         state.applied = index
         record = self._results.write(index, at)

@@ -1,8 +1,8 @@
 """The encoding of the columns `is_open` and `versioning` of a bucket partition.
 
-The columns of a table are part of the snapshot format, which older nodes must read during a rolling upgrade. The extra state of a
-multi-partition bucket is therefore encoded in two existing columns instead of new ones. Single-partition buckets never use the
-extra values.
+The columns of a table are part of the Raft snapshot format, which older nodes must read during a rolling upgrade. The extra state
+of a multi-partition bucket is therefore encoded in two existing columns instead of new ones. Single-partition buckets never use
+the extra values.
 
     is_open      1 open (in use), 0 closed for deletion, -N open, but the DeleteBucket attempt with ID N blocks writes
     versioning   the versioning state, followed by "/N" if N, the counter that orders versioning changes, is 1 or more

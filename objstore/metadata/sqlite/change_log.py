@@ -34,7 +34,10 @@ _LOGS: Final = (
 
 
 def load_log(connection: apsw.Connection, number: int) -> ChangeLog | None:
-    """Load the change log state of the bucket partition whose row ID is `number`. Return None if it never had a change log."""
+    """Load the state of a bucket's change log in one partition. Return None if the bucket never had a change log.
+
+    `number` is the ID of the row that represents the bucket in that partition.
+    """
     if format_of(connection) < CHANGES_FORMAT:
         return None
     record = connection.execute(_STATE, (number,)).get
@@ -62,7 +65,7 @@ def read_page(
     `number` is the bucket partition's row ID, and `location` is its (bucket ID, partition). If the log has been trimmed beyond
     `after`, the page starts at the oldest remaining entry.
     """
-    with connection:  # read from one snapshot
+    with connection:  # read in one transaction
         log = load_log(connection, number) or ChangeLog(LogState())
         state = log.state
         has_rows = log.end > state.trimmed

@@ -42,7 +42,8 @@ def owners_of(
 ) -> Iterator[tuple[Owner, DataId]]:
     """Yield (owner, data ID) for each object version or upload that refers to one of `data_ids`.
 
-    This scans the given partitions of the catalog file at `path` in full, and skips damaged rows.
+    This scans the given partitions of the catalog file at `path` in full. It skips damaged records, and after a corrupt SQLite
+    page it skips the rest of that partition.
     """
     with closing(open_catalog_reader(path)) as connection:
         for partition in partitions:

@@ -37,13 +37,13 @@ APPLICATION_ID: Final = 0x6F626A63
 BASE_FORMAT: Final = 1
 """The format version of a new catalog file, stored in `user_version`."""
 SETTINGS_FORMAT: Final = 2
-"""The format version that adds the bucket settings and lifecycle schedule tables. A file is upgraded when it first needs them."""
+"""The catalog format that adds the tables for bucket settings and lifecycle schedules. A file is upgraded on their first use."""
 CHANGES_FORMAT: Final = 3
 """The format version that adds bucket change logs and point-in-time restore. A file is upgraded when either is first used."""
 TOMBSTONES_FORMAT: Final = 4
-"""The format version that adds the tombstones of bucket replication. A file is upgraded when it stores the first one."""
+"""The catalog format that adds tombstones for bucket replication. A file is upgraded when it stores its first tombstone."""
 SNAPSHOTS_FORMAT: Final = 5
-"""The format version that adds bucket snapshots. A file is upgraded when it stores the first one."""
+"""The catalog format that adds bucket snapshots. A file is upgraded to it when the file stores its first bucket snapshot."""
 FORMAT_VERSION: Final = SNAPSHOTS_FORMAT
 """The newest supported format version. A file with a higher one is rejected."""
 
@@ -64,9 +64,9 @@ FORMAT: Final = FileFormat(
 WRITER_CACHE_KIB: Final = 4 * 1024
 """The writer's SQLite page cache size. It is small because each commit scans the cache, and few written pages are read again."""
 WRITER_SPILL_KIB: Final = 32 * 1024
-"""How many KiB of dirty pages SQLite keeps in memory, so that applying a batch of commands writes nothing before COMMIT."""
+"""The KiB of dirty pages above which SQLite spills to the WAL. It is high so that a batch writes nothing before its COMMIT."""
 READER_CACHE_KIB: Final = 2 * 1024
-"""A reader's SQLite page cache size. It is small because each process has one cache per file, and every commit invalidates it."""
+"""A reader's SQLite page cache size. It is small because every process has such a cache per file, and each commit clears them."""
 
 
 def open_catalog_writer(path: Path, *, vfs: str | None = None) -> apsw.Connection:

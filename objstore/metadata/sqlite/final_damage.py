@@ -22,7 +22,10 @@ _IS_REPLICATED: Final = "SELECT 1 FROM sqlite_schema WHERE name='replicas'"
 def decode_unless_lost(
     execute: Callable[..., Any], codec: RecordCodec[T], record: bytes
 ) -> T | None:
-    """Decode a catalog record. If it is damaged, return None if no intact copy can exist, or else raise `CorruptRecord`."""
+    """Decode a catalog record. Return None if it is damaged beyond repair, meaning that no replica can have an intact copy.
+
+    Any other damage raises `CorruptRecord`, so that the read is retried on another replica.
+    """
     try:
         return codec.decode(record)
     except CorruptRecord:

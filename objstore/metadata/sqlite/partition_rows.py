@@ -1,4 +1,4 @@
-"""Partition snapshots: reading the rows of one partition, staging them in another file, and computing their digest.
+"""Raft snapshots of partitions: reading the rows of one partition, staging them in another file, and computing their digest.
 
 A snapshot is read in one read transaction, so it is the state after one log entry. It is sent in batches of rows (`Slice`). The
 target stores the rows under a hidden partition number (`staged`), while its replica keeps voting with its old log and state.
@@ -45,7 +45,7 @@ __all__ = [
 ]
 
 ROWS_MAX: Final = 250
-"""The maximum number of rows in one batch of a snapshot. With the largest inline objects that is 32 MiB, but usually far less."""
+"""The maximum number of rows in one batch of a Raft snapshot. A batch reaches 32 MiB only with the largest inline objects."""
 PURGED_ROWS: Final = 500
 
 
@@ -62,7 +62,7 @@ class _Table(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def copied(self) -> tuple[str, ...]:
-        """The table's columns that are included in a snapshot: all except the IDs that are valid only in one catalog file."""
+        """The table's columns that a Raft snapshot copies: all except those whose values are valid only in one catalog file."""
         local = {"shard", "partition"} | _LOCAL.get(self.name, set())
         return tuple(name for name in self.columns if name not in local)
 
@@ -71,7 +71,7 @@ class _Table(msgspec.Struct, frozen=True, array_like=True):
         return "inline_id" in self.columns
 
     def select(self, owner: str) -> str:
-        """Return the query that reads this table for a snapshot. `owner` is the column to filter on: "shard" or "partition"."""
+        """Return the query that reads this table for a Raft snapshot. `owner` is the filter column: "shard" or "partition"."""
         columns = ", ".join(
             "i.digest, i.data" if name == "inline_id" else f't."{name}"' for name in self.copied
         )
@@ -100,11 +100,11 @@ _OF_PARTITION: Final = [
 
 
 CopyId: TypeAlias = tuple[ReplicaId, int]
-"""Identifies one snapshot transfer: the ID of the sending replica, and a serial number that is unique in the sender's process."""
+"""The ID of a Raft snapshot transfer: the sending replica's ID, and a serial number that is unique in the sender's process."""
 
 
 class Slice(NamedTuple):
-    """A batch of snapshot rows from one table. `bucket_id` is empty for tables that belong to the whole partition."""
+    """A batch of rows from one table in a partition's Raft snapshot. `bucket_id` is empty if the table is not kept per bucket."""
 
     table: str
     bucket_id: bytes
@@ -112,12 +112,12 @@ class Slice(NamedTuple):
 
 
 def staged(partition: int) -> PartitionId:
-    """Return the temporary partition number under which the rows of a received snapshot are stored until it is installed."""
+    """Return the temporary partition number under which a received Raft snapshot's rows are stored until they are installed."""
     return PartitionId(-1 - partition)
 
 
 def doomed(partition: int) -> PartitionId:
-    """Return the temporary partition number that holds a partition's old rows after a snapshot has replaced them."""
+    """Return the temporary partition number under which the rows that a Raft snapshot has replaced await deletion."""
     return PartitionId(-1_000_000 - partition)
 
 
@@ -139,7 +139,7 @@ def read_slices(connection: apsw.Connection, partition: int) -> Iterator[Slice]:
 
 
 def verify(piece: Slice) -> None:
-    """Raise `CorruptRecord` if a row in a batch of snapshot rows fails its checksum, so that damage is never copied."""
+    """Raise `CorruptRecord` if a row in this batch of a Raft snapshot fails its checksum, so that damage is never copied."""
     table = _TABLES[piece.table]
     if table.columns[-1] == "record":
         for row in piece.rows:
@@ -164,7 +164,7 @@ def digest_of(connection: apsw.Connection, partition: int) -> bytes:
 
 
 class SliceDigest:
-    """Computes the digest of a partition snapshot incrementally, one batch of rows at a time."""
+    """Computes the digest of a partition's Raft snapshot incrementally, one batch of rows at a time."""
 
     def __init__(self) -> None:
         self._hash = xxhash.xxh3_128()
@@ -179,7 +179,7 @@ class SliceDigest:
 
 
 class SnapshotStage:
-    """Receives and installs partition snapshots, using the writer's connection and transactions.
+    """Receives and installs Raft snapshots of partitions, using the writer's connection and transactions.
 
     A former and a current leader may both send a snapshot of the same partition. The transfer that began last wins.
     """
@@ -192,18 +192,18 @@ class SnapshotStage:
         self._copies: dict[int, CopyId] = {}
 
     def begin(self, partition: int, copy: CopyId) -> None:
-        """Start receiving a snapshot. An earlier transfer for the partition is canceled, and its rows are deleted."""
+        """Start receiving a partition's Raft snapshot in the transfer `copy`. Cancel any earlier transfer and delete its rows."""
         target = staged(partition)
         while self.purge(target):
             pass
         self._copies[target] = copy
 
     def accepts(self, partition: int, copy: CopyId) -> bool:
-        """Return whether `copy` identifies the snapshot transfer that is currently in progress for the partition."""
+        """Return whether `copy` identifies the Raft snapshot transfer that is currently in progress for the partition."""
         return self._copies.get(staged(partition)) == copy
 
     def add(self, partition: int, copy: CopyId, piece: Slice) -> None:
-        """Store a batch of received snapshot rows for later installation. Batches of a canceled transfer are ignored."""
+        """Store a batch of a Raft snapshot's rows for later installation, unless the transfer `copy` has been canceled."""
         if not self.accepts(partition, copy):
             return
         target = staged(partition)
@@ -232,7 +232,7 @@ class SnapshotStage:
             self._buckets[target, piece.bucket_id] = self._connection.last_insert_rowid()
 
     def install(self, partition: int) -> None:
-        """Replace a partition's rows with the received snapshot. Call this in the transaction that replaces its log."""
+        """Replace a partition's rows with the received Raft snapshot. Call this in the transaction that resets its log."""
         while self.purge(doomed(partition)):  # rows from the previous install, if not yet purged
             pass
         for table in _present(self._connection, _NUMBERED):
@@ -242,7 +242,7 @@ class SnapshotStage:
         self._forget(staged(partition))
 
     def has_staged(self, partition: int, applied: int) -> bool:
-        """Return whether a snapshot of the partition at log index `applied` has been fully received and can be installed."""
+        """Return whether the partition's Raft snapshot at log index `applied` has been fully received and can be installed."""
         found = self._execute(
             "SELECT applied FROM partitions WHERE partition=?", (staged(partition),)
         ).get
@@ -254,7 +254,10 @@ class SnapshotStage:
         return int(found or 0)
 
     def leftovers(self) -> list[PartitionId]:
-        """Return the temporary partition numbers that still hold rows: uninstalled snapshot rows, or rows a snapshot replaced."""
+        """Return the temporary partition numbers that still hold rows.
+
+        These rows either belong to a Raft snapshot that is not installed, or were replaced by one that is.
+        """
         found: set[int] = set()
         for table in _present(self._connection, _NUMBERED):
             rows: list[Any] = self._execute(

@@ -1,6 +1,6 @@
 """The catalog reader: lookups and ordered scans on a read-only connection.
 
-Each call is one statement or one short transaction, so it sees one snapshot of the durable state. With WAL, the writer never
+Each call is one statement or one short transaction, so it has a consistent view of the durable state. With WAL, the writer never
 blocks a reader. Any process on the machine may open a reader of the same file.
 """
 
@@ -110,7 +110,7 @@ class CatalogReader:
     def buckets(
         self, bucket_id: BucketId, partitions: Sequence[PartitionId]
     ) -> list[BucketPartitionView]:
-        """Return the state of a bucket in each of the given partitions, read from one database snapshot.
+        """Return the state of a bucket in each of the given partitions of this catalog file.
 
         Raises `NoSuchBucket` if the bucket is missing or closed for deletion in any of them.
         """
@@ -145,7 +145,10 @@ class CatalogReader:
         *,
         with_data: bool = True,
     ) -> tuple[Versioning, ObjectVersion | None]:
-        """Return the bucket's versioning state and an object version: `version_id`, or the key's latest. See `Catalog.find`."""
+        """Return the bucket's versioning state, and the requested object version or None if that version does not exist.
+
+        A `version_id` of None selects the latest version. If `with_data` is False, the data of an inline object may be omitted.
+        """
         query = sql.FIND_CURRENT if with_data else sql.FIND_CURRENT_HEAD
         row = self._execute(query, (key, bucket_id, partition)).get
         if row is None or not row[0]:
@@ -183,7 +186,10 @@ class CatalogReader:
         key: ObjectKey,
         version_id: VersionId | None,
     ) -> tuple[Versioning, ObjectVersion | None]:
-        """Find a version in the table `objects` or `versions`. One transaction reads both, because a write may move the row."""
+        """Find an object version among the current (`objects`) and the other (`versions`) rows.
+
+        Both tables are read in one transaction, because a concurrent write may move the row from one to the other.
+        """
         self._execute("SAVEPOINT look_up")
         try:
             row = self._execute(sql.FIND_CURRENT, (key, bucket_id, partition)).get
@@ -247,7 +253,7 @@ class CatalogReader:
     def find_in_snapshot(
         self, bucket_id: BucketId, partition: PartitionId, key: ObjectKey, snapshot: int
     ) -> tuple[Versioning, ObjectVersion | None]:
-        """Return the bucket's versioning state, and the version that a key had in the given bucket snapshot, or None."""
+        """Return the bucket's versioning state, and the key's object version in a bucket snapshot (None if it has none)."""
         self._execute("SAVEPOINT in_snapshot")
         try:
             ((number, cut, _),) = self.cuts(bucket_id, [partition], snapshot)
@@ -311,7 +317,7 @@ class CatalogReader:
     def scan_arrivals(
         self, buckets: Sequence[int], start: Position, upper: bytes, limit: int
     ) -> list[Row]:
-        """List object versions like `scan_versions`, but replace each size with the time at which the version was stored here."""
+        """Return the rows of `scan_versions`, with each version's size replaced by the time at which this store received it."""
         rows = self.scan_versions(buckets, start, upper, limit, sql.RECORD_COLUMNS)
         return [(*row[:3], _arrival(row[3]), *row[4:]) for row in rows]
 
@@ -421,9 +427,10 @@ class CatalogReader:
     def due_buckets(
         self, lane: int, until: Instant
     ) -> dict[PartitionId, list[tuple[int, BucketId]]]:
-        """Return, by partition, the (row ID, bucket ID) of each bucket that has a lifecycle check due by `until`.
+        """Return, by partition, the (row ID, bucket ID) of each bucket in which a lifecycle action is due by the time `until`.
 
-        `lane` selects the work queue: transitions that copy data, or all other checks. Buckets closed for deletion are skipped.
+        `lane` selects the lifecycle queue: one holds transitions that copy data, and the other holds all remaining actions.
+        Buckets that are being deleted are skipped.
         """
         found: dict[PartitionId, list[tuple[int, BucketId]]] = {}
         if format_of(self._connection) >= SETTINGS_FORMAT:
@@ -433,7 +440,10 @@ class CatalogReader:
         return found
 
     def due(self, bucket: int, lane: int, until: Instant, limit: int) -> list[DueEntry]:
-        """Return a bucket partition's lifecycle checks that are due by `until` in the work queue `lane`, earliest first."""
+        """Return up to `limit` entries of a bucket partition's lifecycle schedule that are due by `until`, earliest first.
+
+        `bucket` is the bucket partition's row ID. `lane` selects the queue: transitions that copy data, or all other actions.
+        """
         rows = self._execute(sql.READ_DUE, (lane, bucket, until, limit))
         return [DueEntry._make(row) for row in rows]
 
@@ -447,7 +457,7 @@ class CatalogReader:
     def readable(
         self, partition: PartitionId, after: ReferencePosition | None, limit: int
     ) -> tuple[list[Reference], ReferencePosition | None]:
-        """Return a page of the extents of all versions and parts, each with the version or upload that refers to it."""
+        """Return a batch of the extents of object versions and parts, each with its owner, and the next scan position."""
         return read_references(self._execute, partition, after, limit, with_garbage=False)
 
     def references(

@@ -1,11 +1,11 @@
-"""The reference walk: a batched scan of all extents that the catalog refers to. The orphan sweep must not delete them.
+"""The reference walk: a batched scan of all extents that the catalog refers to. The orphan sweep must keep those extents.
 
     for each bucket partition, by bucket ID:   objects and versions by key, then parts of open and finished uploads
     then the GC queue
 
 A walk consists of many short reads while writes continue, so it would miss a reference that moved from an unvisited row to a
 visited one. No reference moves that way, for these reasons. A version moves only between `objects` and `versions` *under the same
-key*, and one batch reads both tables over the same key range in one snapshot. Parts do not move, and a version that is kept for
+key*, and one batch reads both tables over the same key range in one transaction. Parts do not move, and a version kept for
 point-in-time restore moves to a key that sorts later. Anything that leaves these tables goes to the GC queue, which is read last.
 So every reference that exists during the whole walk is returned at least once; some are returned twice.
 
@@ -32,7 +32,7 @@ __all__ = ["Reference", "ReferencePosition", "garbage_extent", "read_references"
 
 _LAST: Final = 2**62
 _KEYS_END: Final = b"\xff\xff"
-"""An upper bound for key scans. It sorts after all object keys, including the prefixed keys kept for point-in-time restore."""
+"""An upper bound for key scans. It sorts after all object keys, even the prefixed ones of versions kept for later restores."""
 _VERSIONS, _PARTS, _GARBAGE = range(3)
 
 _Execute = Callable[..., Any]
@@ -68,9 +68,10 @@ def read_references(
     *,
     with_garbage: bool = True,
 ) -> tuple[list[Reference], ReferencePosition | None]:
-    """Scan about `limit` rows per table for extent references. Return the references and the next position (None at the end).
+    """Read the next batch of a partition's extent references. Return them and the next position (None at the end).
 
-    If `with_garbage` is False, the GC queue is skipped, so an extent that is deleted during the scan may be omitted.
+    A batch covers at most twice `limit` rows. If `with_garbage` is False, the GC queue is skipped, so the extent of an object
+    that is deleted during the scan may be omitted.
     """
     position: ReferencePosition | None = after or ReferencePosition()
     found: list[Reference] = []

@@ -17,14 +17,14 @@ __all__ = ["Reserve"]
 
 CHECK_INTERVAL_S: Final = 0.5
 CHECK_INTERVAL_BYTES: Final = MIB
-"""Free space is measured again after this many written bytes, because a small filesystem can fill between timed checks."""
+"""The number of written bytes that triggers a free-space check, because a small filesystem can fill between timed checks."""
 
 
 class Reserve:
     """Tracks whether the drive of an unreplicated catalog has reached its free-space reserve."""
 
     def __init__(self, directory: Path, reserve_bytes: int | None, wal: WalLimiter) -> None:
-        """`reserve_bytes` is the space to keep free so that deletes can commit. None means the `storage.headroom` default."""
+        """`reserve_bytes` is the space to keep free so that deletes can commit. None selects the default reserve."""
         self._directory = directory
         self._reserve_bytes = reserve_bytes
         self._wal = wal

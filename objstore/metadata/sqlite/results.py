@@ -27,7 +27,10 @@ RETENTION_MS: Final = 20_000
 
 
 class OpResults:
-    """Stores the result of each catalog command by operation ID, including results that are not yet committed."""
+    """Stores the result of each catalog command by operation ID, so that a retry gets the same result and is not applied again.
+
+    Lookups also see the results of the transaction that is still open.
+    """
 
     def __init__(self, connection: apsw.Connection, partition: PartitionId) -> None:
         self._execute = connection.execute

@@ -50,7 +50,7 @@ class RowBuffer:
         self._changes.clear()
 
     def select(self, query: str, terms: tuple[Any, ...]) -> list[VersionRow]:
-        """Run a query for object version rows. Invalid UTF-8 is replaced, so that a damaged version can still be deleted."""
+        """Run a query for object version rows. Invalid UTF-8 is read as U+FFFD, so that a damaged version can be deleted."""
         try:
             return list(map(VersionRow._make, self._execute(query, terms)))
         except UnicodeDecodeError:
@@ -90,7 +90,7 @@ class RowBuffer:
         self._added[inline_id] = data
 
     def remove_inline(self, inline_id: int) -> None:
-        """Buffer the deletion of an object's or part's inline data. If the data itself is still buffered, just drop it."""
+        """Buffer the deletion of an object's or part's inline data. If its insertion is still buffered, cancel that instead."""
         if self._added.pop(inline_id, None) is None:
             self._removed.append(inline_id)
 

@@ -1,4 +1,4 @@
-"""A scan that verifies every row of one catalog partition. It continues past damaged rows, and holds one row in memory."""
+"""A scan that verifies every row of one catalog partition. It continues past damaged rows, and reads one row at a time."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def scan_partition(connection: apsw.Connection, partition: PartitionId) -> Itera
 
 def _scan(verifier: RowVerifier, scopes: list[Scope]) -> Iterator[_Finding]:
     damaged_parts: dict[str, str] = {}
-    """The errors of damaged multipart parts, by upload ID. Each is reported once the scan reaches the part's object or upload."""
+    """The error messages of damaged parts, by upload ID. Each is held until the scan finds the part's object or upload."""
     for scope in scopes:
         try:
             for row in verifier.scan(scope):

@@ -49,7 +49,7 @@ READ_ERRORS: Final = (Corrupt, apsw.Error, ValueError, TypeError)
 WRONG_INLINE_ID: Final = ("the inline data is missing", "the inline data belongs to another object")
 """The error messages for a row whose `inline_id` column points to missing inline data, or to that of another object."""
 OBJECT_TABLES: Final = ("parts", "uploads", "objects", "versions")
-"""The tables that describe objects, in scan order. Parts come first, so a damaged part is known when its object is reached."""
+"""The tables that describe objects, in scan order. Parts come first, so that their damage can be reported with their object."""
 
 _TEXT_COLUMNS: Final = (
     "SELECT t.name, c.name, c.type='TEXT' FROM sqlite_schema t, pragma_table_info(t.name) c "
@@ -139,7 +139,7 @@ class Scope(NamedTuple):
 
 
 class Verified(NamedTuple):
-    """The result for a row that passed verification. For an object version or part, it has the decoded record and inline data."""
+    """The result of verifying an intact row. For an object version or a part, it holds the record and any inline data."""
 
     record: ObjectVersion | Part | None = None
     inline: bytes | None = None
@@ -167,7 +167,10 @@ class RowVerifier:
         self.applied: int = self.execute(_APPLIED, (partition,)).get or 0
 
     def buckets(self, first: bytes = b"", only: bytes = b"") -> list[tuple[bytes, int]]:
-        """Return (bucket ID, row ID) of this partition's buckets in ID order: those from `first` on, or just `only` if set."""
+        """Return (bucket ID, row ID) for this partition's buckets with an ID of at least `first`, in ID order.
+
+        If `only` is set, return just the bucket with that ID.
+        """
         found: list[Any] = self.execute(_BUCKETS, (self.partition, first, only)).fetchall()
         return found
 
@@ -287,7 +290,7 @@ def _is_content_of(record: ObjectVersion | Part, data: bytes) -> bool:
 def _key_after(
     table: Table, row: Mapping[str, Any], last: tuple[Any, ...]
 ) -> tuple[Any, ...] | None:
-    """Return a row's sort key. Return None if it does not sort after the previous key (`last`), which indicates damage."""
+    """Return a row's sort key, or None if that key does not sort after the previous row's (`last`), which indicates damage."""
     try:
         key = table.key_of(row)
         is_later = not last or key > last
@@ -320,7 +323,10 @@ def verify_structure(connection: apsw.Connection, table: str = "") -> None:
 
 
 def verify_counters(connection: apsw.Connection, partition: int | None = None) -> None:
-    """Raise one of `READ_ERRORS` if the version rows of a partition, or of the whole file, do not match the usage counters."""
+    """Raise one of `READ_ERRORS` if the number of object versions in a bucket differs from the bucket's usage counters.
+
+    Only the buckets in `partition` are checked, or those in the whole catalog file if it is None.
+    """
     counts: Any = connection.execute(_MISCOUNTED, (partition,)).fetchone()
     if counts is not None:
         raise CorruptRecord(f"a bucket has {counts[0]} versions, but its counters say {counts[1]}")

@@ -1,8 +1,8 @@
 """The schema of `catalog.sqlite`, in SQLAlchemy Core. `docs/formats/catalog.md` describes the columns.
 
 Importing SQLAlchemy takes 250 ms, so a server reads files that are generated from this module: the SQL that creates the tables,
-and `tables.json`, from which snapshots take their tables and columns. `python -m objstore.metadata.sqlite.schema` writes them,
-and a test keeps them current. The order of tables and columns is part of the snapshot format.
+and `tables.json`, from which Raft snapshots take their tables and columns. `python -m objstore.metadata.sqlite.schema` writes
+these files, and a test keeps them current. The order of tables and columns is part of the Raft snapshot format.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def _blob(name: str, *, nullable: bool = False) -> Column[bytes]:
 def _clustered(
     name: str, *parts: Any, info: dict[str, Any] | None = None, metadata: MetaData = METADATA
 ) -> Table:
-    """Declare a table that is stored in the B-tree of its primary key."""
+    """Declare a strict `WITHOUT ROWID` table, whose rows SQLite stores in the B-tree of the primary key."""
     return Table(
         name, metadata, *parts, sqlite_with_rowid=False, sqlite_strict=True, info=info or {}
     )
@@ -228,7 +228,7 @@ SETTINGS: Final = Table(
     info={"format": SETTINGS_FORMAT},
 )
 
-# It has no `partition` column, because installing a snapshot would have to rewrite that in every row.
+# It has no `partition` column, because installing a Raft snapshot would have to rewrite that in every row.
 DUE: Final = _clustered(
     "due",
     _integer("shard"),
@@ -359,7 +359,7 @@ def ddl(tables: Iterable[Table], *, if_not_exists: bool = False) -> str:
 def generated_files() -> dict[Path, str]:
     """Return the content of each file that is generated from the schema: the SQL scripts, and `tables.json`.
 
-    `tables.json` lists only the tables that partition snapshots copy.
+    `tables.json` lists only the tables that the Raft snapshot of a partition copies.
     """
     tables = [
         json.dumps(
