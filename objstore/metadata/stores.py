@@ -25,7 +25,7 @@ class Writer(Protocol):
 
 
 class Store(Protocol):
-    """The writer and the reader of one catalog file in this process."""
+    """This process's access to one catalog file: a writer and a reader."""
 
     @property
     def writer(self) -> Writer: ...
@@ -75,7 +75,7 @@ class CatalogStore:
         kept_bytes: int = 0,
         reserve_bytes: int | None = 0,
     ) -> None:
-        """Open the catalog file. `CatalogWriter` documents the options."""
+        """Open the catalog file. For the keyword arguments, see `CatalogWriter.__init__` and `CatalogWriter.start`."""
         self.writer = CatalogWriter(
             path, on_fatal=on_fatal, kept_bytes=kept_bytes, reserve_bytes=reserve_bytes
         )

@@ -33,7 +33,10 @@ _HORIZON: Final = (
 
 
 class Cut(NamedTuple):
-    """A snapshot's boundary in the bucket partition with the ID `number`: it contains only versions older than `sequence`."""
+    """The boundary of a bucket snapshot in one bucket partition, whose integer ID is `number`.
+
+    The snapshot contains only object versions whose commit sequence number is below `sequence`.
+    """
 
     number: int
     sequence: int
@@ -41,16 +44,16 @@ class Cut(NamedTuple):
 
 
 class Selection(Enum):
-    """The kind of snapshot listing. Each value is SQL: (columns, filter on `objects`, filter on `snapshot_entries`)."""
+    """What to list of a bucket snapshot. Each value is SQL: (columns, filter on `objects`, filter on `snapshot_entries`)."""
 
     OBJECTS = (LIST_COLUMNS, "sequence<{cut}", "sequence<{cut}")
     VERSIONS = (f"{LIST_COLUMNS}, version_id, 0, sequence", "sequence<{cut}", "sequence<{cut}")
     CHANGES = (LIST_COLUMNS, "sequence>={cut}", "TRUE")
-    """Selects the keys that were written or deleted after the snapshot was taken."""
+    """Selects the object keys that were written or deleted after the bucket snapshot was taken."""
 
 
 class SnapshotCursor:
-    """A cursor (`objstore.metadata.listing`) that lists a snapshot across the bucket partitions in one catalog file."""
+    """A listing cursor (`objstore.metadata.listing`) over a bucket snapshot. It covers the partitions in one catalog file."""
 
     def __init__(
         self,
@@ -76,7 +79,7 @@ class SnapshotCursor:
     def horizon(self, key: bytes, upper: bytes, rows: int) -> bytes:
         """Return an end key, at most `upper`, such that a scan from `key` to that end key reads about `rows` rows.
 
-        Only the first partition is sampled, because hashing spreads the keys evenly over the partitions.
+        The estimate reads only the first bucket partition, because hashing spreads the keys evenly over the partitions.
         """
         terms = (self.cuts[0].number, key, upper, _REACH_MIN + rows // len(self.cuts))
         found: bytes = self._execute(_HORIZON, terms).get

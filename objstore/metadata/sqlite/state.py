@@ -1,8 +1,8 @@
 """`CatalogState` on SQLite: the rows of one partition, within the writer's open transaction.
 
 The state of each bucket partition, the applied log index and the counters are cached between transactions. Changes to frequently
-written tables are buffered. `flush` writes both once per transaction, and `load` discards both after a rollback. This module only
-stores rows; the state machine decides what to change.
+written tables are buffered. `flush` writes the cached and buffered changes once per transaction, and `load` discards them after a
+rollback. This module only stores rows; the state machine decides what to change.
 """
 
 from __future__ import annotations
@@ -194,7 +194,7 @@ class SqlState:
     def _has_format(self, version: int) -> bool:
         """Return whether the catalog file's format version is at least `version`.
 
-        The version is read again while it is too low, because a write to another partition may have upgraded the file.
+        If the cached version is lower, it is read again, because a write to another partition may have upgraded the file.
         """
         if self._format < version:
             self._format = format_of(self._connection)

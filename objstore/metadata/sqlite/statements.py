@@ -130,7 +130,7 @@ REMOVE_INLINE_ROWS: Final = {
 
 
 def with_text_as_bytes(query: str) -> str:
-    """Rewrite a query of version rows to return text columns as bytes, so that damaged text causes no decoding error."""
+    """Rewrite a query for object versions to return text columns as bytes, so that damaged text causes no decoding error."""
     columns = (
         f"CAST({name} AS BLOB)" if name in VERSION_TEXT else name for name in _VERSION.split(", ")
     )

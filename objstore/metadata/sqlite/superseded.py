@@ -4,7 +4,7 @@ Such damage is reported for information only, and raises no alarm. A version tha
 if
 
 * the current version has the same ETag and size;
-* the scrub found the damage first, and the version was then replaced or deleted; or
+* the version was replaced or deleted after the scrub had found the damage; or
 * the operator has dismissed the alarm (`objstore-node scrub dismiss`).
 
 A current version and an open upload are never superseded.
@@ -27,7 +27,7 @@ from objstore.model.restore_window import object_key_of, parse_retired_id
 __all__ = ["DISMISSED", "DamageHistory", "former_name", "has_released_upload"]
 
 DISMISSED: Final = Instant(0)
-"""Replaces the time at which the scrub found a version damaged, once the operator has run `scrub dismiss` for that version."""
+"""A sentinel for the time at which the scrub found a version damaged. It means that the operator ran `scrub dismiss` for it."""
 
 _OF_KEY: Final = (
     "shard IN (SELECT number FROM shards WHERE bucket_id=?1 AND partition>=0) AND key=?2"
@@ -43,13 +43,13 @@ _REFERS: Final = " UNION ALL ".join(
 
 
 class DamageHistory(NamedTuple):
-    """The times at which the scrub first found each damaged object version (`found`), and the current time (`now`)."""
+    """`found` maps each damaged object version to the time when the scrub first found the damage. `now` is the current time."""
 
     found: Mapping[Owner, Instant] = MappingProxyType({})
     now: Instant = Instant(0)
 
     def is_superseded(self, connection: apsw.Connection, owner: Owner) -> bool:
-        """Return whether the damaged version `owner` needs no alarm, because the operator has replaced, deleted or dismissed it.
+        """Return whether the damaged object version `owner` needs no alarm: it was replaced or deleted, or its alarm dismissed.
 
         The check uses plain table columns and decodes no version records, because those may be damaged.
         """
@@ -75,7 +75,7 @@ class DamageHistory(NamedTuple):
 
 
 def former_name(key: bytes, version_id: str) -> tuple[bytes, str]:
-    """Return the key and version ID that a version had before it was removed and retained for a restore window or a snapshot.
+    """Return the original key and version ID of a deleted or overwritten version that is kept for restore or a bucket snapshot.
 
     Such a version is stored under an internal key and ID. For any other version, the arguments are returned unchanged.
     """
@@ -86,5 +86,5 @@ def former_name(key: bytes, version_id: str) -> tuple[bytes, str]:
 
 
 def has_released_upload(connection: apsw.Connection, owner: Owner, upload_id: str) -> bool:
-    """Return whether the version `owner` was overwritten or deleted, and thus no longer refers to the parts of `upload_id`."""
+    """Return whether the object version `owner` was overwritten or deleted, and so no longer uses the parts of `upload_id`."""
     return not connection.execute(_REFERS, (*owner, upload_id.encode())).fetchall()

@@ -1,11 +1,11 @@
 """The WAL size limit of a catalog file, enforced by its writer thread between transactions.
 
-A PASSIVE checkpoint runs above 16 MiB, and a complete one when the writer is idle or above 256 MiB. A blocking reader and a
-full drive are not errors; a drive failure is raised.
+A PASSIVE checkpoint runs when the WAL exceeds 16 MiB. A complete one runs when the WAL exceeds 256 MiB or the writer is idle. If
+a reader or a full drive prevents a checkpoint, that is not an error. A drive failure is raised.
 
-After a complete checkpoint (`restart`) the WAL keeps its blocks, so deletes can be written even if another program fills the
-drive; `truncate` releases them, unless the drive is full. If the drive is too full to checkpoint the WAL into the database file,
-`free_space` releases the space that the `BallastFile` reserves. The ballast grows with the WAL, to cover that checkpoint.
+After a complete checkpoint (`restart`) the WAL keeps its disk blocks, so deletes can be written even if another program fills the
+drive. `truncate` releases those blocks, unless the drive is full. If the drive is too full to checkpoint the WAL, `free_space`
+releases the space that the `BallastFile` reserves. That file grows with the WAL, so that its space suffices for the checkpoint.
 
 Free pages are returned to the filesystem when the writer is idle, and under load after each complete checkpoint (`FreePages`).
 """
@@ -28,12 +28,12 @@ __all__ = ["WalLimiter"]
 
 CHECKPOINT_BYTES: Final = 16 * MIB
 CHECKPOINT_STEP_BYTES: Final = 4 * MIB
-"""After a passive checkpoint, the WAL must grow by this much before the next attempt."""
+"""The minimum growth of the WAL between one PASSIVE checkpoint and the next."""
 TRUNCATE_BYTES: Final = 256 * MIB
 BUSY_BALLAST_BYTES: Final = 2 * CHECKPOINT_BYTES
-"""The size to which the ballast file (reserved disk space) grows under write load. It covers one checkpoint and later deletes."""
+"""The size of the ballast file (reserved disk space) under write load: enough for one WAL checkpoint and the deletes after it."""
 IDLE_S: Final = 0.5
-"""Idle time after which the WAL is fully checkpointed."""
+"""How long the catalog writer must be idle before it checkpoints the whole WAL."""
 
 
 class WalLimiter:
@@ -69,7 +69,7 @@ class WalLimiter:
         return self._pages
 
     def record_checkpointed(self, pages_count: int) -> None:
-        """Record how many WAL frames another connection has checkpointed."""
+        """Record that another connection has checkpointed `pages_count` WAL frames. If that is all, set `is_checkpointed`."""
         if pages_count == self._pages:
             self.is_checkpointed = True
 

@@ -49,7 +49,7 @@ DONE = Done()
 
 
 def open_bucket(state: CatalogState, command: OpenShard) -> Done:
-    """Create the bucket's record in this partition. An existing record is left unchanged, even if DeleteBucket has closed it."""
+    """Create a bucket's record in a metadata partition. An existing record stays unchanged, even if DeleteBucket closed it."""
     if state.bucket(command.bucket_id) is None:
         state.add_bucket(command.bucket_id)
     return DONE
@@ -149,10 +149,11 @@ def versioning_rank(generation: int, versioning: Versioning) -> tuple[int, bool]
 def advance_versioning(
     state: CatalogState, bucket: BucketPartition, command: AdvanceVersioning
 ) -> Done:
-    """Set a bucket partition's versioning state, unless it already has a later one.
+    """Set a bucket partition's versioning state, unless the partition has already applied a later versioning change.
 
     All partitions of the bucket thus converge, in whatever order the commands arrive. If the bucket has object lock, this
-    partition stores "enabled" even if the command says "suspended". "Enabled" wins a tie, so it overrides the other partitions.
+    partition stores "enabled" even if the command says "suspended". Of two changes with the same generation, "enabled" counts as
+    the later one, so it overrides a "suspended" that other partitions have stored.
     """
     versioning = Versioning.ENABLED if has_object_lock(bucket) else command.versioning
     rank = versioning_rank(command.generation, versioning)

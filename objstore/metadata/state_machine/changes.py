@@ -145,7 +145,7 @@ def _paused_rules(
 def advance_log(state: CatalogState, command: AdvanceLog) -> Done:
     """Save the consumers' positions in the change log, then delete entries that are consumed or exceed the age or size limit.
 
-    It also removes expired tombstones.
+    The command also removes expired tombstones (the records of deleted versions that bucket replication keeps).
     """
     bucket = state.bucket(command.bucket_id)
     if bucket is None or bucket.log is None:
@@ -172,7 +172,7 @@ def advance_log(state: CatalogState, command: AdvanceLog) -> Done:
 def _trim_point(
     state: CatalogState, bucket: BucketPartition, log: ChangeLog, command: AdvanceLog
 ) -> int:
-    """Return the entry number up to which the change log can be trimmed, inclusive."""
+    """Return the number of the last change log entry that can be deleted now."""
     stored = log.state
     last = min(log.end, stored.trimmed + TRIMMED_ROWS_MAX)
 
@@ -198,7 +198,7 @@ def check_delivered(bucket: BucketPartition) -> None:
 
 
 def _owes_deletions(bucket: BucketPartition, name: str, cursor: Cursor) -> bool:
-    """Return whether the replication destination `name` may have missed deletions that lie before its change log cursor.
+    """Return whether the replication destination `name` may still need deletions that its change log cursor has already passed.
 
     This can happen because the cursor skips changes after a gap in the log, after a failed delivery and while a rule is paused.
     Only a scan of the tombstones then finds the skipped deletions.

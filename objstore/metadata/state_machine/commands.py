@@ -102,28 +102,31 @@ class Command(msgspec.Struct, frozen=True, array_like=True, tag=True, kw_only=Tr
     at: Instant
     """The time at which the gateway proposed the command. It does not determine the order of commands.
 
-    A new version gets this time as Last-Modified, or 1 ms after the key's previous version if that is later.
+    A new version's Last-Modified is this time, but at least 1 ms after the Last-Modified of the key's previous version.
     """
     bucket_id: BucketId
 
 
 class OpenShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Create the bucket's record in this partition. Idempotent."""
+    """Create a bucket's record in the metadata partition that receives the command. Idempotent."""
 
 
 class CloseShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Close an empty bucket partition to writes, and abort its open uploads. Can raise `BucketNotEmpty`."""
+    """First step of DeleteBucket for a single-partition bucket: reject further requests and abort the open uploads.
+
+    Raises `BucketNotEmpty` unless the bucket is empty.
+    """
 
     spares_uploads: bool = False
     """If True, the command raises `BucketNotEmpty` while multipart uploads are in progress. If False, it aborts those uploads."""
 
 
 class ReopenShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Reopen a bucket partition that `CloseShard` closed, when DeleteBucket fails because another partition is not empty."""
+    """Undo `CloseShard` after a DeleteBucket has failed, so that the bucket partition accepts requests again."""
 
 
 class DropShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Permanently remove a closed bucket partition."""
+    """Permanently remove a bucket partition that `CloseShard` has closed. This is the last catalog step of DeleteBucket."""
 
 
 class SetVersioning(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -146,7 +149,7 @@ class FenceShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
 
 
 class UnfenceShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Lift the write block that this DeleteBucket attempt placed on a bucket partition. Can raise `NoSuchBucket`."""
+    """Undo `FenceShard`: unblock writes if the DeleteBucket attempt `deletion` blocked them. Can raise `NoSuchBucket`."""
 
     deletion: int
 
@@ -159,7 +162,7 @@ class DropFencedShard(Command, frozen=True, array_like=True, tag=True, kw_only=T
 
 
 class AdvanceVersioning(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Set the versioning state in one partition of a multi-partition bucket, unless it has applied a later versioning change."""
+    """Set the versioning state in one partition of a multi-partition bucket, unless the partition already has a later change."""
 
     versioning: Versioning
     generation: int
@@ -185,7 +188,7 @@ class PutVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     conditions: Conditions = Conditions()
     quota: Quota | None = None
     trusted_at: Instant | None = None
-    """An upper bound on the current time, used as the start of the default retention period. Set only if object lock is on."""
+    """An upper bound on the current time, from which the default retention period is counted. Set only if object lock is on."""
     actor: Actor | None = None
 
 
@@ -227,7 +230,7 @@ class RenameKey(CopyVersion, frozen=True, array_like=True, tag=True, kw_only=Tru
 
 
 class DeleteKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """DeleteObject without a version ID (s3 rules 4.14, 4.15.3, 4.15.4). Returns `Deleted`."""
+    """Execute a DeleteObject request that has no version ID (s3 rules 4.14, 4.15.3, 4.15.4). Returns `Deleted`."""
 
     key: ObjectKey
     marker: ObjectVersion
@@ -252,8 +255,8 @@ class DeleteVersion(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
 class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Replace the tags or the ACL of a version (the current one if `version_id` is None). Returns `Written`.
 
-    Gateways send it instead of `UpdateAttributes` while the cluster feature level is too low for that command. An ACL change also
-    carries the version's present tags, because older releases ignore `acl` and always store `tags`.
+    Gateways send this command while the cluster feature level is too low for `UpdateAttributes`. A command that changes the ACL
+    also carries the version's present tags, because older releases ignore `acl` and always store `tags`.
     """
 
     key: ObjectKey
@@ -264,9 +267,9 @@ class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
 
     @property
     def actor(self) -> None:
-        """Always None, because `SetTags` has no field for the requester that a change log entry records.
+        """Always None. Other commands name the requester here, for the change log, but `SetTags` has no such field.
 
-        In a bucket with a change log, tag and ACL changes are sent as `UpdateAttributes`, which has that field.
+        In a bucket with a change log, tag and ACL changes are therefore sent as `UpdateAttributes`.
         """
 
 
@@ -306,9 +309,10 @@ class SetLegalHold(Command, frozen=True, array_like=True, tag=True, kw_only=True
 
 
 class RewrapKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Replace the encryption record, which holds the wrapped data key, of a version or an upload. Repeating it changes nothing.
+    """Replace the encryption record (with the wrapped data key) of an object version or a multipart upload. Idempotent.
 
-    If both IDs are None, it targets the current version. Raises `OperationAborted` unless the stored wrapped key is `expected`.
+    If `version_id` and `upload_id` are both None, the current version is changed. Raises `OperationAborted` unless the stored
+    wrapped key equals `expected`.
     """
 
     key: ObjectKey
@@ -376,7 +380,7 @@ class AbortUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True)
 
 
 class ForgetGarbage(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Remove entries from the GC queue after their shards were moved to the trash."""
+    """Remove entries from the garbage collection (GC) queue, after the drives have moved those extents' shards to the trash."""
 
     sequences: tuple[int, ...]
 
@@ -384,8 +388,8 @@ class ForgetGarbage(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
 class MoveShards(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Record the locations of an extent's shards after a repair or migration. Returns `Done`, even if the extent was deleted.
 
-    The extent belongs to a version of the key, or to a part if `upload_id` is given. `misplaced` replaces the extent's list
-    of shards that are not on their primary drives.
+    The extent belongs to an object version, or to a multipart part if `upload_id` is given. `misplaced` is the extent's new list
+    of the shards that are missing or are not on their primary drives.
     """
 
     key: ObjectKey
@@ -395,16 +399,16 @@ class MoveShards(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     part: int
     misplaced: tuple[Misplaced, ...]
     placed_by: int = 0
-    """The version of the data placement ring that the extent must have, or the command raises `OperationAborted`. 0 means any."""
+    """The extent's expected placement ring version. A mismatch raises `OperationAborted`. 0 accepts any version."""
     ring_version: int = 0
-    """The version of the data placement ring by which the shards are placed after the move. 0 keeps the extent's ring version."""
+    """The placement ring version to record in the extent after its shards have moved. 0 keeps the recorded version."""
 
 
 class ReplaceExtent(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Replace an extent with a rewritten copy of the same data, such as one with another redundancy scheme.
 
-    The fields identify the old extent as in `MoveShards`. The old extent is queued for GC. If nothing refers to it any more, the
-    new extent is not needed and is queued instead.
+    The fields identify the old extent as in `MoveShards`. The old extent is queued for GC. But if no version or part has the
+    old extent any more, the new extent is not needed and is queued instead.
     """
 
     key: ObjectKey
@@ -432,7 +436,7 @@ class ApplyLifecycle(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
     marker_id: VersionId
     """The version ID to use if the lifecycle action adds a delete marker."""
     has_failed_rewrite: bool = False
-    """True if the lifecycle job failed to copy the data for a transition. The version is then expired instead, if that is due."""
+    """True if the lifecycle job failed to copy the data for a transition. If an expiration is also due, that runs instead."""
 
 
 class TransitionVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -475,14 +479,17 @@ class AbortIdleUpload(Command, frozen=True, array_like=True, tag=True, kw_only=T
 
 
 class AdvanceLog(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Save the consumers' positions in a change log, and trim the log. A position never moves back."""
+    """Save the consumers' read positions in a bucket's change log, and trim the log. A position never moves back."""
 
     cursors: dict[str, Cursor]
     now: Instant
     """The current time from the trusted clock, used to compute the age of change log entries."""
     age_s: int
     bytes_max: int
-    """The change log's size limit. Entries beyond this size or older than `age_s` are deleted even if they are undelivered."""
+    """The maximum size of the change log. The oldest entries are deleted to meet it, even if they are undelivered.
+
+    The same holds for entries that are older than `age_s`.
+    """
 
 
 class MarkReplication(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -490,22 +497,25 @@ class MarkReplication(Command, frozen=True, array_like=True, tag=True, kw_only=T
 
     destination: str
     versions: tuple[tuple[ObjectKey, VersionId, bool | None], ...]
-    """(key, version ID, outcome) triples. True: replication failed. False: it has not failed. None: do not send this version."""
+    """(key, version ID, outcome) triples.
+
+    The outcome is True if replication failed, False if it did not fail, and None if the version is not to be replicated.
+    """
 
 
 class MarkDeletions(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Record in tombstones which version deletions one replication destination still needs, and which it has acknowledged.
 
-    The command also enables tombstones in the bucket partition. They are then recorded while the bucket replicates deletions.
+    The command also turns on tombstones in the bucket partition: later deletions leave one if the bucket replicates deletions.
     """
 
     destination: str
     pending: tuple[tuple[ObjectKey, VersionId], ...] = ()
-    """The (key, version ID) of deletions that the destination still needs, and that so far only the change log records."""
+    """The deletions from the change log, as (key, version ID), to record in tombstones as still needed by the destination."""
     acknowledged: tuple[tuple[ObjectKey, VersionId, int], ...] = ()
     """The deletions that the destination has acknowledged, as (key, version ID, `origin.change` of the tombstone).
 
-    The last value must match the stored tombstone, so that a later deletion of the same version stays pending.
+    An item is ignored unless its third value matches the stored tombstone, so a later deletion of the same version stays pending.
     """
 
 
@@ -519,7 +529,7 @@ class BeginSnapshot(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
 
 
 class CommitSnapshot(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Mark a snapshot as ready, and allow the writes that `BeginSnapshot` blocked. Raises `NoSuchSnapshot` if it was dropped."""
+    """Mark a bucket snapshot as ready, and unblock the writes that `BeginSnapshot` blocked. Can raise `NoSuchSnapshot`."""
 
     snapshot: int
 
@@ -545,7 +555,7 @@ class Written(msgspec.Struct, frozen=True, array_like=True, tag=True):
 
 
 class Deleted(msgspec.Struct, frozen=True, array_like=True, tag=True):
-    """The result of a delete. `version_id` identifies the new delete marker or the removed version; None if there is neither."""
+    """The result of a delete. `version_id` names the new delete marker or the version that was deleted by ID. Else it is None."""
 
     found: bool
     is_delete_marker: bool
@@ -569,7 +579,7 @@ class LifecycleApplied(msgspec.Struct, frozen=True, array_like=True, tag=True):
     action: str = ""
     """The lifecycle action that the command performed, as a value of the enum `Action`; empty if it did nothing."""
     rewrite_class: str = ""
-    """The target storage class of a due transition for which the lifecycle job must first copy `extents`. Otherwise empty."""
+    """If a transition is due but the lifecycle job must first copy the data (`extents`): the target storage class. Else empty."""
     extents: tuple[Extent, ...] = ()
 
 
@@ -612,7 +622,10 @@ FREEING: Final = (
     CommitSnapshot,
     DropSnapshot,
 )
-"""Commands that free space or undo a failed attempt to free it. They must be accepted on a full drive."""
+"""The commands that must be accepted on a full drive.
+
+Most of them free space. The others undo a failed attempt to free it, or unblock the commands that free it.
+"""
 AnyCommand: TypeAlias = (
     OpenShard
     | CloseShard

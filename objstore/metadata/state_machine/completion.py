@@ -1,8 +1,8 @@
 """CompleteMultipartUpload validation and checksums, computed from the part rows without reading data. Pure.
 
-The checks run in this order: the list ascends and names existing parts with their ETags (s3 rule 4.11.4), part sizes, part
-checksums (3.5.5), checksum type (3.5.6), object checksum (3.5.7), object size (3.5.8). They take one pass over the list;
-combining 10,000 CRCs takes a few milliseconds.
+The first check is that the request lists existing parts, in ascending order and with the right ETags (s3 rule 4.11.4). Then come
+part sizes, part checksums (3.5.5), checksum type (3.5.6), object checksum (3.5.7) and object size (3.5.8). The checks take one
+pass over the list; combining 10,000 CRCs takes a few milliseconds.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Completion(Struct, frozen=True):
 def validate_completion(
     upload: Upload, heads: Sequence[PartHead], command: CompleteUpload
 ) -> Completion:
-    """Validate a CompleteMultipartUpload request and compute its object. Raises the error of the first failed check."""
+    """Validate CompleteMultipartUpload and compute the new object's properties. Raises the error of the first failed check."""
     listed = _listed(command, {head.number: head for head in heads})
     _check_sizes(listed)
     if upload.encryption is None:
@@ -130,7 +130,10 @@ def _check_part(
 
 
 def _checksum(upload: Upload, listed: Sequence[PartHead]) -> Checksum | None:
-    """Return the checksum of the object; uploads without an algorithm get CRC64NVME (s3 rule 3.5.9)."""
+    """Combine the parts' checksums into the object's checksum.
+
+    An upload without a checksum algorithm gets CRC64NVME (s3 rule 3.5.9), or None if a part lacks that checksum.
+    """
     algorithm = upload.checksum_algorithm
     if algorithm is None:
         if not all(head.crc64nvme for head in listed):

@@ -1,4 +1,4 @@
-"""Commands for copies with parts and for renames, built from the ordinary put and delete. Pure.
+"""Commands that copy a multipart object or rename an object. They are built from the ordinary put and delete. Pure.
 
 A rename never moves a row to another key, because the orphan sweep and the rebalancer scan in key order and could miss it. The
 new version has its own extents, and those of the source are released like the data of any deleted object.
@@ -124,7 +124,7 @@ def _unchanged_source(
 ) -> VersionRow:
     """Return the row of a rename's source, or raise `PreconditionFailed` if it has changed since the gateway read it.
 
-    Attributes are compared too, because tags, the ACL, the storage class and the master key change without a new sequence number.
+    Comparing the sequence number is not enough, because it stays the same when tags, ACL, storage class or master key change.
     """
     row = state.current(bucket, command.source)
     if row is not None and row.sequence == command.source_sequence:

@@ -53,12 +53,16 @@ UPLOAD: Final = 1
 WALK: Final = 2
 METADATA_LANE: Final = 0
 REWRITE_LANE: Final = 1
-"""The lifecycle queue for transitions that copy data. It has its own job, so that slow copies never delay expirations."""
+"""The ID of the lifecycle queue for transitions that copy data. A separate job runs it, so copies never delay expirations."""
 
 REDUCED: Final = "REDUCED_REDUNDANCY"
 _NO_TIME: Final = Instant(0)
 WALK_START: Final = DueEntry(ObjectKey(b""), WALK, "", METADATA_LANE, _NO_TIME, sequence=2**62)
-"""The entry that starts a rebuild of the lifecycle schedule. It sorts after overdue lifecycle actions, so those run first."""
+"""The schedule entry that starts a rebuild of the lifecycle schedule. It is due at once.
+
+Its high `sequence` sorts it after entries with the same due time, so the overdue actions that one step of the rebuild finds run
+before the next step.
+"""
 
 
 def update_due_index(
@@ -93,7 +97,7 @@ def _lifecycle(settings: BucketSettings | None) -> Lifecycle | None:
 
 
 def needs_rewrite(row: VersionRow, storage_class: str) -> bool:
-    """Return whether a storage class transition must copy a version's data, because the new class has another redundancy."""
+    """Return whether a transition to `storage_class` must copy a version's data, because the redundancy scheme changes."""
     has_extents = row.inline_id is None and row.size > 0
     return has_extents and (row.storage_class == REDUCED) != (storage_class == REDUCED)
 
@@ -108,7 +112,7 @@ class KeySchedule:
     ) -> None:
         """`now` is the current time from the clock in `objstore.model.trusted_time`, which ignores jumps of the system clock.
 
-        Commands from S3 clients omit `now`. No action then counts as overdue, so the one with the earliest due time is scheduled.
+        `now` is omitted for S3 client writes. No lifecycle action then counts as overdue, so the earliest one is scheduled.
         """
         self._state = state
         self._bucket = bucket
@@ -145,7 +149,7 @@ class KeySchedule:
         return rules.lone_marker(version_of(row)) if is_lone else None
 
     def due_expiration(self, row: VersionRow) -> Due | None:
-        """Return the lifecycle expiration of a current version if it is due, ignoring any transition that would come first."""
+        """Return the expiration action for `row` if it is the current version and is due to expire. Transitions are ignored."""
         current = self._state.current(self._bucket, self._key)
         if self.rules is None or current is None or current.sequence != row.sequence:
             return None
@@ -187,7 +191,7 @@ class KeySchedule:
         self._store(entry, due)
 
     def postpone_version(self, row: VersionRow) -> None:
-        """Schedule a version's next lifecycle check in 5 minutes, or sooner if tests have shortened the lifecycle day."""
+        """Postpone a version's next lifecycle check by 5 minutes, or by less if a test has shortened the length of a day."""
         lifecycle = _lifecycle(self._bucket.settings)
         at = Instant(self._now + max(500, 0 if lifecycle is None else lifecycle.day_ms // 288))
         entry = DueEntry(self._key, VERSION, row.version_id, METADATA_LANE, at, row.sequence)

@@ -23,7 +23,7 @@ from objstore.model.restore_window import RESERVED, RETIRED
 __all__ = ["WALK_ROWS", "walk_bucket"]
 
 WALK_ROWS: Final = 200
-"""Maximum number of rows per table that one step (`WalkBucket`) of a lifecycle schedule rebuild visits."""
+"""The maximum number of rows that one `WalkBucket` command reads from each table while it rebuilds the lifecycle schedule."""
 
 
 class _Position(msgspec.Struct, frozen=True, array_like=True):

@@ -61,10 +61,10 @@ def move_shards(state: CatalogState, bucket: BucketPartition, command: MoveShard
 
 
 def replace_extent(state: CatalogState, bucket: BucketPartition, command: ReplaceExtent) -> Done:
-    """Replace an extent of a version or a part, and queue the old extent for GC.
+    """Replace an extent of an object version or a multipart part, and queue the old extent for GC.
 
-    If nothing refers to the old extent any more, the new one is queued for GC instead. A repeated command finds the new extent
-    already in place, and queues nothing.
+    If the version or part no longer has the old extent, the new one is not needed and is queued instead. A repeated command finds
+    the new extent already in place, and queues nothing.
     """
     check_fence(state, command.extent)
     if _refers_to_new_extent(state, bucket, command):
@@ -112,7 +112,7 @@ def _change(
     command: MoveShards | ReplaceExtent,
     change: Callable[[Extent], Extent],
 ) -> Extent | None:
-    """Apply `change` to a command's target extent, and update the repair queue. Return the old extent, or None if gone."""
+    """Apply `change` to a command's extent, and update the repair queue. Return the old extent, or None if it is gone."""
     found = (
         _change_in_version(state, bucket, command, change)
         if command.upload_id is None

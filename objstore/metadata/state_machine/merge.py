@@ -52,7 +52,7 @@ from objstore.model.objects import ExtentBody, InlineBody, ObjectVersion, PartsB
 __all__ = ["find_row", "merge_version", "store_row"]
 
 _SPACING: Final = 2**24
-"""The gap between the sequence numbers of a key's versions after renumbering."""
+"""The gap that renumbering leaves between the sequence numbers of a key's versions, so that imported versions fit in between."""
 _STEP: Final = 2**10
 _NO_LOCK: Final = ObjectLock()
 _DELETED: Final = (
@@ -175,7 +175,7 @@ def _with_later_attributes(stored: ObjectVersion, other: ObjectVersion) -> Objec
 
 
 def _revival(command: MergeVersion, tombstone: ObjectVersion) -> MergeVersion:
-    """Return the command that re-creates a version which this site has deleted, when another site replicates it back.
+    """Return the command that re-creates a locally deleted version from the copy that another site has replicated back.
 
     Only a version under object lock is re-created. Raises `BadRequestError` if the copy has no lock in force, or if this site
     released that lock before it deleted the version.
@@ -215,8 +215,8 @@ def _insert(
 ) -> VersionRow:
     """Insert the command's version into its key's history, in place of the row `replaced` if given. Return the new row.
 
-    `is_revived` means that this site had deleted the version. It is then replicated like a local write, because the deletion may
-    have reached a destination.
+    `is_revived` means that this site had deleted the version and now re-creates it. The version is then replicated like a local
+    write, because a replication destination may already have applied the deletion.
     """
     version = _admitted(state, bucket, command, replaced)
     if is_revived or not (version.origin or NO_ORIGIN).is_replica:

@@ -174,7 +174,10 @@ def install(
     *,
     current: VersionRow | None,
 ) -> Written:
-    """Make a version the current one. Depending on the versioning state, its predecessor becomes noncurrent or is removed."""
+    """Store `version` as its key's current version. The previous one becomes noncurrent, or is deleted if it is overwritten.
+
+    A write overwrites the key's null version unless versioning is enabled.
+    """
     at = command.at
     if bucket.settings is not None or version.lock is not None:
         version = with_default_retention(bucket, version, max(at, command.trusted_at or at))
@@ -424,12 +427,12 @@ def _replaced_null(
 
 
 def _after(latest: VersionRow | None, at: Instant) -> Instant:
-    """Return a new version's Last-Modified: the write time `at`, or 1 ms after the key's `latest` version if that is later."""
+    """Return a new version's Last-Modified: the write time `at`, but at least 1 ms after that of the key's `latest` version."""
     return at if latest is None or latest.last_modified < at else Instant(latest.last_modified + 1)
 
 
 def remove_current(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:
-    """Take a key's current object out of the table `objects`."""
+    """Remove a key's current version from the table `objects`. The caller then stores it as noncurrent or deletes it."""
     if bucket.snapshots:
         record_replaced(state, bucket, row)
     state.remove_current(bucket, ObjectKey(row.key))
@@ -443,9 +446,10 @@ def _release_version(
     version: ObjectVersion | None,
     at: Instant,
 ) -> None:
-    """Subtract a removed version from the bucket's usage, and free its data unless a restore window or snapshot keeps it.
+    """Subtract a deleted version from the bucket's usage, and free its data unless it is kept for restore or a bucket snapshot.
 
-    `version` is the decoded record, or None if that is damaged. It is preferred to the columns of `row`, which have no checksum.
+    `version` is `row` decoded, or None if the record is damaged. The usage is taken from `version` if possible, because the
+    columns of `row` have no checksum.
     """
     usage = bucket.usage
     is_retired = (bucket.settings is not None or bucket.snapshots) and retire(

@@ -17,9 +17,9 @@ __all__ = ["recording_rules", "with_destinations", "with_stamps"]
 def with_stamps(
     bucket: BucketPartition, old: ObjectVersion, new: ObjectVersion, at: Instant
 ) -> ObjectVersion:
-    """Return `new` with the time `at` recorded for each of its tags, legal hold and retention that differ from `old`.
+    """Return `new`, with `at` as the change time of each attribute (tags, legal hold, retention) that differs from `old`.
 
-    Bucket replication resolves conflicts by these timestamps, so they increase even if the clock goes back.
+    Bucket replication resolves conflicts by these times, so each is made later than the previous one even if the clock goes back.
     """
     # An existing `origin` or stored bucket settings prove that every cluster node supports the `origin` field.
     if old.origin is None and bucket.settings is None:
@@ -43,7 +43,7 @@ def with_stamps(
 def with_destinations(bucket: BucketPartition, version: ObjectVersion) -> ObjectVersion:
     """Mark a version as pending for each replication destination whose rules match it.
 
-    The version records the next change log entry's number, so the caller must append this version's change before any other.
+    The result stores the number that the next change log entry will get, so the caller must log this version's change next.
     """
     settings, log = bucket.settings, bucket.log
     if settings is None or settings.replication is None or log is None:

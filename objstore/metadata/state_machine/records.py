@@ -120,7 +120,7 @@ class PartHead(NamedTuple):
 class TombstoneRow(NamedTuple):
     """A row of the table `tombstones`, which records a deleted version for bucket replication.
 
-    `check_at` is the time of the next expiry check, which removes the row unless a destination still needs the deletion.
+    At the time `check_at`, the row is removed unless a replication destination has yet to acknowledge the deletion.
     """
 
     key: ObjectKey
@@ -140,9 +140,10 @@ class ChangeRow(NamedTuple):
 
 
 class DueEntry(NamedTuple):
-    """An entry of the lifecycle schedule: when to next evaluate a version or an upload, or continue rebuilding the schedule.
+    """An entry of the lifecycle schedule: the time at which to evaluate the lifecycle rules for a version or an upload.
 
-    An entry is only a hint. When its time comes, the lifecycle command evaluates the rules against the current rows.
+    An entry is only a hint. When its time comes, the lifecycle command evaluates the rules against the current rows. One special
+    entry instead schedules the next step of rebuilding the schedule.
     """
 
     key: ObjectKey

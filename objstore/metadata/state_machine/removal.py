@@ -1,11 +1,11 @@
-"""Removal of an object version: the checks before it, and the release of its data. Pure.
+"""Permanent deletion of an object version: the checks before the deletion, and the release of the version's data. Pure.
 
 A damaged record does not prevent the removal of its version once the damage is *final*, which means that no intact copy exists:
 
 * In a catalog without replicas, all damage is final.
 * In a replicated catalog, damage is final when the scrub has *sealed* the record (marked it as lost) in every replica; see
-  `objstore.model.versioned`. A replica that needs any other damaged record raises `CorruptRecord` and stops, because it would
-  otherwise diverge.
+  `objstore.model.versioned`. If a command needs a damaged record that is not sealed, the replica raises `CorruptRecord` and
+  stops, because it would otherwise diverge.
 
 When a version with final damage is removed, the usage counters are updated from the row's plain columns, and the data is found
 without the record. The ID of inline data has its own column. A multipart object's parts are those of an upload to which no other
@@ -52,7 +52,7 @@ def removable_version(
     *,
     bypass_governance: bool = False,
 ) -> ObjectVersion | None:
-    """Raise `ObjectLocked` if the version in a row may not be deleted. Otherwise return it, or None if its record is damaged."""
+    """Return the object version in `row`, or None if its record is damaged. Raises `ObjectLocked` if it may not be deleted."""
     try:
         version = version_of(row)
     except CorruptRecord:
@@ -98,7 +98,7 @@ def _release_unowned_parts(
     """Free the parts of a multipart version whose upload ID is unknown because its record is damaged.
 
     The parts are found by size: they belong to a completed upload of the version's size to which no other version refers. If
-    another damaged version has the same size, it could own the parts, so they are freed only with the last such version.
+    another damaged version has the same size, it could own the parts, so they are kept until the last such version is deleted.
     """
     unowned = set(state.completed_uploads(bucket, row.size))
     is_ambiguous = False

@@ -1,12 +1,12 @@
-"""Retired versions: deleted or overwritten versions that are retained for point-in-time restore or for a snapshot. Pure.
+"""Retired versions: deleted or overwritten versions that are retained for point-in-time restore or a bucket snapshot. Pure.
 
 A retired row keeps its inline bytes, its extent and its parts, and remains their only owner. It has an entry in the lifecycle
 schedule, so the lifecycle job frees it when the restore window (`objstore.model.restore_window`) has passed. The window is
 measured with a clock that ignores jumps of the system clock (`objstore.model.trusted_time`). Retired rows do not count as usage,
 except that the bytes which snapshots retain count toward quotas.
 
-A totals row counts the retired versions, and holds the earliest time to which the partition can be restored. That time is always
-accurate, because the command that frees a version also advances it.
+A totals row counts the versions kept for restore, and holds the earliest time to which the partition can be restored. That time
+is always accurate, because the command that frees a version also advances the time.
 
 If only a snapshot needs a version, its row moves to a key with the prefix `KEPT` and keeps its retired version ID. The version is
 freed when the last snapshot entry that refers to it is removed.
@@ -69,11 +69,11 @@ class _Totals(NamedTuple):
 
 
 def arrival_after(latest: VersionRow | None, at: Instant) -> Instant | None:
-    """Return the value of `arrived` for a version that is written at the time `at`, or None if it needs none.
+    """Return the `arrived` time for a new version that is written at the time `at`, or None if it needs none.
 
-    `arrived` is when this store received a version whose Last-Modified follows another store's clock. A new version needs it if
-    the key's `latest` version has one and is dated `at` or later, as an imported or replicated version can be. The result is
-    `at`, or 1 ms after the arrival of `latest` if that is later.
+    `arrived` is the local time at which a version was stored, and is set if Last-Modified comes from another store's clock. A
+    local write needs it if the key's `latest` version has it and is dated `at` or later, because the new Last-Modified is then
+    derived from that date. The result is `at`, but at least 1 ms after the arrival of `latest`.
     """
     if latest is None or latest.last_modified < at:
         return None
@@ -105,7 +105,7 @@ def drop_totals(state: CatalogState, bucket: BucketPartition) -> None:
 
 
 def retire(state: CatalogState, bucket: BucketPartition, row: VersionRow, at: Instant) -> bool:
-    """Retain a removed version for point-in-time restore or for snapshots. Return False if neither needs it."""
+    """Keep a deleted or overwritten version for point-in-time restore or a bucket snapshot. Return False if neither needs it."""
     has_window = bool(window_ms(bucket.settings))
     entries = []
     if may_be_in_snapshot(bucket, row):
@@ -143,7 +143,10 @@ def _moved(row: VersionRow, version: ObjectVersion | None) -> VersionRow:
 def release_kept(
     state: CatalogState, bucket: BucketPartition, entry: SnapshotEntry, at: Instant
 ) -> None:
-    """Free a deleted version after its last snapshot reference, `entry`, was removed, unless the restore window keeps it."""
+    """Free the deleted version to which `entry` referred, unless the version is still kept for point-in-time restore.
+
+    Call this after removing the last bucket snapshot entry that refers to the version.
+    """
     row = state.noncurrent(bucket, ObjectKey(KEPT + entry.key), VersionId(entry.retired_id))
     if row is not None:
         version = version_unless_lost(bucket, row)
@@ -152,7 +155,7 @@ def release_kept(
 
 
 def schedule_retired(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:
-    """Schedule the release of a version that is kept for point-in-time restore, for the end of the restore window."""
+    """Schedule the freeing of a deleted version at the time when it leaves the point-in-time restore window."""
     entry = DueEntry(ObjectKey(row.key), _KIND, row.version_id, _LANE, _end(bucket, row))
     state.put_due(bucket, entry)
 
@@ -160,7 +163,7 @@ def schedule_retired(state: CatalogState, bucket: BucketPartition, row: VersionR
 def expire_retired(
     state: CatalogState, bucket: BucketPartition, key: ObjectKey, entry_id: str, now: Instant
 ) -> None:
-    """Release a version kept for point-in-time restore if the restore window has passed at `now`, or else reschedule it."""
+    """Release a deleted version if it has left the point-in-time restore window at `now`. Otherwise reschedule its release."""
     row = state.noncurrent(bucket, key, VersionId(entry_id))
     if row is None:
         state.remove_due(bucket, key, _KIND, entry_id)
@@ -173,7 +176,7 @@ def expire_retired(
 def release_all(state: CatalogState, bucket: BucketPartition, at: Instant) -> None:
     """Before a bucket is deleted, free all versions that are kept for point-in-time restore.
 
-    Raises `BucketNotEmpty`, and frees nothing, if there are too many or if the bucket still has a restore window.
+    Raises `BucketNotEmpty` instead if there are more than 1,000, or if there are any and the bucket still has a restore window.
     """
     count = 0 if bucket.settings is None else _totals(state, bucket).versions
     if not count:
@@ -194,10 +197,10 @@ def retired_owner(
     data_ids: Sequence[DataId],
     named: VersionRow | None,
 ) -> VersionRow | None:
-    """Return the retired version (removed, but kept for restore or for a snapshot) that owns one of `data_ids`, if any.
+    """Return the deleted version, kept for restore or for a bucket snapshot, that owns an extent in `data_ids`, if any.
 
     A repair or migration needs this because the version that it read may have been deleted or overwritten since. `named` is the
-    live row that the command targets. If that row still owns the data, the result is None.
+    row that the command's key and version ID now select, if any. If that row still owns the extent, the result is None.
     """
 
     def is_owner(row: VersionRow) -> bool:

@@ -54,10 +54,10 @@ def _rewrap_upload(
 
 
 def _is_pending(stored: Encryption | None, command: RewrapKey) -> bool:
-    """Return whether `RewrapKey` still has to be applied, or False if the new encryption record is already stored.
+    """Return True if `RewrapKey` still has to be applied, and False if its new encryption record is already stored.
 
-    Raises `OperationAborted` if the stored wrapped key is not the expected one. It may wrap a different data key, and replacing
-    it would make the object unreadable.
+    Raises `OperationAborted` if the stored wrapped key is not the expected one. The stored one may wrap a different data key, so
+    replacing it could make the object unreadable.
     """
     if stored == command.encryption:
         return False

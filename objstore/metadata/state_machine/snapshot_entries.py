@@ -9,7 +9,7 @@ snapshot, the key's previous object is recorded in an *entry* of that snapshot. 
 A new key needs no entry, because its sequence number is above every cut. A noncurrent version that becomes current again keeps
 its old sequence number, so an entry marked `ABSENT` hides it from the snapshots in which it was not current.
 
-An entry refers to a version but owns no data. When the version is removed from the bucket, a retired row takes over its data
+An entry refers to a version but owns no data. When the version is deleted or overwritten, a hidden row keeps its data
 (`objstore.metadata.state_machine.retired`).
 """
 
@@ -40,25 +40,28 @@ def snapshot_index(bucket: BucketPartition, snapshot_id: int) -> int | None:
 
 
 def newest_snapshot(bucket: BucketPartition, before: int = 2**63) -> SnapshotRow | None:
-    """Return the newest snapshot with an ID below `before` that is not being deleted."""
+    """Return the newest bucket snapshot whose ID is below `before`, skipping snapshots that are being deleted."""
     rows = (row for row in reversed(bucket.snapshots) if row.id < before)
     return next((row for row in rows if row.state != SnapshotState.DELETING), None)
 
 
 def may_be_in_snapshot(bucket: BucketPartition, row: VersionRow) -> bool:
-    """Return whether a version was written before the newest snapshot, so that a snapshot may contain it. Reads no rows."""
+    """Return whether a snapshot may contain a version, because the version predates the newest bucket snapshot. Reads no rows."""
     return bool(bucket.snapshots) and row.sequence < bucket.snapshots[-1].cut
 
 
 def record_replaced(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:
-    """Record the current version `row` in the newest snapshot, if needed. Call this before `row` is replaced or deleted."""
+    """Save the current version `row` in the newest bucket snapshot, if that snapshot contains it and has no entry for its key.
+
+    Call this before `row` is replaced or deleted.
+    """
     if snapshot := _unrecorded(state, bucket, row):
         entry = SnapshotEntry(row.key, snapshot.id, row.sequence, row.version_id, *row[4:11])
         state.put_entry(bucket, entry)
 
 
 def hide_promoted(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:
-    """Hide `row` from the snapshots in which it was not current. Call this when that noncurrent version becomes current."""
+    """Hide `row` from the bucket snapshots taken while it was noncurrent. Call this when the version becomes current again."""
     if snapshot := _unrecorded(state, bucket, row):
         state.put_entry(bucket, SnapshotEntry(row.key, snapshot.id, ABSENT))
 
@@ -66,7 +69,7 @@ def hide_promoted(state: CatalogState, bucket: BucketPartition, row: VersionRow)
 def _unrecorded(
     state: CatalogState, bucket: BucketPartition, row: VersionRow
 ) -> SnapshotRow | None:
-    """Return the newest snapshot if `row` was written before it and it has no entry for the row's key yet. Otherwise None."""
+    """Return the newest bucket snapshot if it was taken after `row` was written and has no entry for that key yet. Else None."""
     snapshot = newest_snapshot(bucket)
     if snapshot is None or row.sequence >= snapshot.cut:
         return None
@@ -76,7 +79,10 @@ def _unrecorded(
 def redirect_entries(
     state: CatalogState, bucket: BucketPartition, entries: list[SnapshotEntry], retired_id: str
 ) -> None:
-    """Point the snapshot entries of a removed version to the row `retired_id`, which now owns its data, and count its size."""
+    """Point the bucket snapshot entries of a deleted version to `retired_id`, the ID of the hidden row that now keeps its data.
+
+    The version's size is added to the bytes that snapshots retain.
+    """
     for entry in entries:
         state.put_entry(bucket, entry._replace(retired_id=retired_id))
     count_retained(state, bucket, entries, 1)
@@ -85,7 +91,7 @@ def redirect_entries(
 def count_retained(
     state: CatalogState, bucket: BucketPartition, entries: list[SnapshotEntry], sign: int
 ) -> None:
-    """Add (`sign` 1) or subtract (`sign` -1) a removed version's size in the count of bytes that snapshots retain.
+    """Add a deleted version's size to the bytes that bucket snapshots retain (`sign` 1), or subtract it (`sign` -1).
 
     `entries` are all snapshot entries that refer to the version. The size is charged only to the newest of their snapshots.
     """

@@ -36,11 +36,11 @@ from objstore.model.snapshots import ABSENT, SnapshotEntry, SnapshotRow, Snapsho
 __all__ = ["begin_snapshot", "check_not_held", "commit_snapshot", "drop_snapshot"]
 
 DROPPED_ENTRIES_MAX: Final = 200
-"""Maximum number of snapshot entries that one `DropSnapshot` command removes. All replicas must use the same value."""
+"""The maximum number of bucket snapshot entries that one `DropSnapshot` command removes. All replicas must use the same value."""
 
 
 def check_not_held(bucket: BucketPartition) -> None:
-    """Raise `OperationAborted` if writes are blocked until a new snapshot has been taken in all partitions of the bucket."""
+    """Raise `OperationAborted` while writes are blocked for a new bucket snapshot, which lasts until all partitions have it."""
     if bucket.snapshots and bucket.snapshots[-1].state == SnapshotState.HOLDING:
         raise OperationAborted(held_by_snapshot=bucket.snapshots[-1].id)
 
@@ -109,7 +109,7 @@ def drop_snapshot(
 def _keepers(
     state: CatalogState, bucket: BucketPartition, entry: SnapshotEntry
 ) -> list[SnapshotEntry]:
-    """Return all snapshot entries that refer to the same removed version as `entry`. Empty if that version was not removed.
+    """Return all bucket snapshot entries for the same deleted version as `entry`. Empty if the version is still in the bucket.
 
     There can be several, because a version can become current again and then be recorded in another snapshot.
     """
@@ -121,7 +121,10 @@ def _keepers(
 def _inherited(
     state: CatalogState, bucket: BucketPartition, entry: SnapshotEntry, previous: SnapshotRow
 ) -> SnapshotEntry | None:
-    """Return the entry to add to the snapshot `previous` so that its contents do not change when `entry` is removed, if any."""
+    """Return the entry that the older bucket snapshot `previous` needs when `entry` is removed, or None if it needs none.
+
+    A snapshot also reads the entries of newer snapshots, so removing `entry` could otherwise change the contents of `previous`.
+    """
     if state.next_entry(bucket, entry.key, previous.id) != entry:
         return None
     if entry.sequence < previous.cut:

@@ -62,9 +62,9 @@ class UsageCounters(Struct):
 
 
 class ChangeLog(Struct):
-    """The state of a bucket partition's change log.
+    """A bucket partition's change log in memory: cursors and settings (`state`), last entry number (`end`) and bytes written.
 
-    `end` and `total_bytes` are stored in the newest log entry instead of with `state`, so that an append writes only one row.
+    Only `state` has its own row. `end` and `total_bytes` are read from the newest log entry, so an append writes only one row.
     """
 
     state: LogState
@@ -73,7 +73,7 @@ class ChangeLog(Struct):
 
 
 class BucketPartition(Struct):
-    """The state of one bucket within one metadata partition. `number` is its integer ID, which is local to one catalog file."""
+    """The part of a bucket that one metadata partition holds. `number` is an ID for it that is valid only in one catalog file."""
 
     number: int
     bucket_id: BucketId
@@ -91,7 +91,7 @@ class BucketPartition(Struct):
     is_replicated: bool = False
     """Whether the partition has other replicas, from which a damaged record could be repaired. This field is not persisted."""
     snapshots: list[SnapshotRow] = field(default_factory=list)
-    """The bucket partition's snapshots, sorted by ID. This is also the order in which they were taken."""
+    """The bucket snapshots that exist in this partition, sorted by ID. This is also the order in which they were taken."""
 
 
 class CatalogState(Protocol):
@@ -107,7 +107,7 @@ class CatalogState(Protocol):
 
     @property
     def fence(self) -> Instant:
-        """The cutoff time of the orphan sweep. Commits of data created earlier are rejected, as the sweep may delete it."""
+        """The orphan sweep's cutoff time. Commits of data created earlier are rejected, because the sweep may delete it."""
         ...
 
     def raise_fence(self, stamp: Instant) -> None: ...
@@ -125,7 +125,7 @@ class CatalogState(Protocol):
     def add_bucket(self, bucket_id: BucketId) -> None: ...
 
     def save_bucket(self, bucket: BucketPartition) -> None:
-        """Persist the changes that were made to a `BucketPartition` in place."""
+        """Persist a `BucketPartition` after the caller has modified its fields."""
         ...
 
     def drop_bucket(self, bucket: BucketPartition) -> None:
@@ -149,7 +149,8 @@ class CatalogState(Protocol):
     ) -> int | None:
         """Return the entry number of the oldest change log entry that is within the age and size limits, if any.
 
-        The entry must be no older than `since`, have `total_bytes` above `above_bytes`, and be numbered `last` or lower.
+        The entry must be no older than `since` and be numbered `last` or lower. Its end offset in the log (`total_bytes`) must
+        exceed `above_bytes`.
         """
         ...
 
@@ -186,7 +187,10 @@ class CatalogState(Protocol):
     def next_entry(
         self, bucket: BucketPartition, key: bytes, snapshot_id: int
     ) -> SnapshotEntry | None:
-        """Return the saved state of `key` in the snapshot `snapshot_id`, or else in the oldest newer snapshot that has one."""
+        """Return the entry for `key` in the bucket snapshot `snapshot_id`, or else in the oldest newer snapshot that has one.
+
+        An entry records what a key held before its first change after the snapshot.
+        """
         ...
 
     def entries_of_version(
@@ -196,7 +200,7 @@ class CatalogState(Protocol):
     def entries_of_snapshot(
         self, bucket: BucketPartition, snapshot_id: int, limit: int
     ) -> list[SnapshotEntry]:
-        """Return up to `limit` entries of a snapshot, in key order. An entry is the saved state of a key that changed later."""
+        """Return up to `limit` entries of a bucket snapshot, in key order. An entry records what a key held before it changed."""
         ...
 
     def put_entry(self, bucket: BucketPartition, entry: SnapshotEntry) -> None: ...
@@ -238,7 +242,7 @@ class CatalogState(Protocol):
     def newer_times(
         self, bucket: BucketPartition, key: ObjectKey, sequence: int, limit: int
     ) -> Sequence[int]:
-        """Return the last-modified times of a key's noncurrent versions that are newer than `sequence`, oldest first."""
+        """Return the last-modified times of a key's first `limit` noncurrent versions after `sequence`, oldest first."""
         ...
 
     def scan_current(
@@ -250,7 +254,10 @@ class CatalogState(Protocol):
     def scan_noncurrent(
         self, bucket: BucketPartition, after: tuple[bytes, int] | None, limit: int
     ) -> Sequence[VersionRow]:
-        """Scan the `versions` table by descending key, oldest version first. `after` is the last (key, sequence) read."""
+        """Return up to `limit` rows of the `versions` table that follow the position `after`, a (key, sequence number) pair.
+
+        Keys are in descending order, and the versions of each key are oldest first.
+        """
         ...
 
     def versions_of_size(self, bucket: BucketPartition, size: int) -> Iterable[VersionRow]:
@@ -336,7 +343,7 @@ class CatalogState(Protocol):
         ...
 
     def finished(self, bucket: BucketPartition, upload_id: UploadId) -> Finished | None:
-        """Return the stored result of a completed upload, for answering retries. None if it is unknown or has expired."""
+        """Return the stored result of a completed upload or a rename, for answering retries. None if it is unknown or expired."""
         ...
 
     def add_finished(
@@ -362,7 +369,7 @@ class CatalogState(Protocol):
     def remove_repairs_of(
         self, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
     ) -> None:
-        """Remove a version's repair queue entries by key and version ID. Used when a damaged record hides the extent's ID."""
+        """Remove a version's repair queue entries by key and version ID, for when its extent ID is lost with a damaged record."""
         ...
 
     def remove_repair(self, data_id: DataId, part: int) -> None: ...

@@ -39,7 +39,10 @@ __all__ = [
 ]
 
 GRACE_MS: Final = 3_600_000
-"""How long a tombstone is kept after its last acknowledgement, because a copy of the deleted version may still be in flight."""
+"""How long a tombstone is kept after the deletion or its last acknowledgement by a replication destination.
+
+During this time, a replicated copy of the deleted version may still be in flight.
+"""
 _PRUNED_ROWS_MAX: Final = 4000
 """Maximum number of tombstones that one `AdvanceLog` command checks for expiry. All replicas must use the same value."""
 
@@ -88,8 +91,8 @@ def pending_for(
 ) -> ObjectVersion:
     """Return a copy of a tombstone that lists `destinations` as not having acknowledged the deletion.
 
-    `origin.change` is set to the end of the change log, which distinguishes this deletion from an earlier one of the same
-    version.
+    The copy's `origin.change` is the number of the newest change log entry. That number distinguishes this deletion from an
+    earlier deletion of the same version.
     """
     log = bucket.log
     origin = replace(

@@ -1,4 +1,4 @@
-"""Background WAL checkpoints that run during commits and leave only milliseconds of work for the writer.
+"""WAL checkpoints that run in the background while commits continue, so that the writer pauses for only milliseconds.
 
 A checkpoint copies megabytes and waits for the drive: about 0.1 seconds for 16 MiB. Commits need not wait for it, because SQLite
 can copy committed pages while another connection writes. The writer has to pause only for the last pages, because the WAL
@@ -25,11 +25,11 @@ from objstore.sqlite.file import FullErrorTranslator, descriptors_of
 __all__ = ["Checkpointer"]
 
 REMAINDER_PAGES: Final = 256
-"""Background checkpoints stop once at most this many WAL pages (1 MiB) are left. The writer checkpoints those itself."""
+"""The WAL backlog, in pages (1 MiB), at which background checkpoints stop. The writer checkpoints these last pages itself."""
 
 
 class Checkpointer:
-    """Runs WAL checkpoints of a catalog file on a background thread. Only `wait` and `close` may be called off the event loop."""
+    """Runs a catalog file's WAL checkpoints on a background thread. All methods but `wait` and `close` require the event loop."""
 
     def __init__(
         self,

@@ -89,7 +89,7 @@ class Transactor:
                 return [result for result in results if result is not None]
 
     def write_rows(self) -> None:
-        """Write the pending results, buffered rows, counters and cursors into the open transaction.
+        """Write the commands' results, the buffered rows, the counters and the applied log indexes into the open transaction.
 
         Raises `SplitBatchError` if a row is invalid, and `apsw.Error` if the file or its drive fails.
         """
@@ -146,7 +146,7 @@ class Transactor:
         ]
 
     def _run_alone(self, item: tuple[PartitionId, Command]) -> Answer:
-        """Run one command of a split batch in its own transaction.
+        """Run one command in its own transaction, after its batch could not be written as a whole.
 
         A full drive fails only this command, because the batch's earlier commands are already committed.
         """
@@ -191,7 +191,7 @@ class Transactor:
     def _open(self, partition: PartitionId, position: int) -> Applier:
         """Load a partition's state on first use, and increment its epoch and its applied log index, as a leader election would.
 
-        This lets the file become a replica later. `position` is the batch index of the command that fails if loading fails.
+        This lets the file become a replica later. If loading fails, the command at index `position` of the batch gets the error.
         """
         try:
             applier = Applier(self._connection, partition, self._inline_ids)

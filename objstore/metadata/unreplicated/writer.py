@@ -65,13 +65,13 @@ BATCH_BYTES_MAX: Final = 8 * MIB
 QUEUE_COMMANDS_MAX: Final = 8_192
 QUEUE_BYTES_MAX: Final = 64 * MIB
 LOOP_PARTS_MAX: Final = 500
-"""A command with more parts than this is applied on the writer thread, so that it does not block the event loop."""
+"""The maximum number of multipart parts in a command that is applied on the event loop. The writer thread applies larger ones."""
 IDLE_S: Final = 0.5
 _WITH_PARTS: Final = (CompleteUpload, CopyVersion)
 
 
 def _is_slow(command: Command) -> bool:
-    """Return whether a command visits every part of a possibly large upload, which can take many milliseconds."""
+    """Return whether a command may take many milliseconds, because it processes every part of a possibly large upload."""
     return type(command) is AbortUpload or (
         isinstance(command, _WITH_PARTS) and len(command.parts) > LOOP_PARTS_MAX
     )
@@ -98,8 +98,8 @@ class CatalogWriter:
     ) -> None:
         """Open the catalog file.
 
-        `kept_bytes` is the size of the ballast file, which is released if another program fills the drive. `reserve_bytes` is the
-        free space below which commands that add data are rejected, so that deletes still work.
+        `kept_bytes` is the size of the ballast file: disk space that is released if another program fills the drive. Commands
+        that add data are rejected when the free space falls below `reserve_bytes`, so that deletes still work.
         """
         self.stats = CatalogStats()
         self._path = path
@@ -172,7 +172,7 @@ class CatalogWriter:
     async def between_batches(self, change: Callable[[apsw.Connection], None]) -> None:
         """Call the function `change` with the write connection, on the writer thread and outside any transaction.
 
-        The wait is unbounded, so the caller must apply a timeout.
+        This waits without a time limit until `change` has run, so the caller must apply a timeout.
         """
         done = asyncio.Event()
 
@@ -357,7 +357,7 @@ class CatalogWriter:
         return [freed.get(item.command.op_id, full) for item in batch]
 
     def _commit_deletes(self, batch: Sequence[_Queued]) -> dict[bytes, Answer]:
-        """Commit deletes on a full drive, retrying while WAL or ballast space can be freed.
+        """Commit deletes on a full drive. Retry as long as a WAL checkpoint or shrinking the ballast file frees space.
 
         Return the results by operation ID, or an empty dictionary if the drive stays too full.
         """

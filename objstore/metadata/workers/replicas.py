@@ -1,8 +1,7 @@
 """The replicated catalog of a worker process: it reads the leader's file directly and sends commands to the main process.
 
 The worker looks up that file in a shared memory page before each read; `serving_board` explains why this one check keeps reads
-linearizable. A file is opened on first use, and closed when it fails or serves no partition. `ReplicatedCatalog` waits while a
-partition has no leader.
+linearizable. A file is opened on first use, and closed when it fails. `ReplicatedCatalog` waits while a partition has no leader.
 """
 
 from __future__ import annotations
@@ -38,12 +37,12 @@ from objstore.rpc.shared_page import Words
 __all__ = ["WorkerReplicas", "WorkerStore"]
 
 POLL_S: Final = 0.02
-"""The poll interval while a request waits for a partition's leader."""
+"""How often a request that waits for a partition to get a leader checks again."""
 
 
 @dataclass(frozen=True, slots=True)
 class WorkerStore:
-    """A catalog file of the main process, opened for reading in a worker."""
+    """A worker process's access to a catalog file: it reads the file directly, and sends writes to the main process."""
 
     number: int
     reader: CatalogReader
@@ -130,7 +129,10 @@ class WorkerReplicas:
             return True
 
     def hangs(self, store: Store) -> None:
-        """Stop reading a catalog file because a read hangs. The main process detects the stall itself and moves the leaders."""
+        """Stop using a catalog file because a read of it hangs.
+
+        Nothing is reported, because the main process detects the stall itself and moves the partition leaders to other files.
+        """
         for number in [number for number, known in self._open.items() if known is store]:
             self._hanging[number] = self._open.pop(number)
 

@@ -42,9 +42,9 @@ __all__ = [
 Suspect: TypeAlias = Callable[[ReplicaStore, Sequence[PartitionId], Exception], Awaitable[bool]]
 
 SERVING_WORD: Final = 16
-"""The word offset in shared memory of an array that holds, for each partition, the ID of the catalog file that serves it."""
+"""The offset, in 64-bit words, of the shared memory array that maps each partition to the ID of its serving catalog file."""
 _FULL_WORD: Final = SERVING_WORD + PARTITIONS_COUNT
-"""The word offset in shared memory of the bitmap that marks the partitions whose drives are full."""
+"""The offset, in 64-bit words, of the shared memory bitmap that marks the partitions whose drives are full."""
 _WORD_BITS: Final = 64
 
 
@@ -59,7 +59,7 @@ class Suspicion(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ServedFile(msgspec.Struct, frozen=True, array_like=True):
-    """A catalog file that workers may read, because it holds a partition leader or did so earlier."""
+    """A catalog file that worker processes may read. It holds the leader replica of a partition, or did so earlier."""
 
     number: int
     path: str
@@ -98,7 +98,7 @@ class ServingBoard:
         router.register(SUSPECT, self._investigate)
 
     def show(self, partition: PartitionId, store: ReplicaStore | None) -> None:
-        """Publish to the workers which replica store now serves a partition. None means that the partition has no leader."""
+        """Publish to the workers which catalog file (`store`) now serves a partition. None means that it has no leader."""
         self._page[SERVING_WORD + partition] = 0 if store is None else self._number(store)
 
     def show_full(self, partitions: Collection[PartitionId]) -> None:
