@@ -30,7 +30,10 @@ __all__ = [
 
 @dataclass(frozen=True, slots=True)
 class Temporary:
-    """The lifetime and other properties of temporary credentials. A session created with such credentials inherits them."""
+    """The issue time, expiry time and dependencies of temporary credentials.
+
+    If a client uses these credentials to create another session, that session expires no later than they do.
+    """
 
     issued: Instant
     expires: Instant
@@ -53,9 +56,9 @@ class Caller:
     boundary: Policy | None = None
     session: tuple[Policy, ...] | None = None
     temporary: Temporary | None = None
-    """The properties of the caller's temporary credentials; None if it uses a long-term access key."""
+    """The lifetime and dependencies of the caller's session, service account or share link; None for an ordinary access key."""
     pin: Pin | None = None
-    """The bucket and snapshot to which the caller's temporary credentials are limited; None if there is no such limit."""
+    """The one bucket snapshot that the caller's temporary credentials may read; None if they are not limited to a snapshot."""
     has_limits: bool = field(init=False, repr=False, compare=False)
     """Whether an identity policy, a permissions boundary or a session policy applies to the caller."""
     _unconditional: dict[str, tuple[tuple[str, ...], frozenset[str]]] = field(
@@ -69,7 +72,10 @@ class Caller:
     def rights(
         self, owner_account: str | None, resource: Policy | None = None
     ) -> ApplicablePolicies:
-        """Return all policies to evaluate when this caller accesses a resource, given the resource's owner and its policy."""
+        """Return all policies to evaluate when this caller accesses a resource that the account `owner_account` owns.
+
+        `resource` is the resource's own policy, such as a bucket policy.
+        """
         return ApplicablePolicies(
             owner_account, self.policies, self.boundary, self.session, resource
         )
@@ -228,7 +234,7 @@ def ldap_caller(
 def _facts(
     kind: str, arn: str, account: str, user_id: str, more: Mapping[str, str]
 ) -> dict[str, tuple[str, ...]]:
-    """Return the values of the condition keys that every authenticated principal has, merged with those in `more`."""
+    """Return a caller's condition key values: its principal type (`kind`), ARN, account and user ID, plus the keys in `more`."""
     facts = {
         "aws:principaltype": kind,
         "aws:principalarn": arn,
@@ -264,7 +270,7 @@ def with_claims(
 
 
 class _PartialFacts(Mapping[str, tuple[str, ...]]):
-    """A caller's condition key values, for a caller with OIDC claims that were ambiguous or too large to keep.
+    """The condition key values of a caller whose OIDC token had claims that were ambiguous or too large to store in a session.
 
     Looking up such a claim, or one nested in it, raises `UnknownClaim`.
     """
@@ -295,7 +301,10 @@ def in_session(
     policies: tuple[Policy, ...] | None,
     tags: Tags = (),
 ) -> Caller:
-    """Return the caller for temporary credentials, limited by their session policies. Session tags override principal tags."""
+    """Return a copy of `caller` that uses temporary credentials and is limited by the session policies in `policies`.
+
+    `tags` are the session tags. Each overrides the principal's tag with the same key.
+    """
     principal = caller.principal
     if policies is not None and caller.facts["aws:principaltype"] != ("AssumedRole",):
         # A resource policy that names the user does not name this session.

@@ -48,7 +48,7 @@ GLOBAL_KEYS: Final = _keys(
     """,
     SERVED_ACTIONS,
 )
-"""Condition keys that apply to every action. A name that ends in `/` is a prefix, and is followed by a tag name in policies."""
+"""The condition keys that apply to every action. A key that ends in `/` takes a tag name, as in `aws:PrincipalTag/team`."""
 
 _KEYS: Final[Mapping[str, frozenset[str]]] = {
     **GLOBAL_KEYS,
@@ -140,6 +140,6 @@ def is_claim(key: str) -> bool:
 
 
 def is_carried_by(key: str, action: str) -> bool:
-    """Return whether requests for an action can have a value for a condition key. Both must be lower-case."""
+    """Return whether the condition key `key` can have a value in requests for `action`. Both names must be in lower case."""
     actions = actions_with(key)
     return actions is SERVED_ACTIONS or (actions is not None and action in actions)

@@ -25,9 +25,10 @@ __all__ = ["Condition", "UnknownOperator", "compile_condition"]
 _Matcher: TypeAlias = Callable[[str, Lookup], bool]
 """A function that returns whether one value from the request matches any of the values that a policy condition lists."""
 _Factory: TypeAlias = Callable[[Sequence[str], bool], _Matcher]
-"""A function that compiles a condition's values into a matcher. The boolean says whether they may contain policy variables.
+"""A function that compiles the values listed in a policy condition into a matcher for request values.
 
-It raises `ValueError` if a value has the wrong type for the operator.
+Its second argument says whether the listed values may contain policy variables. It raises `ValueError` if one of them has the
+wrong type for the condition's operator.
 """
 _Test: TypeAlias = Callable[["tuple[str, ...] | None", Lookup], bool]
 
@@ -87,7 +88,10 @@ def _presence(values: Sequence[str]) -> _Test:
 def _test(
     set_operator: str | None, matches: _Matcher, *, is_negated: bool, is_optional: bool
 ) -> _Test:
-    """Wrap a matcher with the rules for missing and multivalued keys: `IfExists`, `ForAllValues` and `ForAnyValue`."""
+    """Turn `matches`, which tests one value, into a test of a condition key that may have no value or several in a request.
+
+    `set_operator` is `forallvalues`, `foranyvalue` or None. `is_optional` means that the operator ends in `IfExists`.
+    """
     if set_operator is None:
 
         def test(found: tuple[str, ...] | None, lookup: Lookup) -> bool:

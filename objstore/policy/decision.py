@@ -29,7 +29,7 @@ _POLICY_ACTIONS: Final = frozenset(
 
 
 class Source(Enum):
-    """The kind of policy or implicit permission that decided a request."""
+    """What decided an authorization request: a kind of policy, or the default access of the resource owner or administrator."""
 
     OWNER = "resource owner"
     ADMINISTRATOR = "root user"
@@ -53,9 +53,9 @@ class ApplicablePolicies(NamedTuple):
     lists: tuple[Policy, ...] = ()
     """The resource's ACLs, converted to policies with only Allow statements (`docs/s3-rules.md` rule 7.4.3)."""
     restricts_public: bool = False
-    """Whether `RestrictPublicBuckets` is on. If so, a public bucket policy grants nothing to other accounts.
+    """Whether the bucket's `RestrictPublicBuckets` setting is on (`docs/s3-rules.md` rule 6.2.3).
 
-    See `docs/s3-rules.md` rule 6.2.3.
+    If it is on and the bucket policy is public, anonymous requests and requests from other accounts are denied.
     """
 
 
@@ -69,7 +69,7 @@ class Decision(NamedTuple):
 
 
 class _Match(Struct, frozen=True):
-    """The Deny or Allow statement that matches a request within one group of policies, such as the identity policies."""
+    """The result of matching a request against one group of policies, such as the identity policies: a Deny, an Allow or none."""
 
     deny: Statement | None = None
     allow: Statement | None = None

@@ -219,7 +219,7 @@ class _StatementReader:
         )
 
     def unsupported(self, statement: Statement) -> Iterable[str]:
-        """Return a message for each part of the statement that this server would not enforce."""
+        """Return an error message for each part of the statement that this server cannot enforce, such as an unknown variable."""
         found = unenforceable_parts(
             self._statement,
             statement,
@@ -324,7 +324,10 @@ class _StatementReader:
                 _fail(_UNKNOWN_RESOURCE, f"{self._element('Resource')}: {resource}")
 
     def _check_combination(self, actions: Sequence[str], resources: Sequence[str]) -> None:
-        """Hook to check that the actions suit the resources. A no-op for identity policies, which may name any service."""
+        """Check that the statement's actions can apply to its resources. A hook for subclasses.
+
+        It does nothing for identity policies, because those may name the actions and resources of any AWS service.
+        """
 
 
 class _BucketStatement(_StatementReader):
@@ -378,7 +381,7 @@ class _TrustStatement(_StatementReader):
 
 
 def _aws(value: str) -> str | None:
-    """Normalize an `AWS` principal: an account ID becomes its root ARN. Return None if it is invalid."""
+    """Validate a value of `Principal.AWS` and return it, or None if it is invalid. An account ID is converted to its root ARN."""
     if value == EVERYONE or _AWS_PRINCIPAL.fullmatch(value):
         return value
     return f"arn:aws:iam::{value}:root" if _ACCOUNT.fullmatch(value) else None

@@ -47,7 +47,7 @@ def actions_matching(pattern: str) -> frozenset[str]:
 
 
 def fits(action: str, resources: Sequence[str]) -> bool:
-    """Return whether an S3 action can apply to any of the resource ARNs: a bucket ARN for a bucket action, and so on."""
+    """Return whether an S3 action can apply to any of the resource ARNs. For example, an object action needs an object ARN."""
     actions = actions_matching(action)
     has_bucket = any("/" not in resource for resource in resources)
     has_objects = any("/" in resource or resource.endswith("*") for resource in resources)
@@ -160,7 +160,7 @@ def _key(
 
 
 def _issuers(statement: Statement) -> tuple[str, ...]:
-    """Return the condition key prefix (`<issuer>:`) for the token claims of each OIDC provider that a statement names.
+    """Return `<issuer>:` for each OIDC provider that a statement names. The condition keys for its token claims start with this.
 
     The result is empty if any of the statement's principals is not an OIDC provider.
     """

@@ -10,7 +10,10 @@ __all__ = ["Grant", "RuleGrant"]
 
 
 class Grant(Struct, frozen=True, array_like=True):
-    """The principal that saved a replication rule, and the properties of its request that policy conditions can test."""
+    """The principal that saved a replication rule, and details of the request that saved it, such as the client's address.
+
+    Policy conditions can test these details when the rule is authorized again later.
+    """
 
     author: Author
     session: str
@@ -22,12 +25,12 @@ class Grant(Struct, frozen=True, array_like=True):
 
 
 class RuleGrant(Struct, frozen=True, array_like=True):
-    """The replication rules for one destination that were saved by the same principal with the same request context."""
+    """Records which principal saved a group of replication rules. The rules share one destination and one request context."""
 
     destination: str
     grant: Grant
     rule_ids: tuple[str, ...]
-    """The IDs of the replication rules that this principal saved; empty if all have since been removed or replaced.
+    """The IDs of the replication rules that this record authorizes; empty if all have since been deleted or replaced.
 
     The record is kept even then, because object versions that those rules selected may still be waiting for replication.
     """

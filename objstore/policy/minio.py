@@ -38,7 +38,10 @@ def is_admin_action(action: object) -> bool:
 
 
 def with_admin_resources(text: str) -> str:
-    """Return the policy text with `Resource` set to `*` in statements on MinIO's `admin:` actions, which take no resource."""
+    """Return the policy text with `Resource` set to `*` for MinIO's `admin:` actions, because MinIO ignores their resource.
+
+    An Allow statement that names specific buckets is left unchanged.
+    """
     return _rewritten(text, _with_resource) if "admin:" in text.lower() else text
 
 
@@ -62,7 +65,7 @@ def from_minio(text: str) -> str:
 
 
 def lost_permissions(text: str) -> list[str]:
-    """Describe each statement whose conversion by `from_minio` can deny requests that its author meant to allow."""
+    """Return a warning for each statement that `from_minio` makes stricter or removes, because clients may lose access."""
     document = _parsed(text)
     return restricted_statements(listed(document["Statement"]))[1] if document else []
 

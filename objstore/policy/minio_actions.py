@@ -28,7 +28,7 @@ _CHECKED_FOR: Final = {
     "GetBucketTagging": "ListTagsForResource",
     "PutBucketTagging": "TagResource UntagResource",
 }
-"""Maps an S3 action to the other actions that it also covers on MinIO, as a space-separated list."""
+"""Maps an S3 action to a space-separated list of other actions. On MinIO, allowing that action allows the others too."""
 _CONTROLLED_BY: Final = {
     f"s3:{other}".lower(): f"s3:{action}".lower()
     for action, others in _CHECKED_FOR.items()
@@ -38,7 +38,7 @@ _NO_EFFECT_ALONE: Final = {
     "s3:deleteobjectversion",
     *(f"s3:{verb}objectversiontagging" for verb in ("get", "put", "delete")),
 }
-"""Actions that MinIO accepts in an Allow but never checks a request against, so allowing only these grants nothing there."""
+"""Actions that MinIO accepts in an Allow statement but does not use to authorize requests. Alone, they grant nothing on MinIO."""
 _OTHERS: Final = """
     AbortMultipartUpload BypassGovernanceRetention CreateBucket DeleteBucket DeleteBucketPolicy GetBucketCORS GetBucketLocation
     GetBucketNotification GetBucketObjectLockConfiguration GetBucketPolicyStatus GetBucketVersioning GetEncryptionConfiguration
@@ -73,10 +73,10 @@ def widened_actions(patterns: list[str]) -> list[str]:
 
 
 def narrowed_actions(patterns: list[str], also_allowed: AbstractSet[str]) -> list[str]:
-    """Remove from a list of action patterns the actions that they cover on this server but not on MinIO.
+    """Rewrite action patterns so that they no longer cover actions which they cover on this server but not on MinIO.
 
-    `also_allowed` has the actions that the policy allows with the same resources and conditions. An action is kept if MinIO
-    authorizes its requests under one of those.
+    `also_allowed` has the actions that the policy allows with the same resources and conditions. An action is kept if one of
+    those covers it on MinIO, as `s3:GetObject` covers `s3:GetObjectVersion`.
     """
     named = covered(patterns) | also_allowed
     explicit = {pattern.lower() for pattern in patterns} - _NO_EFFECT_ALONE
@@ -85,6 +85,9 @@ def narrowed_actions(patterns: list[str], also_allowed: AbstractSet[str]) -> lis
 
 
 def without_actions(patterns: list[str], actions: AbstractSet[str]) -> list[str]:
-    """Remove `actions` from a list of action patterns. A wildcard that covers any of them is expanded to its other actions."""
+    """Remove `actions` from a list of action patterns.
+
+    A wildcard pattern that matches any of them is replaced by the names of the other actions that it matches.
+    """
     kept = [pattern for pattern in patterns if actions.isdisjoint(actions_matching(pattern))]
     return kept + spelled(covered(patterns) - covered(kept) - actions)

@@ -44,9 +44,10 @@ _SWAPPED: Final = {
     _EXISTING_TAG: (_WITH_NEW_TAGS, _REQUEST_TAG),
     _REQUEST_TAG: (_WITH_STORED_TAGS, _EXISTING_TAG),
 }
-"""Maps a tag condition key to (actions, other key): for those actions, MinIO gives the key the value of the other key.
+"""The actions for which MinIO evaluates `s3:ExistingObjectTag` as `s3:RequestObjectTag`, or the reverse.
 
-The reason is that MinIO fills both tag keys from one set of tags, either the request's or the object's, depending on the action.
+Each entry maps a key to (those actions, the key whose value MinIO uses instead). MinIO does this because it fills both keys from
+one set of tags, either the request's or the object's, depending on the action.
 """
 _ONLY_HERE: Final = {
     _EXISTING_TAG: OBJECT_ACTIONS - _WITH_NEW_TAGS - _WITH_STORED_TAGS,
@@ -65,7 +66,7 @@ class Clause(NamedTuple):
     values: tuple[str, ...]
 
     def holds(self, *found: str) -> bool:
-        """Return whether this server finds the condition true for a request in which the condition key has the values `found`."""
+        """Evaluate this clause by this server's rules, as if a request had the values `found` for the clause's condition key."""
         return compile_condition(*self, has_variables=False).holds(lambda _: found)
 
 
@@ -110,9 +111,9 @@ def with_minio_variables(text: str, *, grants: bool) -> str:
 
 
 def restricted(clause: Clause, *, is_allow: bool, is_anonymous: bool) -> list[Clause]:
-    """Convert one condition clause into clauses that grant no more access than the original does on MinIO or on this server.
+    """Convert a condition clause from a MinIO policy into clauses that allow only what the original allows on both servers.
 
-    This handles the differences between the two servers that apply to every action; `on_minio` handles the action-specific ones.
+    This handles the differences between MinIO and this server that apply to every action; `on_minio` handles the others.
     `is_anonymous` means that the clause is in a bucket policy, which MinIO applies only to unsigned requests.
     """
     operator, key, values = clause
@@ -127,10 +128,10 @@ def restricted(clause: Clause, *, is_allow: bool, is_anonymous: bool) -> list[Cl
 
 
 def on_minio(clauses: list[Clause], action: str, *, is_allow: bool) -> tuple[Clause, ...] | None:
-    """Return the clauses that MinIO effectively tests for `action`, or None if the statement never applies to that action.
+    """Return the condition clauses that reproduce on this server how MinIO evaluates `clauses` for `action`.
 
-    This server cannot evaluate a clause whose key has a value only on MinIO, so it errs toward denying: an Allow with such a
-    clause does not apply, and a Deny applies without the clause.
+    Return None if the statement never applies to that action. If a clause's key has a value only on MinIO, this server cannot
+    evaluate it, so the result errs toward denying: None for an Allow, and the remaining clauses for a Deny.
     """
     seen = []
     for clause in clauses:
@@ -177,7 +178,7 @@ def _for_deny(clause: Clause) -> list[Clause]:
 
 
 def _negates_whole_set(clause: Clause) -> bool:
-    """Return whether a clause applies a `StringNot...` operator to tag keys or LDAP groups with `ForAllValues` or `ForAnyValue`.
+    """Return whether a clause tests tag keys or LDAP groups with `ForAllValues:StringNot...` or `ForAnyValue:StringNot...`.
 
     Such a clause needs conversion, because MinIO negates the result for the whole set, whereas AWS negates each value's test.
     """

@@ -43,7 +43,8 @@ _BUCKET_WILDCARD: Final = re.compile(r"arn:aws:s3:::(?=[^*?]*[*?])[^/]*[^/*]")
 def restricted_statements(written: list[Written]) -> tuple[list[Written], list[str]]:
     """Rewrite policy statements so that they allow only what both MinIO and AWS would allow.
 
-    Return the new statements, and a warning for each original one whose Allow was narrowed or whose conditions changed.
+    Return the new statements and a list of warnings. A statement gets a warning if the rewrite removed it, reduced the actions or
+    resources that it permits, or changed its conditions.
     """
     allowed: dict[str, set[str]] = {}
     for statement in filter(_is_well_formed, written):
@@ -122,9 +123,9 @@ def _is_on_buckets(statement: Written) -> bool:
 
 
 def _widened(statement: Written) -> Written:
-    """Extend the parts of a statement that restrict access, so that they cover everything here that they cover on MinIO.
+    """Extend a statement's restrictions, so that they match on this server everything that they match on MinIO.
 
-    These parts are a Deny's `Action` and `Resource`, and an Allow's `NotAction` and `NotResource`.
+    The restrictions are a Deny's `Action` and `Resource`, and an Allow's `NotAction` and `NotResource`.
     """
     is_deny = statement["Effect"] == "Deny"
     action, resource = ("Action", "Resource") if is_deny else ("NotAction", "NotResource")
@@ -146,7 +147,7 @@ def _widened(statement: Written) -> Written:
 
 
 def _narrowed(statement: Written, also_allowed: AbstractSet[str]) -> Written | None:
-    """Reduce the parts of a statement that permit access, so that they cover nothing here that they do not cover on MinIO.
+    """Reduce the parts of a statement that permit access, so that they match no more on this server than they do on MinIO.
 
     These parts are an Allow's `Action` and `Resource`, and a Deny's `NotAction` and `NotResource`. `also_allowed` has the actions
     that the policy allows with the same resources and conditions. Return None if an Allow is left without actions or resources.
@@ -171,9 +172,9 @@ def _narrowed(statement: Written, also_allowed: AbstractSet[str]) -> Written | N
 
 
 def _without_unmatched_buckets(resources: list[str]) -> list[str]:
-    """Rewrite or drop resource patterns such as `*-logs`, so that they match no buckets, only objects.
+    """Rewrite or drop resource patterns such as `*-logs`, so that on this server they match only objects, as they do on MinIO.
 
-    MinIO appends a slash to a bucket's name before matching, so such a pattern never matches a bucket there.
+    Such a pattern never matches a bucket on MinIO, because MinIO appends a slash to the bucket's name before matching.
     """
     kept, present = [], set(resources)
     for resource in resources:
@@ -185,10 +186,10 @@ def _without_unmatched_buckets(resources: list[str]) -> list[str]:
 
 
 def _with_conditions(statement: Written) -> list[Written]:
-    """Rewrite a statement's conditions so that it allows only what both MinIO and this server would allow.
+    """Rewrite a statement's conditions so that the statement allows only what both MinIO and this server would allow.
 
-    For some object actions, MinIO gives a condition key a different value. Those actions get separate statements, so the result
-    is a list.
+    The result is a list, because the statement is split if MinIO evaluates a condition key differently for some of its object
+    actions, such as a tag key for `s3:PutObject`.
     """
     is_allow = statement["Effect"] == "Allow"
     clauses = [

@@ -114,7 +114,10 @@ class Patterns:
 
 
 class _Template:
-    """A pattern that contains policy variables. Without wildcards, or with just a trailing `*`, it is matched as plain text."""
+    """A pattern that contains policy variables, which are substituted for each request.
+
+    If it has no wildcard, or only a trailing `*`, matching is a plain string or prefix comparison.
+    """
 
     __slots__ = ("_folds_case", "_is_open", "_is_plain", "_tokens")
 
@@ -137,7 +140,10 @@ class _Template:
         return None if resolved is None else "".join(map(str, resolved))
 
     def resolve(self, lookup: Lookup) -> list[_Token] | None:
-        """Fill in the pattern's variables from the request. Return None if one has neither a single value nor a default."""
+        """Return the pattern's tokens with each policy variable replaced by its value in the request.
+
+        A variable with no value, or with several, takes its default. Return None if such a variable has no default.
+        """
         resolved: list[_Token] = []
         for token in self._tokens:
             if type(token) is _Variable:
@@ -180,7 +186,7 @@ class _Piece:
         return self._expression.match(text, start) is not None
 
     def find(self, text: str, start: int, end: int) -> int:
-        """Return the position at which this pattern fragment first matches in `text[start:end]`, or -1."""
+        """Return the index in `text` of this pattern fragment's first match between `start` and `end`, or -1 if there is none."""
         if self._expression is None:
             return text.find(self._text, start, end)
         found = self._expression.search(text, start, end)
@@ -190,8 +196,8 @@ class _Piece:
 class _Glob:
     """A wildcard pattern, split at each `*` into pieces.
 
-    Each middle piece is matched at its first occurrence in the text. Backtracking is unnecessary, because a later occurrence only
-    leaves less text for the remaining pieces. It would also take polynomial time of a high degree.
+    Each piece between two `*` is matched at its first occurrence in the text, without backtracking. This is correct because a
+    later occurrence only leaves less text for the remaining pieces. Backtracking would take polynomial time of a high degree.
     """
 
     __slots__ = ("_first", "_last", "_middle")
@@ -237,7 +243,10 @@ def _tokens(text: str, *, has_wildcards: bool, has_variables: bool) -> tuple[_To
 
 
 def example_of(pattern: str, lookup: Lookup) -> str | None:
-    """Return a string that the pattern matches, made by substituting its variables. None if a variable has no single value."""
+    """Return the pattern with its policy variables substituted and its wildcards kept, as an example of a matching string.
+
+    Return None if a variable has neither a single value nor a default.
+    """
     tokens = _tokens(pattern, has_wildcards=False, has_variables=True)
     resolved = _Template(tokens, folds_case=False).resolve(lookup) if tokens else []
     return None if resolved is None else "".join(map(str, resolved))

@@ -34,7 +34,10 @@ _RESTRICTING_OPERATORS: Final = frozenset(
     {"stringequals", "stringequalsignorecase", "stringlike", "arnequals", "arnlike"}
 )
 _PREFIX_BITS_MIN: Final = {4: 8, 6: 32}
-"""Minimum prefix length, by IP version, for an `aws:SourceIp` condition to make a policy non-public."""
+"""The shortest CIDR prefix, in bits, by IP version, for which an `aws:SourceIp` condition counts as restricting access.
+
+A policy that allows all principals from a larger network is public.
+"""
 
 
 def is_public(statements: Iterable[Mapping[str, Any]]) -> bool:

@@ -27,11 +27,14 @@ EVERYONE: Final = "*"
 
 
 _ACTIONS_MAX: Final = 256
-"""Maximum number of actions for which a policy caches its matching statements, so that made-up actions cannot fill memory."""
+"""The maximum number of actions for which a policy caches the matching statements, so that bogus actions cannot fill memory."""
 
 
 class UnknownClaim(AccessDenied):
-    """Raised when a policy tests an OIDC claim whose value is unknown, because treating it as absent could bypass a Deny."""
+    """Raised when a policy tests an OIDC claim that was ambiguous in the token or too large to store in the session.
+
+    Such a claim is not treated as absent, because that could bypass a Deny.
+    """
 
 
 class Reach(IntEnum):
@@ -44,9 +47,12 @@ class Reach(IntEnum):
     ACCOUNT = 1
     """The resource policy names only the caller's account, so an identity policy must allow the request as well."""
     EVERYONE = 2
-    """The resource policy names `*` or the caller's assumed role. The permissions boundary and session policy still apply."""
+    """The resource policy names `*` or the caller's role. A permissions boundary or session policy can still deny the request."""
     PARENT = 3
-    """The resource policy names the user or account behind the caller's session. Boundary and session policies still apply."""
+    """The resource policy names the user or account to which the caller's session belongs, not the session itself.
+
+    The permissions boundary and the session policies must therefore allow the request too.
+    """
     ITSELF = 4
     """The resource policy names exactly this caller, so only an explicit Deny can override its Allow."""
 
@@ -59,15 +65,18 @@ class Principal(Struct, frozen=True):
     """The principal of a request, in the form that policy statements are matched against."""
 
     account: str
-    """Canonical ID of the principal's account; empty for an anonymous request."""
+    """Canonical ID of the principal's account; empty for an anonymous request, or for a client that has only an OIDC token."""
     names: Mapping[str, Reach]
-    """Maps each name by which a resource policy can refer to this principal (ARN, ID, `*`) to how specific that name is."""
+    """Maps each name by which a resource policy can refer to this principal (ARN, ID, `*`) to how specific a match on it is."""
     is_account: bool = False
-    """Whether the principal is its account's root user, which has full access to the account's resources."""
+    """Whether the principal is its account's root user, which may access the account's resources without an Allow statement."""
     is_administrator: bool = False
     """Whether the principal is the server's administrator, which has full access to every account."""
     has_boundary: bool = False
-    """Whether the principal has a permissions boundary. If so, as on AWS, `NotPrincipal` never exempts it from a Deny."""
+    """Whether the principal has a permissions boundary.
+
+    If it has one, a Deny applies to it even if the Deny lists it under `NotPrincipal`. AWS behaves the same way.
+    """
 
 
 class AuthorizationRequest(Struct, frozen=True):
@@ -101,8 +110,8 @@ class Statement(Struct, frozen=True, kw_only=True):
     aliases: Patterns | None = None
     """The patterns in the statement's `Action` that name MinIO's `admin:` actions, which are aliases for this server's actions.
 
-    Always None if the statement uses `NotAction`. Otherwise, an Allow of everything except `iam:*` would still allow the IAM
-    actions through their aliases.
+    Always None if the statement uses `NotAction`, because an Allow of everything except `iam:*` must not allow the IAM actions
+    through their aliases.
     """
 
     def is_on(self, action: str, alias: str = "") -> bool:
@@ -112,7 +121,10 @@ class Statement(Struct, frozen=True, kw_only=True):
         return self.actions.matches(action, no_values) != self.excludes_actions
 
     def reach(self, request: AuthorizationRequest) -> Reach:
-        """Match the statement against a request. Return how directly it names the caller, or `Reach.NOT` if it does not apply."""
+        """Return how specifically the statement names the request's principal, such as by its own ARN or only by its account.
+
+        Return `Reach.NOT` if the principal, the resource or a condition does not match. The action is not checked here.
+        """
         lookup = request.lookup
         reach = _ITSELF if self.principals is None else self._match_principal(request.principal)
         if not reach:

@@ -32,7 +32,7 @@ BALLAST_BYTES: Final = 8 * MIB
 
 SUFFIX: Final = "-room"
 SMALL_DRIVE_SHARE: Final = 32
-"""The ballast file (reserved free space) takes at most 1/32 of the drive's capacity."""
+"""The divisor that caps the size of the ballast file (space reserved for a database) at 1/32 of the drive's capacity."""
 RETRY_INTERVAL_S: Final = 5.0
 STEPS: Final = 32
 STEP_BYTES_MIN: Final = 32 * KIB
@@ -79,15 +79,19 @@ class BallastFile:
         return max(0.0, self._attempted_at + RETRY_INTERVAL_S - monotonic())
 
     def allocate_if_due(self) -> None:
-        """Preallocate the ballast file if the retry interval has passed and the drive has twice the file's size free."""
+        """Try to restore the ballast file to its target size, if it is smaller and the retry interval has passed.
+
+        The attempt succeeds only if the drive's free space is at least twice the target size.
+        """
         if self.wait_s == 0.0:
             self._attempted_at = monotonic()
             self._allocate(self._size_bytes)
 
     def enlarge(self, size_bytes: int) -> None:
-        """Raise the ballast file's target size to `size_bytes`, and preallocate that space if the drive has twice as much free.
+        """Raise the ballast file's target size to `size_bytes`, but to no more than 1/32 of the drive's capacity.
 
-        The size is capped at 1/32 of the drive. Does nothing unless the file has reached its current target size.
+        The space is preallocated if the drive's free space is at least twice the new size. Does nothing if the file is still
+        below its current target size.
         """
         size_bytes = min(size_bytes, self._size_bytes_max)
         if size_bytes > self._size_bytes and self.is_allocated:
@@ -126,7 +130,10 @@ class BallastFile:
 
 
 def open_with_ballast(ballast: BallastFile, open_database: Callable[[], T]) -> T:
-    """Open a database. While that fails because the drive is full, shrink the ballast file and retry until the file is empty."""
+    """Call `open_database`. Each time it fails because the drive is full, shrink the ballast file and call it again.
+
+    Raises `apsw.FullError` once the ballast file is empty.
+    """
     while True:
         try:
             return open_database()

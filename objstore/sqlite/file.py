@@ -50,13 +50,19 @@ PAGE_BYTES: Final = 4096
 INDEX_BYTES: Final = 128 * 1024
 """Bytes to preallocate for the WAL index (`-shm` file). This covers a 64 MiB WAL, which only a stalled checkpoint exceeds."""
 STATEMENT_CACHE_SIZE: Final = 256
-"""Capacity of the writer's prepared statement cache. It is large because multi-row statements need one entry per row count."""
+"""The number of prepared statements that a write connection caches.
+
+It is large because a statement that handles several rows has different SQL text for each number of rows.
+"""
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 _SYNC_ERRORS: Final = (apsw.SQLITE_IOERR_FSYNC, apsw.SQLITE_IOERR_DIR_FSYNC)
 READER_BUSY_MS: Final = 2_000
 """SQLite's `busy_timeout` for read connections, in ms. A reader waits only while the WAL is being recovered or initialized."""
 _OPENED: Final[set[Path]] = set()
-"""Every database that this process has opened. If the OS cannot list open descriptors, these are assumed to be still open."""
+"""The paths of all databases that this process has ever opened.
+
+If the OS cannot list a process's file descriptors, all of these databases are assumed to be still open.
+"""
 
 
 def check_library(version: str | None = None) -> None:
@@ -259,7 +265,7 @@ def _has_space(path: Path) -> bool:
 
 
 def _has_inodes(path: Path) -> bool:
-    """Return whether a database's WAL and WAL index exist, or the filesystem has inodes to create them."""
+    """Return whether the filesystem has enough free inodes to create a database's WAL and WAL index. True if both exist."""
     try:
         missing = sum(not Path(f"{path}{end}").exists() for end in ("-wal", "-shm"))
         if not missing:

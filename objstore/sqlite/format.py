@@ -45,7 +45,10 @@ class FileFormat(Struct, frozen=True):
     steps: Mapping[int, Step] = field(default_factory=dict)
     """Maps each older format version to the function that migrates a database from that version to the next."""
     extensions: Mapping[int, Callable[[], str]] = field(default_factory=dict)
-    """Maps each optional format version, which is above `version` and only adds tables, to a function that returns its SQL."""
+    """Maps each optional format version to a function that returns the SQL to create that version's additional tables.
+
+    These versions are higher than `version`. A database is upgraded to one only when its tables are first needed.
+    """
 
     @property
     def newest(self) -> int:
@@ -117,7 +120,10 @@ def _remove_copies(path: Path) -> None:
 
 
 def _back_up(connection: apsw.Connection, path: Path, found: int) -> None:
-    """Durably copy the database before it is migrated from format version `found`, unless an interrupted startup already did."""
+    """Durably copy the database before it is migrated from format version `found`.
+
+    If an earlier, interrupted startup left a complete copy, that copy is kept and no new one is made.
+    """
     if all(copy.name.endswith(_PART) for copy in _copies(path)):
         _log.info("format_copied", file=str(path), format=found)
         _copy(connection, path.with_name(f"{path.name}.format-{found}"))

@@ -30,7 +30,7 @@ from objstore.sqlite.file import descriptors_of
 __all__ = ["FreePages"]
 
 RECLAIM_BYTES_MIN: Final = MIB
-"""The freelist is scanned for pages to deallocate only if at least this many bytes can be reclaimed."""
+"""The minimum reclaimable space, in bytes, that triggers a scan of SQLite's freelist to return its pages to the filesystem."""
 HEADER_BYTES: Final = 100
 
 
@@ -46,7 +46,10 @@ class FreePages:
     """Returns a database's free pages to the filesystem. Only the database's writer thread may use it."""
 
     def __init__(self, connection: apsw.Connection, path: Path) -> None:
-        """`connection` must be this process's only connection to the database, so that its file descriptor can be identified."""
+        """Find the file descriptor that SQLite uses for the database, in order to punch holes through it.
+
+        `connection` must be this process's only connection to the database; otherwise no pages are reclaimed.
+        """
         self._connection = connection
         self._page_bytes: int = connection.pragma("page_size")
         descriptors = descriptors_of(path)
@@ -56,12 +59,12 @@ class FreePages:
         """The trunk pages of SQLite's freelist that the current scan has already processed."""
         self._unreclaimable_bytes = 0
         self.reclaimable_bytes = 0
-        """Bytes on the drive that the database's free pages still occupied at the last measurement."""
+        """The drive space, in bytes, that is still allocated to the database's free pages, as of the last measurement."""
         self.is_due = self._descriptor >= 0
         """Whether `reclaim` should run, because the database may have new free pages."""
 
     def reclaim(self, has_writes: Callable[[], bool]) -> None:
-        """Deallocate the database's free pages by punching holes, until done or until `has_writes` returns true.
+        """Deallocate the database's free pages by punching holes. Stop early if `has_writes` reports that writes are waiting.
 
         The WAL must be fully checkpointed. Raises `apsw.Error`.
         """

@@ -71,7 +71,10 @@ class _Lease:
 
 
 def is_aligned(buffer: Buffer) -> bool:
-    """Return whether a buffer is aligned for direct I/O. Always False for read-only buffers, whose address is unknown."""
+    """Return whether a buffer can be used for direct I/O: a writable, page-aligned `memoryview` of at least 4 KiB.
+
+    A read-only buffer never qualifies, because ctypes cannot determine its address.
+    """
     if not isinstance(buffer, memoryview) or buffer.readonly or len(buffer) < ALIGNMENT_BYTES:
         return False
     address = ctypes.addressof(ctypes.c_char.from_buffer(buffer))

@@ -30,7 +30,10 @@ __all__ = ["Drive", "DriveIdentity", "DriveUsage", "ShardLink", "TrashReport"]
 _BLOCK_BYTES: Final = 4 * MIB
 
 ShardLink: TypeAlias = tuple[ShardId, ShardId]
-"""A hard link to create: (ID of an existing shard, new ID). Both must have the same `origin`, the ID in the file's header."""
+"""A hard link to create: (ID of an existing shard, ID of the new link).
+
+Both IDs must have the same `origin`, which is the shard ID stored in the header of the file that they share.
+"""
 
 
 class DriveIdentity(msgspec.Struct, frozen=True):
@@ -42,7 +45,7 @@ class DriveIdentity(msgspec.Struct, frozen=True):
 
 
 class DriveUsage(msgspec.Struct, frozen=True):
-    """Space and inode usage of a drive, and the reserve of each that is kept free for deletes, the catalog and repairs."""
+    """A drive's total, free and reserved space and inodes. The reserve is left free for deletes, the catalog and repairs."""
 
     total_bytes: int
     free_bytes: int
@@ -56,7 +59,11 @@ class DriveUsage(msgspec.Struct, frozen=True):
 
     @property
     def shortage(self) -> str:
-        """The resource that the drive has run out of: `space` or `inodes`. Empty if a 4 MiB data block still fits."""
+        """The resource that the drive has run out of, not counting its reserve: `space`, `inodes`, or "" if neither.
+
+        Space has run out if less than 4 MiB (one data block) is free beyond the reserve. A reserve below 4 MiB lowers this
+        threshold to the reserve's size.
+        """
         if not self.takes_bytes(min(_BLOCK_BYTES, self.reserve_bytes)):
             return "space"
         return "" if self.takes(0) else "inodes"
@@ -94,9 +101,9 @@ class Drive(Protocol):
     async def write(self, shards: Sequence[NewShard]) -> None:
         """Store shards durably and make them visible. Each directory is synced once per batch.
 
-        Writing an identical shard again succeeds. A corrupt shard of the same name is quarantined and replaced. Raises
-        `StorageFull` before anything is stored, and `CorruptShard` if an intact but different shard has the name. After an
-        error, any shard of the batch may or may not exist.
+        Writing an identical shard again succeeds, and an existing corrupt shard with the same ID is quarantined and replaced.
+        Raises `CorruptShard` if an intact but different shard has that ID. Raises `StorageFull`, before storing anything, if the
+        batch does not fit. After an error, any shard of the batch may or may not exist.
         """
         ...
 
@@ -135,9 +142,9 @@ class Drive(Protocol):
         ...
 
     async def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool = False) -> int:
-        """Move shards to the trash and return how many existed. Works on a full drive.
+        """Move shards to the trash and return how many of them existed. Works on a full drive.
 
-        `at_once` skips the trash; use it for shards that were never visible to readers.
+        With `at_once`, delete them permanently instead. Use that for shards that were never visible to readers.
         """
         ...
 

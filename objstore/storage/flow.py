@@ -29,5 +29,5 @@ class Flow:
         self._since = now_s
 
     def stalled_s(self, now_s: float) -> float:
-        """Return for how many seconds operations have been pending without any completing; 0 if none is pending."""
+        """Return how long, in seconds, operations have been in flight without any of them completing; 0 if none is in flight."""
         return now_s - self._since if self.pending else 0.0

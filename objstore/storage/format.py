@@ -48,11 +48,14 @@ __all__ = [
 Buffer: TypeAlias = bytes | bytearray | memoryview
 
 CHUNK_BYTES: Final = 64 * KIB
-"""Payload bytes covered by one checksum: enough to hash at memory speed, yet few enough for cheap range reads."""
+"""The number of payload bytes that each checksum in a shard file covers.
+
+It is large enough to hash at memory speed, and small enough that a range read verifies little extra data.
+"""
 PREFIX_BYTES: Final = 4 * KIB
-"""Size of the header plus the checksum table. It is one page, so that the payload is page-aligned."""
+"""The size of a shard file's header plus its checksum table. It is one memory page, so the payload after it is page-aligned."""
 SHARD_PAYLOAD_BYTES_MAX: Final = 31 * MIB
-"""The largest payload of a shard file. The limit exists because the file's checksum table holds 496 checksums of 64 KiB each."""
+"""The maximum payload size of a shard file. Its checksum table has space for 496 checksums, and each covers 64 KiB of payload."""
 DIRECTORIES_COUNT: Final = 256
 
 _MAGIC: Final = b"\x89SHARD\r\n"
@@ -93,7 +96,10 @@ class ShardId(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def origin(self) -> ShardId:
-        """The shard ID stored in the file's header. It equals this ID, except for a hard link, where it is the original's ID."""
+        """The shard ID stored in the header of this shard's file.
+
+        It equals this ID, unless this shard is a hard link to another one. Then it is the ID under which the file was written.
+        """
         data_id, part = origin_of(self.data_id, self.part)
         return self if data_id is self.data_id else ShardId(data_id, part, self.block, self.shard)
 
@@ -134,10 +140,10 @@ class ShardPrefix(msgspec.Struct, frozen=True):
 
 
 def extent_hash(data_id: DataId, part: int) -> int:
-    """Return the 64-bit hash of an extent (one object's or one part's data). Its lowest byte selects the shards' directory.
+    """Return a 64-bit hash of the ID of an extent (the data of one object or one multipart part).
 
-    For an object that was copied by hard links, that byte is derived from the timestamp in `data_id` instead. Up to 256 parts of
-    the copy then share one directory, so one fsync covers them.
+    The lowest byte selects the directory of the extent's shards. For an object copied by hard-linking its shards, that byte comes
+    from the timestamp in `data_id`, not from the hash, so that up to 256 parts share one directory and one fsync covers them.
     """
     number = xxhash.xxh3_64_intdigest(data_id + part.to_bytes(4, "big"))
     if origin_of(data_id, part)[0] is data_id:

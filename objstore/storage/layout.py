@@ -92,7 +92,7 @@ class _IdentityFile(msgspec.Struct, frozen=True):
     drive_id: str
     created: int
     checksum: str
-    """Hexadecimal xxh3-64 checksum of the identity file's other four fields, written one per line."""
+    """The xxh3-64 checksum, in hex, of a text with the format version, cluster ID, drive ID and creation time, one per line."""
 
 
 def shard_path(directory: Path, shard_id: ShardId) -> Path:
@@ -102,7 +102,8 @@ def shard_path(directory: Path, shard_id: ShardId) -> Path:
 def read_identity(directory: Path) -> DriveIdentity | None:
     """Read a directory's drive identity. Return None if the directory is empty, missing or partly formatted.
 
-    Raises `DriveUnavailable` if it holds other files, or an identity file that is corrupt or in a newer format.
+    Raises `DriveUnavailable` if the identity file is unreadable, corrupt or in a newer format, or if it is missing from a
+    directory that holds other files.
     """
     try:
         data = (directory / IDENTITY_NAME).read_bytes()
@@ -221,7 +222,10 @@ def _check_blank(directory: Path) -> None:
 
 
 def _foreign_names(directory: Path) -> Iterable[str]:
-    """Yield the files in a directory that prevent formatting it as a drive. Leftovers of an interrupted format are skipped."""
+    """Yield the names of the files that prevent formatting a directory as a drive.
+
+    Files left by an interrupted attempt to format it do not count.
+    """
     for entry in directory.iterdir():
         if entry.name in _IGNORED_NAMES:
             continue

@@ -14,7 +14,7 @@ __all__ = ["OfflineDrive"]
 
 
 class OfflineDrive:
-    """A `Drive` whose operations all raise `DriveUnavailable`."""
+    """A stand-in for an offline `Drive`. `read_cached` returns None, and every other operation raises `DriveUnavailable`."""
 
     def __init__(self, drive_id: DriveId, cause: str) -> None:
         self.drive_id = drive_id

@@ -5,7 +5,7 @@ reused while its file is unchanged: link count, size and modification time are c
 truncated or overwritten is dropped and looked up by name again. A shard that was moved to the trash stays readable, whether or
 not its file is cached.
 
-A descriptor is closed when its last reference goes, never while a thread reads from it. The cache holds at most two
+A descriptor is closed only when no reference to it remains, so never while a thread reads from it. The cache holds at most two
 generations of `GENERATION_MAX` entries, and evicts those that went unused for a generation. `evict_idle` starts a new
 generation. The drive must call it periodically, because a file that another process removed occupies space until its
 descriptor is closed. Thread-safe.
@@ -46,10 +46,16 @@ __all__ = [
 ]
 
 GENERATION_MAX: Final = 256
-"""Capacity of each of the two generations (recent and older) in a drive's cache of open shard files."""
+"""The default number of files in each half of a drive's cache of open shard files.
+
+One half holds the files used most recently. When it fills up, the files in the other half are closed and the halves swap roles.
+"""
 _VERIFY_BYTES: Final = MIB
 _GAP_BYTES_MAX: Final = 512 * KIB
-"""The largest gap between a shard's header and a requested range for which one read fetches both. Two reads would cost more."""
+"""The maximum distance between a shard file's header and a requested range at which both are fetched in a single read.
+
+Up to this distance, reading the unneeded bytes in between costs less than a second read.
+"""
 
 
 def read_once(fd: int, shard_id: ShardId, start: int, stop: int) -> memoryview:
@@ -105,7 +111,7 @@ def verify_all(fd: int, shard_id: ShardId) -> ShardHeader:
 
 
 class OpenShard:
-    """An open shard file that is read through the page cache. The file is closed when the last reference to this object goes."""
+    """An open shard file that is read through the page cache. The file is closed when this object is garbage-collected."""
 
     __slots__ = ("_fd", "_prefix", "_stamp")
 
@@ -119,7 +125,7 @@ class OpenShard:
 
     @property
     def is_current(self) -> bool:
-        """Whether the file is still linked and unchanged since its header was read. Raises `OSError`."""
+        """Whether the file has been neither deleted nor modified since its header was read. Raises `OSError`."""
         status = os.fstat(self._fd)
         return status.st_nlink > 0 and (status.st_size, status.st_mtime_ns) == self._stamp
 
@@ -153,7 +159,7 @@ class OpenShard:
 def _file_range(start: int, stop: int) -> tuple[int, int]:
     """Convert a range of a shard's payload to start and end offsets in the shard file.
 
-    The range is widened to whole chunks, and to at least one, because each checksum covers one chunk.
+    The range is widened to whole 64 KiB chunks, because each checksum covers one chunk. The result spans at least one chunk.
     """
     begin = PREFIX_BYTES + start - start % CHUNK_BYTES
     return begin, max(PREFIX_BYTES + stop + -stop % CHUNK_BYTES, begin + CHUNK_BYTES)

@@ -41,11 +41,11 @@ T = TypeVar("T")
 
 _THREADS_DEFAULT: Final = 8
 _IDLE_S: Final = 5.0
-"""Interval of a drive's maintenance timer, which closes idle shard files and fails reads that have timed out."""
+"""The interval, in seconds, of a drive's maintenance timer. The timer closes idle shard files and fails timed-out reads."""
 _READ_INTERVALS_MAX: Final = 6
-"""The read timeout, in 5-second ticks of the drive's maintenance timer.
+"""The timeout for shard reads, counted in 5-second ticks of the drive's maintenance timer.
 
-Reads share that timer because a timer for each read would add 5% to the CPU time of a 300 KiB GET.
+All reads share that timer, because a separate timer for each read would add 5% to the CPU time of a 300 KiB GET.
 """
 
 
@@ -55,9 +55,12 @@ class DriveSettings(msgspec.Struct, frozen=True):
     threads: int = _THREADS_DEFAULT
     """Number of I/O threads per drive, which limits its concurrent operations. Raise it only for devices with deep I/O queues."""
     reserve_bytes: int | None = None
-    """Bytes that shard writes must leave free on the drive; None for the default. If it is too small, deletes can fail."""
+    """Bytes that shard writes must leave free on the drive; None for the default.
+
+    If this reserve is too small, object deletes can fail on a full drive, because the catalog needs space to record them.
+    """
     cache_size: int = GENERATION_MAX
-    """Capacity of each half (recently used and older) of the drive's cache of open shard files, so twice as many can be open."""
+    """Half the maximum number of shard files that the drive keeps open. Its cache has two generations of this size."""
 
 
 class PosixDrive:
@@ -156,12 +159,12 @@ class PosixDrive:
         return self._shards.is_disabled
 
     def retire(self, cause: str) -> None:
-        """Make all further operations on this drive fail, because another process of the node has seen the drive fail."""
+        """Make all further operations on this drive fail. Called when another process of the node reports a drive failure."""
         self._shards.disable(cause)
 
     @property
     def stalled_s(self) -> float:
-        """Seconds for which the drive has been stalled on reads or on writes: some are pending, but none has completed."""
+        """Seconds for which reads, or writes, have been in flight without any completing. The longer of the two times."""
         now = monotonic()
         return max(self._reads.stalled_s(now), self._writes.stalled_s(now))
 
@@ -170,7 +173,7 @@ class PosixDrive:
         return bool(self._suspension)
 
     def suspend(self, cause: str) -> None:
-        """Fail all waiting and new calls with `DriveUnavailable`.
+        """Suspend a hung drive: fail its pending reads and writes, and all new calls, with `DriveUnavailable`.
 
         Hung system calls keep running. If a hung write completes during the suspension, its shards are deleted.
         """
@@ -249,10 +252,11 @@ class PosixDrive:
         return await self._run(partial(self._shards.list_names, directory))
 
     def _write(self, shards: Sequence[NewShard], suspensions_count: int) -> None:
-        """Write shards on a drive thread. `suspensions_count` is how often the drive was suspended before this write was queued.
+        """Write shards on a drive thread, and delete them again if the drive was suspended as hung in the meantime.
 
-        If the drive has since been suspended as hung, the caller got an error and nothing refers to the shards, so they are
-        deleted. They are kept if the drive has already resumed, because a retry may have written the same shards.
+        In that case the caller already got an error, so nothing refers to the shards. They are kept if the drive has resumed
+        since, because a retry may have written the same shards. `suspensions_count` is the number of suspensions before this
+        write was queued.
         """
         self._shards.write(shards)
         if self._suspension and self._suspensions_count == suspensions_count + 1:
@@ -283,7 +287,7 @@ class PosixDrive:
             self._maintenance_timer = asyncio.get_running_loop().call_later(_IDLE_S, self._maintain)
 
     def _maintain(self) -> None:
-        """Fail reads that have timed out and close idle shard files. Reschedules itself while reads or open files remain."""
+        """Close idle shard files, and fail timed-out reads. Reschedules itself while reads are pending or files are open."""
         self._maintenance_timer = None
         self._fail_overdue_reads()
         if not self._is_closed:

@@ -20,7 +20,10 @@ _SLOTS_COUNT: Final = 1 << 16
 
 
 class ReadHistory:
-    """Counts recent reads of each shard range on one drive, to decide what to cache. Holds about 65,000 ranges in 192 KiB."""
+    """Counts recent reads of each 1 MiB region of a drive's shards, to decide which reads use the page cache.
+
+    It tracks about 65,000 regions in 192 KiB of memory.
+    """
 
     def __init__(self) -> None:
         self._fingerprints = array("H", bytes(2 * _SLOTS_COUNT))

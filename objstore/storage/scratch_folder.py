@@ -18,7 +18,7 @@ _PREFIX = "objstore-scratch-"
 
 
 class ScratchFolder:
-    """A temporary folder that only this user can access. It exists until `close`."""
+    """A temporary directory that only the process's OS user can access. `close` deletes it."""
 
     def __init__(self) -> None:
         """Remove the scratch folders that dead processes left behind, then create a new one. This call blocks."""

@@ -4,8 +4,9 @@ A write first checks the drive's identity file and free space. For each shard, i
 and syncs it, and links it under its name. Finally it syncs each changed directory. After a crash at any point, each name holds a
 whole shard or does not exist, and unnamed files disappear by themselves. On an error, the call removes the names that it created.
 
-After a failed sync, all further operations fail until the drive is opened again. The kernel may have dropped the dirty pages and
-report success for the next sync, so nothing written since the last good sync can be trusted.
+After a failed sync, all further operations fail until the drive is opened again, unless a file's sync only ran out of space. The
+kernel may have dropped the dirty pages and report success for the next sync, so nothing written since the last good sync can be
+trusted.
 
 The code makes as few system calls as possible, because each one releases the GIL, and taking the GIL back from the event loop's
 thread costs more than most calls do.
@@ -83,16 +84,16 @@ _NO_DIRECT_IO: Final = (errno.EINVAL, errno.EOPNOTSUPP)
 _NO_NOWAIT_READS: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
 _NO_MORE_FILES: Final = (errno.EMFILE, errno.ENFILE)
 _CACHED_READ_BYTES_MAX: Final = 1 * MIB
-"""Largest read from the page cache that runs on the event loop instead of a thread.
+"""The size of the largest page cache read that runs directly on the event loop. Larger reads run on a drive thread.
 
 At this size, verifying and copying the data takes 150 µs, which is comparable to the 100 µs that using a thread adds.
 """
 _IDENTITY_CHECK_S: Final = 0.1
-"""Minimum interval, in seconds, at which shard reads check that the drive's identity file is unchanged."""
+"""The minimum time, in seconds, between two checks by shard reads that the drive's identity file is unchanged."""
 _AMPLE_BYTES: Final = 8 * GIB
 _AMPLE_FILES: Final = 100_000
 _AMPLE_S: Final = 0.1
-"""After finding ample free space and inodes on a drive, writes skip the free-space check for this many seconds."""
+"""The time, in seconds, for which shard writes skip the free-space check after it has found plenty of space and inodes."""
 _SETTLED_S: Final = 1.0
 _NS_PER_MS: Final = 1_000_000
 
@@ -133,9 +134,9 @@ class ShardDirectory:
 
     @property
     def failure(self) -> str:
-        """A description of the drive's write or fsync error, or "" if it had none. If set, the monitor takes the drive offline.
+        """A description of the drive's write or fsync error, or "" if it had none. A drive with such an error is taken offline.
 
-        After a failed fsync, all operations fail. After any other write error, reads still work.
+        Until then, all operations fail if an fsync failed, whereas reads still work after any other write error.
         """
         return self._failure or self._write_error
 
@@ -144,7 +145,7 @@ class ShardDirectory:
         return bool(self._failure)
 
     def disable(self, cause: str) -> None:
-        """Make all further operations on this drive fail, because another process of the node has seen the drive fail."""
+        """Make all further operations on this drive fail. Called when another process of the node reports a drive failure."""
         self._failure = self._failure or cause
 
     def check_in_service(self) -> None:
@@ -180,7 +181,7 @@ class ShardDirectory:
                 raise self._translated(error) from error
 
     def _restore_folders(self) -> None:
-        """Re-create subdirectories that were removed from a drive whose identity file is intact.
+        """Re-create a drive's missing subdirectories, provided that its identity file is intact.
 
         Does nothing if the data directory changed within the last second, because an operator may be wiping it. Re-created
         subdirectories would interfere, as a wiped drive can be formatted again only if it ends up empty.
@@ -220,7 +221,8 @@ class ShardDirectory:
     def link(self, links: Sequence[ShardLink]) -> None:
         """Durably hard-link existing shards under new IDs. Raises `ShardMissing` if a link cannot be created.
 
-        That is not counted as a drive error, because the source may be gone or may have the filesystem's maximum number of links.
+        Such a failure does not count as a drive error, because it also occurs on a healthy drive: the source shard may have been
+        deleted, or may have the filesystem's maximum number of links.
         """
         self._check_space(0)
         changed: dict[Path, None] = {}
@@ -365,7 +367,7 @@ class ShardDirectory:
         return count
 
     def _move_to_trash(self, path: Path, now: Instant) -> bool:
-        """Move a shard file to the trash, with `now` as its deletion time. Return False if the drive is too full for that."""
+        """Move a shard file to the trash, with `now` as its deletion time. Return False if the move fails for lack of space."""
         try:
             os.utime(path, ns=(now * _NS_PER_MS, now * _NS_PER_MS))
             self._system.rename(path, self.trash / path.name)
@@ -378,9 +380,10 @@ class ShardDirectory:
     def purge_trash(
         self, deleted_before: Instant | None, *, now: Instant | None = None
     ) -> TrashReport:
-        """Permanently remove the shards that were moved to the trash before `deleted_before`, or all if it is None.
+        """Permanently delete the shards that were moved to the trash before `deleted_before`, or all if it is None.
 
-        A deletion time later than `now` comes from a clock that ran ahead. It is reset to `now`, so that the shard still expires.
+        If a shard's deletion time is later than `now`, the clock was ahead when it was deleted. That time is reset to `now`, so
+        that the shard does not stay in the trash for too long.
         """
         self.check_in_service()
         count = size = 0
@@ -476,7 +479,10 @@ class ShardDirectory:
         )
 
     def _publish(self, shard: NewShard, parent: Path) -> Path | None:
-        """Write and sync one shard file, then link it under its final name. Return its path, or None if it already existed."""
+        """Write and sync one shard file, link it under its final name, and return its path.
+
+        Return None if an identical shard already had that name.
+        """
         prefix = encode_prefix(shard)
         path = parent / shard.header.shard_id.name
         temporary, fd = self._open_new(parent, path)

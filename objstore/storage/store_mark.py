@@ -1,7 +1,7 @@
 """The store mark: a file in each data directory that records the last server run and the store's directories at that time.
 
 The control store (the database of cluster state) has the same information, but not every directory has a copy of that database.
-Also, nothing else shows that a directory copied file by file is stale. So each startup writes its sequence number (`run`) to the
+Also, nothing else shows that a directory copied file by file is stale. So each startup writes a higher number (`run`) to the
 mark in every online directory, and a clean shutdown sets `is_closed` there. The mark is not part of the drive's identity file,
 because that file is locked and never changes.
 
@@ -31,17 +31,20 @@ class StoreMark(msgspec.Struct, frozen=True):
 
     drive_id: DriveId
     run: int
-    """The sequence number of the last server start that used this drive; 0 during the first startup."""
+    """The number of the last server start that used this drive. Each start gets a higher number than all earlier ones."""
     is_closed: bool
     """Whether the server shut down cleanly, with this drive online, when it last used the drive."""
     directories: tuple[str, ...]
-    """The node's data directories when this file was written. If the catalog is not replicated, it is in the first one."""
+    """The paths of the node's data directories when this file was written. An unreplicated catalog is in the first directory."""
 
 
 class _MarkFile(msgspec.Struct, frozen=True):
     format_version: int
     inode: int
-    """The inode number that the drive's identity file had when this was written. If it differs now, the directory is a copy."""
+    """The inode number of the drive's identity file when this record was written.
+
+    If the identity file now has a different inode number, the data directory is a copy of the original.
+    """
     mark: StoreMark
     checksum: str
     """Hexadecimal xxh3-64 of the inode number, a newline and the JSON-encoded `StoreMark`."""

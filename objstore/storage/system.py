@@ -19,10 +19,10 @@ from objstore.storage.format import Buffer
 __all__ = ["FAILURES", "SYSTEM", "System"]
 
 FAILURES: Final = (errno.EROFS, errno.EIO, getattr(errno, "EUCLEAN", errno.EIO))
-"""Error numbers that indicate a failed filesystem."""
+"""The `errno` values which show that a filesystem has failed: it has become read-only, has I/O errors or is corrupt."""
 
 _NO_LINKS: Final = (errno.EPERM, errno.EOPNOTSUPP)
-"""Error numbers of `link` on filesystems without hard links, such as exFAT and many network shares."""
+"""The `errno` values with which `link` fails on filesystems that lack hard links, such as exFAT and many network shares."""
 _FILE_MODE: Final = 0o600
 _DIRECTORY_MODE: Final = 0o700
 

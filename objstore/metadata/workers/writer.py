@@ -81,9 +81,9 @@ def register_writer(
 
 
 def register_replica_writer(router: Router, host: ReplicaHost) -> None:
-    """Register the main process's RPC handler that forwards catalog commands from workers to each partition's leader.
+    """Register the main process's RPC handler for catalog commands from workers. It forwards each to its partition's leader.
 
-    If the leader changes, it is the worker that retries the command.
+    The handler does not retry if the leader changes; the worker process does.
     """
     register_writer(
         router, lambda partition, command: host.at(partition).submit(partition, command)
