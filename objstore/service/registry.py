@@ -282,7 +282,7 @@ class BucketRegistry:
             raise
 
     async def _take_back(self, marked: BucketRecord, revision: int, now: Instant) -> None:
-        """Make a marked bucket usable again; a later removal that has marked it anew decides for itself."""
+        """Reopen a bucket whose deletion has failed. Its deletion mark stays if a later deletion has set it again."""
         await self._catalog.submit_all(marked, ReopenShard, op_id=self._ids.op(), at=now)
         await self._unmark(marked, revision)
 

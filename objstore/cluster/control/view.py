@@ -4,8 +4,8 @@ Requests read a view instead of the store. A lookup is a dictionary access, and 
 `follow` reads the revision, lists the prefix and then watches from that revision. If the history was compacted or the store is
 unavailable, it starts again after a backoff.
 
-A view misses no change between the listing and the watch, and never returns to an older value of an item. It can lag, and an
-item that was created and deleted during the listing can appear briefly. Do not use it where safety requires current data.
+A view misses no change between the listing and the watch, and never replaces a value with an older one. It can lag, and a
+deleted item can reappear until the watch delivers its deletion. Do not use a view where safety requires current data.
 """
 
 from __future__ import annotations
