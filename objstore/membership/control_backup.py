@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from objstore.cluster.control.cluster_id import BEGUN_KEY, RECOVERIES_KEY
+from objstore.cluster.control.cluster_id import BEGUN_KEY, RECOVERIES_KEY, RESTORED_KEY
 from objstore.cluster.control.store import CLUSTER_KEY, Item
 from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS, ring_key
 from objstore.metadata.coordinator.election import COORDINATOR_KEY
@@ -30,8 +30,6 @@ __all__ = [
     "restored_content",
 ]
 
-RESTORED_KEY: Final = "cluster/restored"
-"""Time of the backup that a copy was made from, in ms: what came after that is not known."""
 _RINGS_LEFT_OUT: Final = 1_000
 """So many rings may have followed on a backup. What was placed by one of them cannot be found until that is known; a new ring
 under its number would look in the wrong places, and take the shards there for left-overs."""

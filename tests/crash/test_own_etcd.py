@@ -3,22 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
+import signal
 from contextlib import closing
 from dataclasses import replace
 
 import pytest
 from structlog.testing import capture_logs
 
+from objstore.cluster.etcd import local_member
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.initial_members import MemberState, NodeAddress
-from objstore.cluster.etcd.membership import list_members
+from objstore.cluster.etcd.membership import add_member, list_members
 from objstore.cluster.etcd.messages import DeleteReply, MembersReply, StatusReply
 from objstore.cluster.etcd.program import find_program
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.membership.removal import EtcdMembership
 from objstore.model.errors import InvalidArgument, Unavailable
 from tests.kit.machines.etcd_nodes import EtcdNodes
+from tests.kit.waiting import until
 
 
 @pytest.fixture
@@ -64,6 +68,41 @@ def test_a_member_without_its_data_joins_the_others(program, tmp_path, lose):
             await scenario(cluster)
 
     asyncio.run(inside())
+
+
+def test_two_members_that_join_at_the_same_moment_both_serve(program, tmp_path, monkeypatch):
+    """Each etcd asks the other for its version before it responds to requests itself, and etcd 3.4 waits for that forever."""
+    monkeypatch.setattr(local_member, "JOIN_TIMEOUT_S", 2.0)
+
+    def send(members, number):
+        for member in members:
+            if member.pid:
+                os.kill(member.pid, number)
+
+    async def scenario():
+        async with EtcdNodes(program, tmp_path, 5) as cluster:
+            members = [cluster.start(node) for node in cluster.nodes]
+            for member in members:
+                await member.serving.wait()
+            joining = cluster.nodes[3:]
+            with closing(EtcdClient(cluster.settings)) as client:
+                for node in joining:
+                    await cluster.kill(node)
+                    cluster.wipe(node)
+                    await patiently(lambda node=node: add_member(client, node, members_max=5))
+            joiners = []
+            for node in joining:
+                joiners.append(cluster.start(node))
+                os.kill(await until(lambda: joiners[-1].pid, every_s=0.001), signal.SIGSTOP)
+            # The joiners wait for the member list until both have opened their ports, which precedes their database files.
+            send(members[:3], signal.SIGSTOP)
+            send(joiners, signal.SIGCONT)
+            await until(lambda: len(list(tmp_path.glob("*/data/member/snap/db"))) == 5)
+            send(members[:3], signal.SIGCONT)
+            for member in joiners:
+                await until(member.serving.is_set)
+
+    asyncio.run(scenario())
 
 
 def test_a_member_is_looked_for_where_its_machine_is_now(program, tmp_path):

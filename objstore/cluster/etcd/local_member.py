@@ -58,6 +58,8 @@ _ELECTION_MS: Final = 750
 
 Catalog partitions cannot fail over until etcd has a leader again.
 """
+JOIN_TIMEOUT_S: Final = 10.0
+"""The minimum time that a joining etcd process gets to create its WAL. The time doubles whenever it has not been enough."""
 RETRY_MIN_S: Final = 0.2
 RETRY_MAX_S: Final = 10.0
 STOP_TIMEOUT_S: Final = 5.0
@@ -129,6 +131,7 @@ class LocalMember:
         self._credentials = proof
         self._cluster = knowledge
         self._retry_s = RETRY_MIN_S
+        self._join_timeout_s = JOIN_TIMEOUT_S
         self._last_warning: object = None
         self.pid = 0
         """The ID of the etcd process, or 0 while none is running."""
@@ -297,14 +300,31 @@ class LocalMember:
             try:
                 async with asyncio.TaskGroup() as group:
                     waiting = group.create_task(self._await_service())
+                    joining = group.create_task(self._end_stalled_join(process))
                     await _read_log(process, diagnosis)
                     await process.wait()
                     waiting.cancel()
+                    joining.cancel()
             finally:
                 self.serving.clear()
                 await _stop(process)
                 self.pid = 0
         await self._record_exit(diagnosis, process.returncode, ran_s=clock() - started_s)
+
+    async def _end_stalled_join(self, process: asyncio.subprocess.Process) -> None:
+        """Stop an etcd process that has not joined in time, so that it starts again.
+
+        A joining etcd asks every member for its version before it responds to requests itself. Two that join at the same moment
+        wait for each other, in etcd 3.4 forever. The timeout is random, so that one of them is stopped first and the other joins.
+        """
+        await asyncio.sleep(self._join_timeout_s * random.uniform(1.0, 2.0))  # noqa: S311 - jitter
+        with suppress(OSError):
+            if not (
+                self._files.has_data() or self._files.is_bootstrapping or self.serving.is_set()
+            ):
+                self._join_timeout_s *= 2
+                self._warn("etcd_join_stalled", "a member does not respond; starting etcd again")
+                process.kill()
 
     async def _record_exit(
         self, diagnosis: ExitDiagnosis, code: int | None, *, ran_s: float
