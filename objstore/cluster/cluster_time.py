@@ -27,12 +27,12 @@ from objstore.tasks import gather, until_tick
 __all__ = ["CLOCK_WORD", "ClusterTime", "CorrectedClock", "MachineClock"]
 
 CLOCK_WORD: Final = 2
-"""Index of the shared memory word that passes the cluster time (`CorrectedClock.base_ms`) to workers.
+"""Index of the shared memory word that tells worker processes the cluster time at which this machine booted, in Unix ms.
 
 The word holds 0 if the server does not use a cluster time.
 """
 _TOLERANCE_MS: Final = 10_000
-"""The difference from the cluster time at which a node stops using its system clock and uses the cluster time instead."""
+"""The clock error limit. A node whose system clock is this far from the cluster time, or further, uses the cluster time."""
 _START_TOLERANCE_MS: Final = 60_000
 """The clock skew allowed when a cluster starts: most responding nodes' clocks must be closer than this to their median.
 
@@ -60,7 +60,10 @@ class CorrectedClock:
         self.system = system
         self.monotonic_s, self.uptime = system.monotonic_s, system.uptime
         self.base_ms = system.now() - self.boot_ms()
-        """The cluster time minus the time since boot, as last agreed with peers. A system clock jump does not change it."""
+        """When this machine booted, in Unix ms of cluster time. Add the uptime to get the current cluster time.
+
+        It is updated when the nodes compare their clocks, so a jump of the system clock alone does not change it.
+        """
         self._publish: Callable[[int], None] = lambda _base_ms: None
 
     def set_base(self, base_ms: int) -> None:
@@ -68,7 +71,10 @@ class CorrectedClock:
         self._publish(max(base_ms, 1))
 
     def publish_to(self, publish: Callable[[int], None]) -> None:
-        """Call `publish` with the clock offset `base_ms`, now and whenever it is set, so that workers can use the same time."""
+        """Register a callback that passes the cluster time to worker processes.
+
+        `publish` is called now and after each update. It receives the cluster time at which this machine booted, in Unix ms.
+        """
         self._publish = publish
         self.set_base(self.base_ms)
 
@@ -152,10 +158,9 @@ class ClusterTime:
         return f"the system clock is {_distance(error_ms)} the time of the cluster, which this node uses instead: {_REMEDY}"
 
     async def start(self, report_wait: Callable[[str], None]) -> None:
-        """Adopt the cluster time at startup.
+        """Adopt the cluster time (the time on which most nodes agree) at startup.
 
-        If a peer's clock disagrees with this node's and no majority agrees with either, wait, and pass the reason to
-        `report_wait`.
+        Wait as long as the clocks conflict and no majority agrees on a time. Meanwhile, call `report_wait` with the reason.
         """
         while cause := await self.compare():
             report_wait(cause)

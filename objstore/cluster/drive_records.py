@@ -44,9 +44,9 @@ class DriveRecord(msgspec.Struct, frozen=True):
 
 
 class Runs(msgspec.Struct, frozen=True):
-    """The sequence number of the latest server start and, for each drive, that of the last start which used the drive.
+    """A counter of server starts, and for each drive the counter's value at the last start that used the drive.
 
-    Each drive also stores that sequence number itself. If a drive's number is lower than its entry here, the drive holds
+    Each drive also stores its own value. If the value on a drive is lower than the one recorded here, the drive holds
     outdated data.
     """
 

@@ -42,9 +42,9 @@ __all__ = ["RemoteCluster", "find_cluster"]
 ATTEMPTS: Final = 120
 RETRY_S: Final = 0.5
 _ETCD_ATTEMPTS: Final = 5
-"""The number of retries to read etcd, which may only be electing a leader, while some nodes do not respond either.
+"""How many times a backup retries reading etcd while both etcd and some nodes are unreachable.
 
-After these retries, the backup reads a responding node's local mirror of etcd, which may be stale.
+The retries give etcd time to elect a leader. After them, the backup uses a node's local mirror of etcd, which may be stale.
 """
 _FIRST_CONTACT_S: Final = 3.0
 _SLICE: Final = msgspec.msgpack.Decoder(Slice)
@@ -92,7 +92,7 @@ class RemoteCluster:
         return ControlExport(saved.cluster, content, keys, warning)
 
     async def snapshot(self, partition: PartitionId) -> AsyncIterator[Sequence[Slice] | None]:
-        """Yield a consistent copy of a catalog partition in pages. None starts each attempt: the caller drops all earlier pages.
+        """Yield a consistent copy of a catalog partition in pages. Yield None before each attempt, to discard any earlier pages.
 
         Only the partition's leader serves the copy. Trying all nodes in turn is cheap, because the others reject the request at
         once.

@@ -18,7 +18,7 @@ from objstore.model.plural import counted
 __all__ = ["ask_for_change", "plan_lines"]
 
 _ESTIMATE_S_MIN: Final = 120
-"""The shortest rebalance estimate that is printed. Estimates ignore fixed costs, so less is shown as "a few minutes at most"."""
+"""Rebalance time estimates below this are printed as "a few minutes at most", because estimates ignore fixed overhead."""
 
 
 def ask_for_change(

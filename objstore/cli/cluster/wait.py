@@ -21,9 +21,9 @@ __all__ = ["DataLoss", "wait_until_settled"]
 
 _POLL_S: Final = 1.0
 _PAIR: Final = 2
-"""The number of data nodes at which `cluster wait` does not require that writes survive the loss of a node.
+"""The size of a cluster with two data nodes, which is a special case for `cluster wait`.
 
-A cluster of two data nodes can never meet that requirement, because it needs both nodes to write large objects.
+Such a cluster needs both nodes to write large objects, so the command does not require that writes survive the loss of a node.
 """
 _OBSTACLES: Final = frozenset({"catalogue", "etcd", "rebalance"})
 """The names of the problems in `cluster status` that can keep a rebalance from finishing."""

@@ -17,7 +17,7 @@ RECOVERIES_KEY: Final = "cluster/recoveries"
 If an etcd server has a lower number than a node's local mirror of etcd, that server belongs to a replaced etcd cluster.
 """
 RESTORED_KEY: Final = "cluster/restored"
-"""Key that exists only in a local etcd mirror that was restored from a backup. It holds the backup's time in ms."""
+"""Key that exists only in a local etcd mirror that was restored from a backup. Its value is the backup's Unix time in ms."""
 
 
 async def join_cluster(control: ControlStore, *, held: str, fresh: str) -> str:

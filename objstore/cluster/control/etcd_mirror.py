@@ -65,7 +65,7 @@ RETRY_MIN_S: Final = 0.1
 RETRY_MAX_S: Final = 5.0
 CONNECT_WAIT_S: Final = 6.0
 CATCH_UP_S: Final = 15.0
-"""The maximum wait for a committed etcd write to reach the local mirror. It leaves time to replace a watch on a hung server."""
+"""The maximum wait for an etcd write to reach the local mirror. It is long enough to switch away from a hung etcd server."""
 
 _CHANGING: Final = 0
 
@@ -140,7 +140,7 @@ class EtcdMirror:
         self._applied = 0
         """The etcd revision up to which the mirror is complete. It can exceed the revision of the last change in the file."""
         self._last_write = 0
-        """The revision of this cluster's last known write. etcd's current revision can be higher if other programs use it too."""
+        """The etcd revision of the last known write by this objstore cluster. Writes by other users of etcd do not count."""
         self._session = ""
         self._link = Link.DETACHED
         self._position = Position()

@@ -48,16 +48,16 @@ SESSIONS: Final = STAMPS + "session/"
 _TOMBSTONES: Final = STAMPS + "deleted/"
 _TOMBSTONE_PREFIXES: Final = ("iam/", "buckets/")
 _TOMBSTONE_SLOTS: Final = 4096
-"""The number of slots in the hash table of tombstones in etcd, which records the deletion of buckets and IAM records.
+"""The maximum number of tombstones in etcd. A tombstone records the deletion of a bucket or an IAM record.
 
-Each slot is an etcd key. A new tombstone overwrites an older one in the same slot, so the table cannot grow beyond this size.
+The deleted key is hashed to one of this many slots, each an etcd key. A new tombstone overwrites an older one in the same slot.
 """
 SESSIONS_KEPT: Final = 512
 _PRUNED_PER_WRITE: Final = 4
 
 
 class Repair(msgspec.Struct, frozen=True, array_like=True):
-    """The record that writes lost in an etcd rollback were written back to etcd from a node's local mirror of etcd.
+    """A record of one repair of etcd: after an etcd rollback, a node restored the lost writes from its local mirror of etcd.
 
     The revisions in the record are those of the mirror, not the new ones that etcd assigned.
     """
@@ -129,11 +129,10 @@ def newest_write(sessions: Mapping[str, int]) -> Precondition | None:
 
 
 def has_write(sessions: Mapping[str, int], write: Precondition | None) -> bool:
-    """Return whether a copy of the control store (etcd or a mirror of it) includes a given write.
+    """Return whether a copy of the control store includes `write`, which is a (session, revision) pair.
 
-    A session is one connection of a node to etcd. `sessions` maps each session that the copy knows to the revision of its last
-    write, and `write` is a (session, revision) pair. The records of old sessions are pruned, so a write counts as included if its
-    session is missing but old enough to have been pruned.
+    A session is one connection of a node to etcd. `sessions` maps each session in the copy to the revision of its last write.
+    If the write's session is missing but old enough to have been pruned, the write counts as included.
     """
     if write is None:
         return True
@@ -145,9 +144,9 @@ def has_write(sessions: Mapping[str, int], write: Precondition | None) -> bool:
 def make_stamp(session: str, sessions: Mapping[str, int], deleted: str = "") -> Stamp:
     """Build the extra condition and writes with which an etcd transaction detects that etcd was rolled back.
 
-    The condition requires etcd to have the newest write that this node knows. The writes update the marker, an etcd key that
-    records the last write of this connection (`session`), and prune the markers of old connections. If the transaction deletes a
-    key, pass that key as `deleted`, so that a deleted bucket or IAM record gets a tombstone.
+    The condition requires etcd to have the newest write that this node knows. Each connection to etcd has a marker key, and
+    `sessions` has the markers' revisions. The writes update the marker of this connection (`session`) and prune old markers.
+    `deleted` is the key that the transaction deletes, if any. A deleted bucket or IAM record gets a tombstone.
     """
     own = SESSIONS + session
     writes: dict[str, bytes | None] = {own: b""}
@@ -184,7 +183,7 @@ def find_fork(mirror: Snapshot, etcd: Snapshot) -> Fork:
 
 
 def repair_item(mirror: Snapshot, fork: Fork) -> tuple[str, bytes]:
-    """Return the etcd key and value which record that the writes lost in an etcd rollback were restored from `mirror`.
+    """Return the etcd key and value that record a repair: `mirror` supplied the writes that etcd had lost in a rollback.
 
     The key is derived from the mirror's contents, so nodes with identical mirrors produce the same record.
     """

@@ -40,7 +40,7 @@ __all__ = ["REPLICAS_MAX", "ReplicatedControlStore"]
 
 REPLICAS_MAX: Final = 5
 REPLICAS_MIN: Final = 3
-"""The minimum number of voting replicas, once the control store has reached it. Offline replicas stay voters if needed."""
+"""The minimum number of voting replicas. A store that has this many never drops below it, even if some voters are offline."""
 _INTERNAL: Final = "control/"
 
 
@@ -147,7 +147,7 @@ class ReplicatedControlStore:
     # --- replica membership
 
     def was_full(self, name: str) -> bool:
-        """Return whether a replica needs a resync, because a write failed for lack of space or because its file is closed."""
+        """Return whether the replica `name` ran out of disk space or its file is closed. If so, it needs a resync."""
         replica = self._replicas.get(name)
         return replica is None or replica.is_full
 

@@ -101,10 +101,10 @@ class ControlView:
             delay_s = min(2 * delay_s, RETRY_MAX_S)
 
     async def _load(self) -> None:
-        """Reload the cache from the control store, and pass each difference to `on_change`.
+        """Reload the cache from the control store, and pass each difference to the view's change callback.
 
-        The reloaded items replace the cached ones even if their revisions are lower, because restoring lost etcd data renumbers
-        revisions. This cannot bring back old data, because the node's mirror of etcd never follows a rolled-back etcd.
+        A reloaded item wins even if its revision is lower than the cached one, because restoring lost etcd data renumbers
+        revisions. This is safe because a node's local mirror of etcd never copies a rolled-back etcd.
         """
         self._learned.clear()
         revision = await self._store.revision()

@@ -45,9 +45,9 @@ PRUNE_EVERY: Final = 1_000
 """The number of revisions between two prunings of the control store's change history."""
 CHECKPOINT_BYTES: Final = MIB
 TRUNCATE_BYTES: Final = 4 * MIB
-"""The WAL size above which a checkpoint truncates the WAL. A smaller WAL keeps its blocks, so it can be used on a full drive."""
+"""The WAL size above which a checkpoint truncates the WAL. A smaller WAL stays allocated, to be reused if the drive fills up."""
 BALLAST_BYTES: Final = MIB
-"""The size of the space reserved so that the server can still start, and can delete buckets, if other data fills the drive."""
+"""The disk space held in reserve, so that the server can still start and delete buckets when other data fills the drive."""
 
 _SCHEMA: Final = """
 CREATE TABLE items (

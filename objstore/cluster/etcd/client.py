@@ -70,10 +70,10 @@ class EtcdClient:
         self._servers.demote(self._servers.by_preference()[0])
 
     async def check_servers(self) -> Sequence[str]:
-        """Check the version and cluster ID of every server, and return the URLs of those that do not respond.
+        """Check the version and cluster ID of every etcd server, and return the URLs of those that do not respond.
 
-        Raises `ControlStoreUnfit` if even one server fails the check, because a server votes in etcd even if this client never
-        uses it.
+        Raises `ControlStoreUnfit` if any server fails the check. Servers that this client never uses matter too, because they
+        still vote in etcd.
         """
         silent: list[str] = []
         for endpoint in self._servers.by_preference():
@@ -262,7 +262,7 @@ class WatchStream:
         return [line for line in lines if line]
 
     def _replies(self, lines: list[bytes]) -> list[WatchReply]:
-        """Decode lines of the watch stream. If valid messages precede an error, return them; the next `receive` raises it."""
+        """Decode lines of the watch stream. An error that follows valid messages is deferred to the next `receive` call."""
         replies: list[WatchReply] = []
         for line in lines:
             try:

@@ -86,7 +86,7 @@ class FailedStarts:
 
     @property
     def suspects_data(self) -> bool:
-        """Whether repeated exits suggest that the etcd member's data is damaged. False if it was just rebuilt and still exits."""
+        """Whether repeated exits suggest that the etcd member's data is damaged. False if a rebuild has not stopped the exits."""
         return self._count >= FAILURES_MAX and not self._was_rebuilt
 
     def note_exit(self, *, ran_s: float, is_explained: bool) -> None:

@@ -147,7 +147,7 @@ def next_step(
     """Decide whether a node without etcd data joins an existing etcd cluster, bootstraps a new one, or waits.
 
     `reports` has the status of every reachable node, including this one. A bootstrap needs a report from each initial member.
-    If there is only one initial member, all of `nodes` must report, because only they could know that a cluster already exists.
+    With only one initial member, it needs a report from all `nodes`, because one of the others may know of an existing cluster.
     """
     if any(part.standing is MemberState.MEMBER for part in reports.values()):
         return StartAction.JOIN

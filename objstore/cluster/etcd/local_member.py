@@ -137,7 +137,7 @@ class LocalMember:
         """The ID of the etcd process, or 0 while none is running."""
         self._failures = FailedStarts()
         self._has_exited = False
-        """Whether the etcd process has exited by itself. That can mean that its member was removed from the etcd cluster."""
+        """Whether the etcd process has exited by itself. If so, the node checks whether its member was removed from etcd."""
         self.serving = asyncio.Event()
         """Set when the etcd process has served its first quorum read, and cleared when the process exits."""
 

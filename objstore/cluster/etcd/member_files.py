@@ -100,10 +100,9 @@ class MemberFiles:
                 aside.replace(self._address)
 
     def set_aside(self) -> None:
-        """Move etcd's data directory to `lost/`, where an operator can inspect it. This normally replaces an earlier `lost/`.
+        """Move etcd's data directory to `lost/`, where an operator can inspect it. This replaces an earlier `lost/`.
 
-        But if `lost/` exists and the member never finished its bootstrap or join, keep `lost/` and delete the data directory
-        instead.
+        Exception: data from an unfinished bootstrap or join never replaces an earlier `lost/`, and is deleted instead.
         """
         if self.data.exists():
             if self.lost.exists():

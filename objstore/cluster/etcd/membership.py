@@ -102,9 +102,9 @@ async def add_member(
 ) -> str:
     """Add a node that has no etcd data to the etcd cluster, and return the `--initial-cluster` value to start it with.
 
-    Return an empty string if etcd already has `members_max` members. If the node is already in etcd's member list, reuse its
-    entry if that member has never started and `is_replacement` is false. Otherwise remove the entry first. After `Unavailable`,
-    calling again resumes the change.
+    If etcd already lists the node, the old entry is removed first. But an entry whose member never started is reused, unless
+    `is_replacement` is set. Return an empty string if adding the node would exceed `members_max` members. If this raises
+    `Unavailable`, call it again to resume the change.
     """
     members = await list_members(client)
     own = next((each for each in members if node.member_url in each.urls), None)
