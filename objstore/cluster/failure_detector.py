@@ -294,9 +294,9 @@ class FailureDetector:
         return Transition(name, before, peer.health, reason, silence_ms)
 
     def _gone_at(self, peer: _Peer) -> Instant | None:
-        """Return the time at which refused connections proved that the peer is down: the time of the latest refusal.
+        """Return the time of the peer's latest refused connection, if the refusals have lasted long enough to declare it down.
 
-        Return None if the peer has not yet refused connections for `refused_down_ms`, because it may only be restarting.
+        Return None if they span less than the setting `refused_down_ms`. Such a peer may only be restarting.
         """
         if peer.first_refused_at is None or peer.last_refused_at is None:
             return None

@@ -4,8 +4,8 @@ Each node records the highest level that its release supports. The cluster's lev
 needs a higher one (`objstore.model.features`), and only if all nodes support that level. Until then any node can be downgraded.
 The level never falls, and a release refuses to start if the level is higher than it supports.
 
-Two more things raise the level: `objstore-node cluster finalize`, and the first use of an optional feature, such as a linked
-copy, in a store that no older release has ever run. Such a store has nothing to roll back to.
+The command `objstore-node cluster finalize` also raises the level. An optional feature, such as a linked copy, raises it on
+first use only if no older release has ever run the store. Such a store has nothing to roll back to.
 
 Raising the level is a compare-and-set on the control store item that holds it. A node also rewrites that item after it records a
 different supported level. So if a node on an older release starts during a raise, either the compare-and-set fails and the retry
@@ -46,7 +46,7 @@ __all__ = [
 
 LEVEL_KEY: Final = "level"
 NEW_CLUSTER_KEY: Final = "cluster/never-upgraded"
-"""A control store key that marks a cluster as never upgraded. The first node that restarts at a new feature level deletes it."""
+"""A control store key that marks a cluster as never upgraded. A node deletes it when its supported feature level changes."""
 
 _log = structlog.get_logger("objstore.cluster")
 
@@ -92,7 +92,7 @@ def check_level(item: Item | None) -> None:
 
 
 async def mirrored_level(control: ControlStore) -> int:
-    """Return the feature level from the node's local copy of etcd. It calls `list` because `get` may have to contact etcd."""
+    """Return the feature level from the node's local copy of etcd. Uses `control.list`, since `control.get` may contact etcd."""
     return _level_in(next((i for i in await control.list(LEVEL_KEY) if i.key == LEVEL_KEY), None))
 
 
@@ -221,9 +221,9 @@ class FeatureGate:
     async def _outdated(self, level: int, target: int) -> tuple[OutdatedNode, ...]:
         """Return the nodes that do not support the feature level `target`, whether they are online or not.
 
-        A node that does not even support the cluster's current `level` is left out: it was rejected or is still in its first
-        start, and `join_level` checks it before it serves. If an operator has removed such a node, it is listed anyway. For a
-        standalone store the result is empty, even if the store still has records of other nodes.
+        Nodes below the cluster's current `level` are left out, unless an operator has removed them. They were rejected at startup
+        or are starting for the first time, so they must still pass the level check before they serve. A standalone store always
+        gets an empty result, even if it has records of other nodes.
         """
         if await self._control.get(CLUSTER_KEY) is None:
             return ()

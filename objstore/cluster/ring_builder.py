@@ -50,9 +50,9 @@ METADATA_WIDTH: Final = 3
 
 
 def catalog_replicas(tolerance: int, domains_count: int) -> int:
-    """Return the replica count of each metadata partition: 5 if `tolerance` (the failures to survive) is 2, and otherwise 3.
+    """Return the replica count of each metadata partition: 3 or 5.
 
-    The result is also 3 if `domains_count`, the number of nodes or drives that can hold a replica, is below 5.
+    It is 5 if the store must survive two failures (`tolerance`) and has at least five nodes or drives (`domains_count`).
     """
     needed = domains_needed(tolerance)
     return needed if tolerance > 1 and needed <= domains_count else METADATA_WIDTH
@@ -102,8 +102,8 @@ async def data_members(
 ) -> DataMembers:
     """Select the drives for the next version of the data placement ring.
 
-    These are the drives of the current ring (`newest`), plus the drives named in `slots` and those of all registered nodes. No
-    drive is added for a node that an operator has removed. A drive is marked as draining if its node must not receive data.
+    It keeps the drives of the current ring (`newest`). It adds the drives in `slots` and the drives of all registered nodes,
+    unless an operator has removed their node. A drive is marked as draining if its node must not receive data.
     `change` is applied to each node record first, so that a dry run can preview the effect of editing a record.
     """
     records = [change(record) for record in (await list_nodes(control)).values()]
@@ -180,9 +180,9 @@ def ring_of_nodes(
 ) -> Ring | None:
     """Return the next metadata ring, or None if nothing changes or fewer than `nodes_min` nodes are available.
 
-    `out` lists the nodes that should leave the ring. Some of them stay if the ring would otherwise have fewer than `nodes_min`
-    nodes, or fewer than five when `replicas` is 5. Those that an operator is draining (`drained`) are the first choice to stay,
-    because they are still running. A node in `out` that has already left is never added back, because it may be permanently lost.
+    `out` lists the nodes that should leave the ring. Some of them stay if they are needed to keep `nodes_min` nodes (five if
+    `replicas` is 5). The nodes in `drained` are kept first, because a node that is being drained is still running. A node in
+    `out` that has already left is never added back, because it may be permanently lost.
     """
     nodes = {member.node for member in members}
     placed = nodes if newest is None else nodes & {member.node for member in newest.members}
@@ -208,9 +208,9 @@ def ring_of_nodes(
 def migrated_metadata_ring(newest: Ring | None, drive: DriveId, node: NodeId) -> Ring:
     """Return the first metadata ring for a standalone store that is being converted into a cluster. No replica has to move.
 
-    `newest` is the standalone store's last ring. If the store had none, the new ring assigns all partitions to `drive`. This
-    function validates the ring and may raise `InvalidRing`, because the caller stores the ring with the cluster's initial content
-    and so skips the validation in `publish_ring`.
+    `newest` is the standalone store's last ring. If the store had none, the new ring assigns all partitions to `drive`. Raises
+    `InvalidRing` if the new ring breaks a placement rule. The check is made here because the caller stores the ring directly
+    with the cluster's initial content, instead of publishing it.
     """
     if newest is None:
         whole = Member(drive, node, ONE_ZONE)

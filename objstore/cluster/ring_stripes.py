@@ -27,7 +27,7 @@ node's replica count in one stripe to that node's average per stripe.
 """
 ORDERS_MAX: Final = 8
 REPLICAS_MIN: Final = 64
-"""The minimum number of catalog replicas that a node must hold to count in a ring's imbalance. Fewer cannot be spread evenly."""
+"""A ring's balance check ignores nodes with fewer catalog replicas than this, because so few cannot be spread evenly."""
 
 
 def assign_striped(
@@ -40,8 +40,8 @@ def assign_striped(
 ) -> Ring:
     """Assign partitions to drives so that the partitions of each bucket are also spread evenly over the nodes.
 
-    A bucket uses every eighth partition, which is called a stripe. This runs `assign` with several partition orders, and
-    returns the first ring whose stripes are balanced within `TOLERANCE`, or else the most balanced one.
+    A bucket uses one stripe: a set made of every eighth partition. This builds a ring for each of several partition orders. It
+    returns the first ring whose stripes are balanced within the limit `TOLERANCE`, or else the most balanced one.
     """
     rings = []
     for salt in range(ORDERS_MAX):
@@ -66,8 +66,8 @@ def _reordered(ring: Ring, order: Sequence[int]) -> Ring:
 def _imbalance(ring: Ring) -> float:
     """Measure how unevenly a ring spreads the partitions of a bucket over the nodes; 1.0 is perfectly even.
 
-    A bucket uses every eighth partition, which is called a stripe. The result is the largest ratio of a node's replica count in
-    one stripe to that node's average per stripe.
+    A bucket uses one stripe: a set made of every eighth partition. Each node's replica count in each stripe is divided by that
+    node's average per stripe, and the result is the largest of these ratios.
     """
     slots = [
         (ring.members[member].node, partition % STRIPES)

@@ -101,9 +101,9 @@ class PartitionLog(Candidate):
             getattr(self, _HANDLERS[kind])(message, now)
 
     def observe_leader(self, epoch: Epoch, leader: ReplicaId) -> None:
-        """Become a follower because the control store has assigned another replica as the leader of a higher epoch.
+        """Record a leader assignment from the control store. If it names another replica in a higher epoch, become a follower.
 
-        This only changes which replica is reported as the leader for routing. It does not count as a vote for that replica.
+        This replica then reports `leader` as the leader for routing requests. That does not count as a vote for `leader`.
         """
         if epoch > self._epoch and leader != self.replica:
             self._hint = (epoch, leader)
@@ -131,7 +131,7 @@ class PartitionLog(Candidate):
 
     @property
     def has_ready(self) -> bool:
-        """Whether there is work to persist, send or apply. False until the caller has passed the previous batch to `advance`."""
+        """Whether there is work to persist, send or apply. Always False while the caller is processing the previous batch."""
         if self._out is not None:
             return False
         return self._has_effects() or (self._role is LEADER and self._has_something_to_send())

@@ -31,9 +31,9 @@ from objstore.model.instant import Instant
 __all__ = ["Follower"]
 
 STATE_HASHES_MAX = 8
-"""The maximum number of checksums of its applied state that a replica keeps, each for one log index.
+"""The maximum number of state checksums that a replica keeps. Each covers the replica's applied state at one log index.
 
-A replica keeps several because the checksum that the leader sends for comparison may be for an older index.
+Several are kept because the leader's checksum for an index can arrive after the replica has applied later entries.
 """
 
 
@@ -53,7 +53,7 @@ class Follower(ReplicaState):
     # --- rule 1: promise
 
     def _may_promise(self) -> bool:
-        """Return whether this replica may vote. A replica without stored state may not, because it may have forgotten a vote."""
+        """Return whether this replica has stored state, which it needs to vote. Without it, it could have forgotten a vote."""
         return self.membership != NO_MEMBERSHIP
 
     def _on_promise_request(self, message: PromiseRequest, now: Instant) -> None:  # noqa: ARG002 common handler signature
@@ -179,7 +179,7 @@ class Follower(ReplicaState):
     # --- rule 7: snapshots
 
     def _on_install_snapshot(self, message: InstallSnapshot, now: Instant) -> None:  # noqa: ARG002 common handler signature
-        """Install a partition snapshot, unless it is outdated. A follower gets it from the leader, a candidate from a voter."""
+        """Install a partition snapshot, unless it is outdated. Leaders send these to followers, and voters to candidates."""
         snapshot = message.snapshot
         if message.epoch == self._epoch and self._leader == self.replica:
             if self._role is CANDIDATE:

@@ -77,7 +77,7 @@ class Leader(Follower):
         self._progress: dict[ReplicaId, Progress] = {}
         self._inflight_bytes = 0
         self._may_send = False
-        """Whether the leader may have something to send, because it has had input since it last built append requests."""
+        """Whether the leader has had input since it last built append requests. If not, it has no new request to send."""
         self._round = 0
         self._reads_waiting: list[object] = []
         self._rounds: deque[tuple[int, int, list[object]]] = deque()
@@ -293,8 +293,8 @@ class Leader(Follower):
     def _on_conflict(self, message: AppendReply, progress: Progress) -> None:
         """Handle a rejected append by moving the follower's next index back to where the logs may match.
 
-        If that position is before the leader's first entry in memory, the leader cannot compare the logs. A leader that keeps
-        older entries on disk then resends everything after the follower's commit index. Otherwise it sends a partition snapshot.
+        If that position is before the leader's first entry in memory, the leader cannot compare the logs. It then resends
+        everything after the follower's commit index if it keeps older entries on disk, or else sends a partition snapshot.
         """
         found = self._log.find_conflict(index=message.index, epoch=message.hint_epoch)
         if found is not None:
@@ -414,7 +414,7 @@ class Leader(Follower):
             self._reads.extend(ReadState(context, index) for context in contexts)
 
     def _confirm_reads_locally(self) -> None:
-        """Confirm all pending reads, because this replica is the only voter and needs no responses (`DESIGN.md` rule 6)."""
+        """Confirm all pending reads without asking peers. Only for a replica that is the sole voter (`DESIGN.md` rule 6)."""
         self._confirm_reads()
         self._open_round()
         self._confirm_reads()
@@ -522,9 +522,8 @@ class Leader(Follower):
     def send_snapshot(self, target: ReplicaId, snapshot: Snapshot, now: Instant) -> None:
         """Send a lagging replica the partition snapshot that the caller has created in response to `Ready.snapshots_wanted`.
 
-        `snapshot` must come from the `snapshot_point` method. If this replica is not the leader, it sends the snapshot only if
-        `target` is the candidate that it voted for. So a leader that has since stepped down drops a snapshot meant for a
-        follower.
+        `snapshot` must come from the `snapshot_point` method. A replica that is not the leader, for example after stepping down,
+        drops the snapshot unless `target` is the candidate that it voted for.
         """
         progress = self._progress.get(target)
         if progress is not None:
@@ -547,8 +546,8 @@ class Leader(Follower):
     def transfer_leadership(self, target: ReplicaId, now: Instant) -> Rejection | None:
         """Start a leadership transfer to `target`, and reject new proposals until the transfer ends.
 
-        Once `target` has the whole log, `Ready.transfer_to` asks the caller to assign it as leader. If the transfer times out,
-        this replica accepts proposals again.
+        Once `target` has the whole log, this replica asks the caller to assign `target` as leader (`Ready.transfer_to`). If the
+        transfer times out, this replica accepts proposals again.
         """
         if self._role is not LEADER or self._transfer_target:
             return self._not_leader()

@@ -119,7 +119,7 @@ class ReplicaLog:
         self._compacted_epoch = snapshot.epoch
 
     def compact_to(self, index: int) -> None:
-        """Drop the log entries up to `index` from memory. They must already have been handed out for writing to disk (`emit`)."""
+        """Drop the entries up to `index` from memory. The `emit` method must already have returned them for writing to disk."""
         count = index - self.compacted_index
         if count == 0:
             return

@@ -73,7 +73,7 @@ _log = structlog.get_logger("objstore.etcd")
 Exchange = Callable[[HttpConnection, str, bytes], Awaitable[HttpAnswer]]
 """A function that sends an authenticated request to etcd.
 
-The pool uses it to read a server's cluster ID from the member list, for which etcd 3.6 requires a login.
+The pool needs it because it reads a server's cluster ID from the member list, and etcd 3.6 requires a login for that list.
 """
 
 

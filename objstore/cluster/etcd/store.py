@@ -75,7 +75,7 @@ class EtcdControlStore:
     # --- ControlStore
 
     generation = 0
-    """The number that caches compare to detect changes. Always 0, meaning "do not cache", as other clients can write to etcd."""
+    """A change counter for cache invalidation. Here it is always 0 ("do not cache"), because other clients also write to etcd."""
 
     async def revision(self) -> int:
         reply = await self._client.read(_RANGE, {"key": self._prefix, "limit": 1}, RangeReply)
@@ -199,9 +199,9 @@ class EtcdControlStore:
     async def _transact(
         self, conditions: Sequence[dict[str, Any]], change: dict[str, Any], stamp: Stamp | None
     ) -> TxnReply:
-        """Run a put or delete in one etcd transaction. `stamp` adds a condition and extra writes that detect etcd rollbacks.
+        """Run `change`, a put or delete, in one etcd transaction. `stamp` adds a condition and extra writes to detect rollbacks.
 
-        The put or delete comes first, because older objstore releases read only the first watch event of each revision.
+        `change` precedes the extra writes, because older objstore releases read only the first watch event of each revision.
         """
         after, writes = (None, {}) if stamp is None else (stamp.after, stamp.writes)
         operations = [change, *(self._operation(key, value) for key, value in writes.items())]

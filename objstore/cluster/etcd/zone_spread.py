@@ -4,9 +4,8 @@ While etcd has too few members, a node from any zone may join it. Once etcd has 
 two members fewer than another zone. The coordinator then removes a member from the zone that has the most. Because the new member
 is added first, such a move never leaves etcd with fewer members than before.
 
-If only two nodes are outside the largest zone, that zone would hold the majority of five members. In that case etcd has three
-members, one in each zone, if the cluster must tolerate one node failure. If the operator has chosen to tolerate any two node
-failures, etcd keeps five members.
+If only two nodes are outside the largest zone, that zone would hold three of five members, which is a majority. So etcd then has
+only three members, one in each zone. The exception is a cluster that must tolerate any two node failures: it keeps five members.
 """
 
 from __future__ import annotations
@@ -40,8 +39,8 @@ class ZoneSpread(NamedTuple):
     ) -> int:
         """Return how many members etcd should have, or 0 if `node` is not a member and should not join.
 
-        The result is normally odd. It is one higher if `node` should replace a member from a zone that has too many, because
-        `node` joins before that member leaves.
+        The result is normally odd. If `node` should replace a member from an overrepresented zone, the result includes both of
+        them, because `node` joins before that member leaves.
         """
         size = self._size({*members, *candidates})
         if not size or node in members or node not in candidates:

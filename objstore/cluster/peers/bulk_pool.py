@@ -40,7 +40,7 @@ __all__ = ["CONNECTIONS_MAX", "BulkPool", "BulkResponse"]
 CONNECTIONS_MAX: Final = 8
 RETRY_TIMEOUT_S: Final = 5.0
 _IDLE_S: Final = IDLE_S / 2
-"""The maximum idle time of a reusable connection. It is half the server's idle timeout, so reuse cannot race with a close."""
+"""The maximum idle time of a pooled connection. It is half the server's timeout, so the server cannot close it during reuse."""
 
 
 class BulkResponse(NamedTuple):

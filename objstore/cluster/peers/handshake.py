@@ -55,9 +55,9 @@ LENGTH_BYTES: Final = 4
 CLOCK_ALARM_MS: Final = 1_000
 """The clock skew between two nodes at which the operator is warned. Such skew makes timestamps wrong."""
 _CLOCK_SKEW_MAX_MS: Final = 60_000
-"""The clock skew at which two nodes refuse to connect.
+"""The clock skew at which two nodes refuse to connect, unless both run a release newer than 0.1.0.
 
-The limit does not apply if both nodes can replace a wrong clock with the time that a majority of the nodes agrees on.
+Newer releases tolerate skew: a node whose system clock is wrong uses the time that a majority of the nodes agrees on.
 """
 
 
@@ -101,7 +101,7 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     session: int = 0
     """Identifies one run of the node's process. It changes at every restart."""
     connection: int = 0
-    """This connection's sequence number in the sending process. The listener drops a connection if it already has a newer one."""
+    """This connection's sequence number in the sending process. The listener keeps only that process's newest RPC connection."""
     clock: Instant = Instant(0)
     address: str = ""
     """The HOST:PORT at which other nodes reach the sender. Empty for a client that is not a node."""
@@ -116,11 +116,11 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     objection: str = ""
     """In a response, the reason why the listening node rejects the connection. Empty if it accepts."""
     expels: bool = False
-    """In a response: whether the dialing node must stop, because the `cluster recover` command declared it permanently lost."""
+    """In a response: whether the `cluster recover` command declared the dialing node permanently lost. If so, it must stop."""
     cluster: str = ""
     """The sender's cluster ID, or empty if it has none yet. Older releases do not send this field."""
     corrects_clock: bool = False
-    """Whether the sender corrects a wrong local clock to the time of a majority of nodes. False for the CLI and release 0.1.0."""
+    """Whether the sender uses the time of a majority of nodes if its own clock is wrong. False for the CLI and release 0.1.0."""
 
     @property
     def name(self) -> str:

@@ -24,8 +24,8 @@ __all__ = ["LivenessMonitor"]
 _POLL_S: Final = 0.5
 """The longest interval, in seconds, between checks for event loop lag.
 
-Without these checks, a process that was paused would wrongly conclude that its peers had been silent. This node sends its
-heartbeats on the same timer ticks, so the measured lag also shows how late it sent them.
+Without these checks, a process that was paused would wrongly conclude that its peers had been silent. The checks run on the
+same timer ticks as this node's heartbeats, so the measured lag also shows how late those heartbeats were sent.
 """
 
 _log = structlog.get_logger("objstore.peers")

@@ -44,7 +44,7 @@ class Beat(msgspec.Struct, frozen=True, omit_defaults=True):
 
     clock: Instant
     control_position: tuple[int, ...] = ()
-    """The responding node's progress in replicating etcd to its local copy, as a `Position` tuple. Older releases omit it."""
+    """How up to date the responding node's local copy of etcd is, as a `mirror_messages.Position`. Older releases omit it."""
 
 
 BEAT: Final = Method[None, Beat]("beat", _SILENT_S)
@@ -80,9 +80,9 @@ class Peer:
         self.refusal = ""
         """Why the handshake was rejected. Empty if the peer is connected or unreachable."""
         self.is_copy = False
-        """Whether the handshake was rejected because this node or the peer runs on a clone of the other's drives."""
+        """Whether the handshake was rejected for cloned drives: this node's drives are a copy of the peer's, or the reverse."""
         self.expels = False
-        """Whether the peer rejects this node because the `cluster recover` command declared this node permanently lost."""
+        """Whether the peer has reported that the `cluster recover` command declared this node permanently lost."""
         self.control_position: tuple[int, ...] = ()
         """How up to date the peer's local copy of etcd is: the `Position` tuple from its last heartbeat response."""
         self._local = local

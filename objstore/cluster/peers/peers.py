@@ -29,7 +29,7 @@ __all__ = ["DISCOVER", "VIEWS", "Peers"]
 VIEWS: Final = Method[None, list[NodeView]]("nodes", 10.0)
 """RPC that returns the status of every cluster node as the called node sees it."""
 DISCOVER: Final = Method[None, DiscoveryReport]("cluster.discover", 5.0)
-"""RPC that returns the cluster's members as the called node knows them, or the nodes that will bootstrap the cluster."""
+"""RPC that returns the cluster's members or, if the called node is in no cluster yet, the nodes that will bootstrap one."""
 
 _DEFAULT_DETECTOR: Final = DetectorSettings()
 _log = structlog.get_logger("objstore.peers")
@@ -144,9 +144,8 @@ class Peers:
     async def first_contact(self, retry_timeout_s: float) -> tuple[str, ...]:
         """At startup, wait for the first connection attempt to each peer, and return any errors that must stop this node.
 
-        The wait ends after `retry_timeout_s`. An offline peer is not an error, and a rejected handshake is one only if no peer
-        accepts this node. However, it is always an error if this node's drives are a clone of a running node's drives, because
-        both nodes would vote under the same ID.
+        The wait ends after `retry_timeout_s`. An offline peer is not an error. A rejected handshake is an error only if no peer
+        accepts this node, or if this node's drives are a clone of a running node's drives. A clone would vote under the same ID.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(retry_timeout_s):

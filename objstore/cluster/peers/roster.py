@@ -29,7 +29,7 @@ from objstore.cluster.nodes import REMOVED, NodeRecord
 __all__ = ["FOUNDERS_MIN", "DiscoveryReport", "DiscoveryRound", "Roster"]
 
 FOUNDERS_MIN: Final = 3
-"""The minimum number of nodes with drives that can bootstrap a cluster. It is waived if `--join` lists each node explicitly."""
+"""The minimum number of nodes with drives needed to bootstrap a cluster, unless `--join` lists each node explicitly."""
 
 
 class DiscoveryReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -92,9 +92,9 @@ class Roster:
         return listed + _ordered(found.difference(listed))
 
     def drop_absent(self, connected: Mapping[str, str]) -> None:
-        """Stop treating addresses as cluster members merely because they were discovered at startup (`provisional`).
+        """Prune the provisional members: the addresses that count as cluster nodes only because they were discovered at startup.
 
-        Such an address is kept only if its node is connected and has not yet written its node record. Call this once the cluster
+        An address stays provisional if its node is connected and has not yet written its node record. Call this once the cluster
         has its first metadata ring. `connected` maps the address of each connected peer to its node ID.
         """
         recorded = {record.node_id for record in self.records if record.address}
@@ -121,8 +121,8 @@ class Roster:
     def learn(self, survey: DiscoveryRound, *, is_isolated: bool = False) -> str:
         """Update the list of cluster members from the responses of the nodes in `--join`.
 
-        Return why startup must wait, or an empty string. If the control store already lists members, the responses are used only
-        when this node can reach none of those members (`is_isolated`). In that case the members may all have been replaced while
+        Return why startup must wait, or an empty string. If the control store already lists members, the responses are ignored
+        unless `is_isolated` is set. It means that none of those members is reachable, perhaps because all were replaced while
         this node was offline.
         """
         if not is_isolated and any(record.address for record in self.records):
