@@ -120,8 +120,8 @@ class FetchReply(Addressed, frozen=True):
 class AppendRequest(Addressed, frozen=True):
     """A leader's request to append log entries, like AppendEntries in Raft. It also carries the leader's commit index.
 
-    A request without entries probes the follower's log position, announces a commit, or checks before a read that the sender is
-    still the leader. `round` is the sequence number of the latest leadership check.
+    A request without entries has one of three uses: to probe the follower's log position, to announce a commit, or to confirm the
+    sender's leadership before a read. `round` is the sequence number of the latest such leadership check.
     """
 
     previous_index: int
@@ -132,10 +132,10 @@ class AppendRequest(Addressed, frozen=True):
 
 
 class AppendReply(Addressed, frozen=True):
-    """A follower's response to an append.
+    """A follower's response to an append request.
 
-    If `accepted`, the follower's log is durable and matches the leader's up to `index`. Otherwise `index` and `hint_epoch`
-    suggest where to probe next. `commit` is the follower's commit index, so that the leader knows when it can stop sending.
+    If `accepted`, the follower's log is durable and matches the leader's up to `index`. Otherwise `index` and `hint_epoch` tell
+    the leader from which entry to retry. `commit` is the follower's commit index; the leader resends until that equals its own.
     """
 
     accepted: bool
@@ -152,7 +152,7 @@ class InstallSnapshot(Addressed, frozen=True):
 
 
 class EpochRefused(Addressed, frozen=True):
-    """The reply to a message from an outdated epoch. The reply carries its sender's higher epoch and that epoch's leader."""
+    """Rejects a message from an outdated epoch. It carries the rejecting replica's higher epoch and that epoch's leader."""
 
     leader: ReplicaId
 

@@ -57,9 +57,9 @@ class Progress:
         self.match = 0
         self.next = next_index
         self.paused = False
-        """Whether sending to the follower is paused until it replies to a probe, or until old entries are read from disk."""
+        """Whether sending to the follower is paused. The leader is waiting for a probe's reply or for a disk read of entries."""
         self.needs_heartbeat = False
-        """Whether the leader must send an append even without new entries, because the follower lags or has not replied."""
+        """Whether the leader must send an append even without new entries. Set when the follower lags or has not replied."""
         self.heard_at = Instant(0)
         self.is_unresponsive = False
         """Whether the follower timed out and has not replied since. If so, the leader reads no old entries from disk for it."""
@@ -71,7 +71,10 @@ class Progress:
         self.snapshot_deadline = Instant(0)
 
     def capacity(self, window_entries: int) -> int:
-        """Return how many more entries may be sent to the follower now. While its log position is being probed, at most one."""
+        """Return how many more entries the leader may send to the follower now.
+
+        At most `window_entries` may be unacknowledged, or only one while the leader probes the follower's log position.
+        """
         if self.state is REPLICATE:
             return window_entries - (self.next - 1 - self.match)
         return int(self.state is PROBE and not self.paused)

@@ -56,7 +56,7 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     retained_bytes: int = 1024 * 1024
     """Maximum total size of the applied log entries that are kept in memory for sending to lagging followers."""
     has_history: bool = False
-    """Whether log entries dropped from memory remain on disk, so that a lagging follower can catch up without a Raft snapshot."""
+    """Whether old log entries remain on disk after they leave memory. If so, lagging followers can catch up from them."""
     expects_rollback: bool = False
     """Whether to guard against a replica that rejoins with older data under the same ID, as after a VM snapshot is restored.
 
@@ -173,21 +173,21 @@ class Ready(msgspec.Struct, frozen=True):
     committed: Sequence[Entry] = ()
     reads: Sequence[ReadState] = ()
     reads_dropped: Sequence[object] = ()
-    """The `context` values, as passed to `request_read`, of the reads that failed because this replica lost leadership."""
+    """The reads that failed because this replica lost leadership. Each is the token that the caller gave to `request_read`."""
     snapshots_wanted: Sequence[ReplicaId] = ()
     """Replicas that need a Raft-style snapshot. The caller creates the snapshot and passes it to `PartitionLog.send_snapshot`."""
     compact_to: int = 0
     """The index up to which the caller may delete stored log entries; 0 if there is nothing new to delete."""
     transfer_to: ReplicaId = NO_REPLICA
-    """The target of a leadership transfer, once its log has caught up. The caller must make it leader in the control store."""
+    """The replica that has caught up to take over as leader, if any. The caller must assign it as leader in the control store."""
     soft_state: SoftState | None = None
     trace: Sequence[Trace] = ()
     entries_wanted: Sequence[EntriesWanted] = ()
-    """Requests for old log entries that lagging followers need. The caller reads them from disk and calls `send_entries`."""
+    """Requests for old log entries that lagging followers need. The caller reads them from disk and passes them to the log."""
 
     @property
     def may_send_appends_early(self) -> bool:
-        """Whether append requests may be sent before this batch is synced to disk: true if only new entries need persisting."""
+        """Whether only new entries need persisting in this batch. If so, append requests may be sent before the disk sync."""
         return self.hard_state is None and self.snapshot is None and not self.truncate_from
 
     @property

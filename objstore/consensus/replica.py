@@ -96,10 +96,10 @@ class ReplicaState:
         self._hard_state_changed = False
         self._soft_state = self._current_soft_state()
         self._soft_state_touched = False
-        """Whether the role, epoch or leader may have changed since the caller last took a `Ready`."""
+        """Whether the role, epoch or leader was set, even to the same value, since the caller last took a `Ready` batch."""
         self._snapshot: Snapshot | None = None
         self._may_have_rare_output = False
-        """Whether the next `Ready` (batch of work) may report a rare event, such as a role change. False allows a fast path."""
+        """Set by rare events such as a role change. While it is False, building a `Ready` batch skips the checks for them."""
         self._messages: list[Message] = []
         self._reads: list[ReadState] = []
         self._reads_dropped: list[object] = []

@@ -49,7 +49,7 @@ class Candidate(Leader):
         self._source = NO_REPLICA
         self._retry_at: Instant | None = None
         self._awaits_all = False
-        """Whether the candidate waits up to `resend_ms` for all votes, not just a majority, as a voter may have lost entries."""
+        """Whether the candidate waits briefly for all votes, not just a majority. Set if a voter may have lost log entries."""
 
     def become_leader(self, epoch: Epoch, now: Instant) -> NotLeader | None:
         """Start the election for an epoch that the control store has assigned to this replica. Idempotent.
@@ -132,7 +132,7 @@ class Candidate(Leader):
         """Once the candidate has enough votes, become leader, or first fetch entries from a voter whose log is ahead.
 
         A majority is normally enough. If a voter may have lost log entries, as after a restore of its disk, the candidate waits
-        up to `resend_ms` for the votes of all voters.
+        for all votes, but no longer than `LogConfig.resend_ms`.
         """
         if self._source or not self._has_promises():
             return

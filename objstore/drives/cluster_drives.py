@@ -38,7 +38,7 @@ _OFFLINE_POLL_S: Final = 0.2
 It is short, so that writes to a drive resume soon after the drive returns.
 """
 _HEALTH_S: Final = 0.5
-"""Interval for checking which nodes are in the cluster."""
+"""The interval at which a node checks whether other nodes have joined or left the cluster."""
 
 
 _DISTANCES: Final = {Health.ALIVE: 1, Health.SUSPECT: 2, Health.DOWN: 3, Health.OUT: 4}
@@ -157,7 +157,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
                 self._merge()
 
     def _merge(self) -> None:
-        """Rebuild the map of remote drives from each node's drive list. For a drive in two lists, an online entry wins."""
+        """Rebuild the map of remote drives from the nodes' drive lists. If two nodes list a drive, an online entry wins."""
         remote: dict[DriveId, tuple[Drive, _Node]] = {}
         for node in self._nodes.values():
             for slot, drive in node.drives().items():

@@ -31,7 +31,10 @@ class Availability(NamedTuple):
     readable: int = 1
     writable: int = 1
     tolerance: int = 1
-    """How many nodes (or drives of a standalone server) may fail at the same time. The write quorum depends on this number."""
+    """How many simultaneous node failures (drive failures, on a standalone server) the store is configured to survive.
+
+    The write quorum depends on this number.
+    """
 
 
 def unavailable_reason(state: Availability) -> str:
@@ -48,9 +51,9 @@ def degraded_state(
 ) -> str:
     """Describe the offline directories and the requests that fail as a result, or return "" if everything is online.
 
-    `scheme` is the standard replication or erasure coding scheme. `is_reduced` means that data is normally written in the
-    reduced-redundancy storage class, which survives the loss of one drive. The flag affects only which reads are reported as
-    failing, because while a drive is offline all writes use `scheme`.
+    `scheme` is the replication or erasure coding scheme of the standard storage class. Set `is_reduced` if data is normally
+    written with reduced redundancy, which survives the loss of one drive. This changes only the report on reads, because all
+    writes use `scheme` while a drive is offline.
     """
     if not state.offline and state.readable == state.writable == state.partitions:
         return ""

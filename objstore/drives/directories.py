@@ -161,7 +161,7 @@ class DataDirectories:
 
     @property
     def offline(self) -> Mapping[str, str]:
-        """The reason why each offline directory is offline, by path."""
+        """A map from the path of each offline directory to the reason why it is offline."""
         unlisted = dict.fromkeys(
             self.unlisted.values(), "belongs to the store, but was not listed at startup"
         )
@@ -189,8 +189,8 @@ class DataDirectories:
     async def register(self, control: ControlStore, adopt: Adopt | None = None) -> set[DriveId]:
         """Initialize new and replacement drives, and record all drives in the control store. Return the IDs of the new ones.
 
-        `adopt` is called for each new drive before anything is stored on it. Its arguments are the directory and the ID of the
-        replaced drive, or the new drive's own ID if it replaces none. Raises `StartupError`.
+        `adopt(directory, old_id)` is called for each new drive before anything is stored on it. `old_id` is the ID of the drive
+        that it replaces, or its own ID if it replaces none. Raises `StartupError`.
         """
         check_level(await control.get(LEVEL_KEY))
         records = await self._claim_records(control)
@@ -221,9 +221,9 @@ class DataDirectories:
         return fresh
 
     def _assign_slot(self, data_dir: DataDirectory, known: DriveRecord | None) -> None:
-        """Set a directory's `slot` (its name in the placement ring), and enter its drive in `drives` under that name.
+        """Give a directory its slot (its name in the placement ring), and register its drive under that name in `self.drives`.
 
-        `known` is the recorded drive whose slot the directory takes, if any. An offline directory gets a placeholder drive.
+        `known` is the record of the drive whose slot the directory takes, if any. An offline directory gets a placeholder drive.
         """
         if data_dir.drive is not None:
             data_dir.is_suspect = (
@@ -270,9 +270,8 @@ class DataDirectories:
     async def record_run(self, control: ControlStore, data_dirs: Iterable[DataDirectory]) -> None:
         """Record which drives are online at this server start, so that a later start can recognize an outdated copy of a drive.
 
-        Each start has a higher *run number* than the one before. The number is written to each online drive first, and to the
-        control store only if all those writes succeed. So if a directory holds a lower number than the control store has for its
-        drive, the directory must be an outdated copy.
+        Each start has a higher *run number* than the last. The control store gets the number only after all online drives have
+        stored it. So a drive is an outdated copy if it holds a lower number than the control store has recorded for that drive.
         """
         runs = await _runs(control)
         if not self._has_run:
@@ -287,7 +286,10 @@ class DataDirectories:
             await _record_run(control, self._run, [data_dir.drive_id for data_dir in online])
 
     async def is_stale(self, control: ControlStore, data_dir: DataDirectory) -> bool:
-        """Return whether a directory that is back online is an outdated copy of its drive, which may lack acknowledged writes."""
+        """Return whether a directory that is back online is an outdated copy of its drive.
+
+        Such a copy may lack acknowledged writes.
+        """
         recorded = (await _runs(control)).of_drives.get(data_dir.drive_id, 0)
         found = await asyncio.to_thread(read_mark, data_dir.directory, data_dir.drive_id)
         if found is None:

@@ -299,9 +299,9 @@ def _has_content(path: Path) -> bool:
 
 
 def _neighbours(directories: Iterable[Path]) -> dict[Path, tuple[str, frozenset[str]]]:
-    """Find data directories that are not configured, but have the same parent directory as a configured one.
+    """Find data directories that are not among the configured `directories`, but share a parent directory with one of them.
 
-    For each, return the ID of the object store that it belongs to, and the paths of that object store's data directories.
+    Map each one to a pair: the ID of its object store, and the paths of all data directories of that store.
     """
     named = {directory.absolute() for directory in directories}
     found = {}
@@ -334,9 +334,10 @@ def _claims(directory: Path) -> tuple[str, frozenset[str]]:
 def missing_mount(directory: Path, others: Iterable[Path], *, wanted: Path = _FSTAB) -> str:
     """Return a message that explains why an empty directory looks like a missing mount, or "" if it does not.
 
-    There are two signs. First, the fstab file `wanted` lists a mount point at or above the directory, but nothing is mounted
-    there. Second, the directory (or its nearest existing parent) is empty and has nothing mounted on it, but a sibling of it is
-    the mount point of one of `others`, the configured data directories.
+    Either of these signs is enough:
+    * The fstab file at the path `wanted` lists a mount point at or above the directory, but nothing is mounted there.
+    * The directory is not a mount point, but one of its siblings is the mount point of a data directory in `others`. If the
+      directory does not exist, this test uses its nearest existing parent, which must be empty.
     """
     folder = Path(os.path.realpath(directory))
     for point in _points(wanted):

@@ -26,15 +26,15 @@ class FailedMount:
     """Records a filesystem failure and decides when the directory may be retried."""
 
     def __init__(self, directory: Path, *, failures: int) -> None:
-        """`failures` counts the directory's filesystem failures; more failures mean a longer retry delay. This call may block."""
+        """`failures` is how often the directory's filesystem has failed. The retry delay grows with it. This call may block."""
         self._mount = MountMonitor(directory)
         self._failed_at = monotonic()
         self._backoff_s = min(BACKOFF_S_MAX, BACKOFF_S * 2.0 ** min(failures - 1, 10))
 
     def may_retry(self, directory: Path, *, is_needed: bool) -> bool:
-        """Return whether the failed directory may be retried, because it was remounted or its retry delay has passed.
+        """Return whether the failed directory was remounted or its retry delay has passed. If so, it may be retried.
 
-        `is_needed` selects the short delay, which is meant for a drive that a quorum depends on. This call may block.
+        If `is_needed` is True, a short delay applies, which is meant for a drive that a quorum depends on. This call may block.
         """
         elapsed_s = monotonic() - self._failed_at
         backoff_s = NEEDED_BACKOFF_S if is_needed else self._backoff_s

@@ -28,7 +28,7 @@ _NAMES: Final = (
 
 
 def foreign_files(directories: Sequence[Path]) -> dict[Path, str]:
-    """Return an error message for each data directory in which this process cannot read and write a database or a subfolder.
+    """Find data directories with a file or folder that this process may not read or write. Return an error message for each.
 
     Only the server's own top-level files and folders are checked. A directory that is itself not writable is skipped.
     """

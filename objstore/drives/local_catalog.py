@@ -83,8 +83,8 @@ class NodeReplicas(ReplicaStores):
     async def place(self, drives: Sequence[DriveId]) -> None:
         """Distribute the catalog replicas over this node's `drives` and the drives of any other nodes.
 
-        A new version of the metadata ring is published if the set of drives has changed. A drive that is no longer configured on
-        this node leaves the ring, unless `drives` alone are too few to hold all replicas of a partition.
+        If the set of drives has changed, a new version of the metadata ring is published. Drives that are no longer configured on
+        this node are dropped from the ring. They stay only if `drives` has fewer drives than a partition has replicas.
         """
         if len(drives) < domains_needed(await read_tolerance(self._control)):
             drives = [*drives, *self._unlisted]
@@ -99,7 +99,7 @@ class NodeReplicas(ReplicaStores):
             store.stamp_by(self.stamp)
 
     async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
-        """Return whether every committed log entry would remain on a majority of its replicas without the catalog on `drive`.
+        """Return whether every committed log entry would still be on a majority of replicas if `drive` lost its catalog file.
 
         Waits up to `retry_timeout_s` for the other replicas to catch up.
         """

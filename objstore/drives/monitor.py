@@ -68,11 +68,11 @@ _Step: TypeAlias = Callable[[DataDirectory], Awaitable[None]]
 POLL_INTERVAL_S: Final = 0.5
 FAST_POLL_S: Final = 0.05
 NEAR_RESERVE_BYTES: Final = 32 * MIB
-"""The margin of free space above a drive's reserve. With less, the monitor polls faster, because the drive may soon be full."""
+"""The monitor polls a drive faster once its free space is within this many bytes of the reserve that must stay free."""
 FAST_POLLS: Final = 100
-"""The number of health checks that run at the short interval `FAST_POLL_S` after a drive becomes full.
+"""The number of health checks that the monitor runs at a shortened interval after a drive becomes full.
 
-A full drive is watched closely at first, because writes would stop if one more drive became full.
+The monitor watches a full drive closely at first, because writes would stop if one more drive became full.
 """
 SETTLED_POLLS: Final = 3
 """The number of consecutive health checks that must find a wiped directory unchanged before it is used again.
@@ -109,7 +109,7 @@ class DriveState(Enum):
 class _Health(NamedTuple):
     state: DriveState
     changed_ns: int = 0
-    """The latest directory mtime on a drive that was wiped or lost its catalog. It shows whether deletion is still running."""
+    """The latest directory mtime on a drive that was wiped or lost its catalog. If it changes, deletion is still running."""
     lacks_room: bool = False
     is_near_reserve: bool = False
     """Whether the drive's free space is only slightly above its free-space reserve."""
@@ -157,7 +157,7 @@ class ReplicasOnDrives(Protocol):
         ...
 
     async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
-        """Return whether every committed log entry would remain on a majority of its replicas without the catalog on `drive`.
+        """Return whether every committed log entry would still be on a majority of replicas if `drive` lost its catalog file.
 
         Waits up to `retry_timeout_s` for the other replicas to catch up.
         """
@@ -333,7 +333,7 @@ class DriveMonitor:
     async def _reinitialize_if_redundant(self, data_dir: DataDirectory) -> None:
         """Reinitialize a drive, which discards its catalog, but only if the other drives still hold all committed entries.
 
-        This repeats an earlier check, because another drive may have failed or been wiped before the recovery lock was acquired.
+        The monitor has already checked this, but another drive may have failed or been wiped since then.
         """
         if await self._can_do_without(data_dir):
             await self._reinitialize(data_dir)
@@ -402,8 +402,8 @@ async def suspend_hung_drives(
 ) -> None:
     """Make requests to a hung drive fail immediately until the drive responds again. Runs until cancelled.
 
-    If many drives hang at once, requests wait for them instead of failing. Many means at least two, and also more than a third of
-    `drives_count`, the node's total number of drives.
+    The exception is when at least two drives, and more than a third of the node's `drives_count` drives, hang at once. Requests
+    then wait for the drives instead of failing.
     """
     lag = SchedulingLag()
     while True:
@@ -489,10 +489,11 @@ def _probe(data_dir: DataDirectory) -> DriveState:
 def verify_writable(data_dir: DataDirectory, *, is_needed: bool = False) -> None:
     """Verify that a directory is usable by writing and syncing a file. Raises `DriveUnavailable`. This call blocks.
 
-    A real write is needed because the mount flags do not always show that a filesystem became read-only after an error. After a
-    filesystem failure, the check fails until a remount or the end of the retry delay. `is_needed` is set for a drive that returns
-    with its existing catalog. It shortens that delay, and lets a full filesystem pass, because a full drive can still serve reads
-    and deletes.
+    Mount flags do not always show that an error made a filesystem read-only, so a real write is needed. After a filesystem
+    failure, this check fails until the directory is remounted or its retry delay has passed.
+
+    Set `is_needed` for a drive that comes back online with its catalog. The retry delay is then shorter, and a full filesystem
+    passes the check, because it can still serve reads and deletes.
     """
     failed = data_dir.failed_mount
     if failed is not None and not failed.may_retry(data_dir.directory, is_needed=is_needed):

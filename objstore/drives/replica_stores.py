@@ -48,7 +48,7 @@ class ReplicaStores:
             self._left[drive] = store
 
     def is_released(self, drive: DriveId) -> bool:
-        """Return whether all I/O on an offline drive's catalog file has finished, so that it may be reopened or replaced."""
+        """Return whether all I/O on an offline drive's catalog file has finished. If so, the file may be reopened or replaced."""
         store = self._left.get(drive)
         if store is None or store.is_over:
             self._left.pop(drive, None)
@@ -56,9 +56,9 @@ class ReplicaStores:
         return False
 
     def growth_bytes(self, drive: DriveId) -> int:
-        """Return the most space that checkpointing the current WAL would add to a drive's catalog file, in bytes.
+        """Return an upper bound on how many bytes a drive's catalog file would grow if its WAL were checkpointed now.
 
-        The result is negative if the file has more reusable space in free pages than the WAL needs.
+        This is the size of the WAL minus the file's reusable free pages, so it is negative if the free pages are larger.
         """
         stores = (store for store in self._host.stores if store.replica == ReplicaId(drive))
         return sum(store.growth_bytes for store in stores)

@@ -73,7 +73,7 @@ class DirectoryProbe(Struct, frozen=True, kw_only=True):
     node: NodeId = NO_NODE
     """ID of the node that last used this directory; empty if none is recorded."""
     run: int = 0
-    """The run number of the last server start that used this drive; 0 if none is recorded. Later starts have higher numbers."""
+    """The sequence number of the last server start that used this drive; 0 if none is recorded."""
     is_closed: bool = True
     """Whether the server shut down cleanly when it last used this drive. Also True if the drive records no server start."""
     is_copied: bool = False
@@ -94,13 +94,13 @@ class DirectoryProbe(Struct, frozen=True, kw_only=True):
     missing_mount_hint: str = ""
     """A message that explains why this blank directory is probably a missing mount; empty if nothing suggests that."""
     siblings: tuple[str, ...] = ()
-    """Paths of the store's data directories: those recorded on this drive, and those found next to a configured directory."""
+    """Paths of data directories of the same store. They come from a list on this drive and from a scan of nearby directories."""
     cluster: str = ""
     """The cluster ID from the directory's local copy of a cluster's control store; empty if it has no such copy."""
 
 
 class RecordedLayout(Struct, frozen=True, kw_only=True):
-    """The drives that startup expects, from the newest control store copy, and their replica sets, from the catalog files."""
+    """The drives and replica sets that startup expects to find, as recorded in the control store and the catalog files."""
 
     node: NodeId = NO_NODE
     """ID of the node that the data directories belong to."""
@@ -114,9 +114,9 @@ class RecordedLayout(Struct, frozen=True, kw_only=True):
     is_complete: bool = True
     """Whether the store's first startup has finished. If it has, a catalog must exist."""
     run: int = 0
-    """The run number of the latest recorded server start. Each start has a higher run number than the one before."""
+    """The sequence number of the latest recorded server start."""
     runs: Mapping[DriveId, int] = field(default_factory=dict)
-    """For each drive, the run number of the last server start that used it. Later starts have higher numbers."""
+    """For each drive, the sequence number of the last server start that used it."""
     cluster: str = ""
     """ID of the cluster that the store has joined; empty for a standalone store."""
 
@@ -155,7 +155,7 @@ class StartupPlan(Struct, frozen=True, kw_only=True):
     node: NodeId = NO_NODE
     """This node's ID; empty if it has none yet."""
     run: int = 1
-    """The lowest run number that this server start may use. It is one more than the highest recorded for any earlier start."""
+    """The lowest sequence number that this server start may use: one more than the highest recorded for an earlier start."""
     is_bootstrap: bool = False
     """Whether this is the store's first startup, or resumes an interrupted one. In both cases the store holds no data yet."""
     is_replicated: bool
@@ -311,7 +311,7 @@ def _bootstrap(
 def _reject_partial_store(probes: Sequence[DirectoryProbe]) -> None:
     """Raise `StartupError` if a directory belongs to an existing object store, so that no new store is created on top of it.
 
-    Startup calls this when no configured directory holds a control store, because it would otherwise create a new store.
+    Startup calls this when it has found no control store and is about to create a new object store.
     """
     lost = [s for s in probes if s.drive and not s.is_bootstrap]
     if not lost:
@@ -412,8 +412,8 @@ def _missing_at(
 ) -> DriveId | None:
     """Return the ID of the missing drive that the control store expects at `path`, or None.
 
-    If the drive that was last seen at `path` has turned up in another directory, mount points may have been swapped. Another
-    missing drive is then assumed to belong at `path`.
+    If the drive that was last seen at `path` is now in another directory, this function assumes that mount points were swapped.
+    It then returns a different missing drive.
     """
     for drive, was_at in missing.items():
         if was_at == path:
@@ -483,7 +483,7 @@ def _plan_new(s: DirectoryProbe, replaced: DriveId) -> DirectoryPlan:
 def _plan_unreplicated(
     probes: Sequence[DirectoryProbe], known: RecordedLayout, plan: StartupPlan
 ) -> StartupPlan:
-    """Plan the startup of a store whose catalog has one copy. With three or more directories, the catalog becomes replicated."""
+    """Plan the startup of a store with an unreplicated catalog. Three or more directories switch it to a replicated catalog."""
     primaries = [s for s in probes if s.has_control]
     if len(primaries) > 1:
         raise StartupError(

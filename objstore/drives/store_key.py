@@ -78,7 +78,7 @@ class _Copy(NamedTuple):
     path: Path
     key: bytes | None
     problem: str = "does not hold the key of this store"
-    """The problem to report if this key file turns out to be missing, damaged or different from the correct key."""
+    """The error text to report if this key file turns out to be missing, damaged or different from the correct key."""
     is_unreadable: bool = False
 
     def __repr__(self) -> str:
@@ -139,9 +139,10 @@ async def find_store_key(control: ControlStore, directories: Sequence[Path]) -> 
 async def adopt_store_key(control: ControlStore, directories: Sequence[Path], key: Secret) -> bool:
     """Write the store key, which encrypts access key secrets, to each directory that lacks a correct copy.
 
-    Return whether any directory has the key afterwards. Earlier releases encrypted secrets with the first key file that they
-    found. So before a differing key file is replaced, the secrets that it decrypts are re-encrypted with `key`. Raises
-    `StartupError`.
+    Before a file with a different key is replaced, the secrets that it decrypts are re-encrypted with `key`. Such secrets exist
+    because earlier releases used the first key file that they found.
+
+    Return whether any directory has the key afterwards. Raises `StartupError`.
     """
     correct = bytes.fromhex(key.reveal())
     copies = await asyncio.to_thread(_read_copies, directories)
@@ -216,12 +217,12 @@ def _by_fingerprint(copies: Iterable[_Copy], recorded: Item | None) -> bytes | N
 
 
 def _by_secrets(copies: Sequence[_Copy], sealed: Sequence[AccessKey]) -> bytes | None:
-    """Choose the store key, which encrypts the secrets of access keys, among the candidates in the directories' key files.
+    """Choose the store key, which encrypts the secrets of the access keys in `sealed`, among the keys in `copies`.
 
-    `sealed` are the access keys with encrypted secrets. Prefer a candidate of full length, then the one that decrypts the most
-    secrets, then the one with the most copies, then the first. Earlier releases accepted a truncated key file, so a shorter
-    candidate qualifies too, but only if it decrypts a secret. Return None if no candidate qualifies, or if there are encrypted
-    secrets and none of them can be decrypted.
+    Keys are ranked by full length, then by the number of secrets that they decrypt, then by their number of copies. The first
+    wins a tie. A truncated key, which earlier releases accepted, qualifies only if it decrypts a secret.
+
+    Return None if no key qualifies, or if `sealed` is not empty and no key decrypts any of its secrets.
     """
     counts = Counter(copy.key for copy in copies if copy.key is not None)
     opened = {key: sum(_open_with(key, one) is not None for one in sealed) for key in counts}

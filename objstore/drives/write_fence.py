@@ -24,9 +24,9 @@ _CACHE_KIB: Final = 64
 
 
 def write_fence(directories: Iterable[Path], now: Instant) -> Instant:
-    """Return the later of `now` and the latest garbage collection cutoff time in the catalog files of `directories`.
+    """Return the earliest creation time that new object data may have: `now`, or the garbage collection cutoff if that is later.
 
-    New object data must not have an earlier creation time, because the catalog rejects data that was created before the cutoff.
+    The catalog rejects data that was created before the cutoff. The latest cutoff in the catalog files of `directories` is used.
     This call blocks.
     """
     found = [now]

@@ -19,7 +19,10 @@ __all__ = ["CommitBatching"]
 
 WAIT_MAX_S: Final = 0.008
 IN_FLIGHT_MAX_S: Final = 0.025
-"""The longest time that the next batch waits for a running commit, which may itself be waiting for a quorum."""
+"""The longest time that queued commands are held back for a running commit, measured from the start of that commit.
+
+The running commit may itself be waiting for a quorum.
+"""
 EXPECTED_MAX: Final = 32
 """The maximum number of commands that a commit waits to collect. Once this many are queued, they are committed at once."""
 
@@ -56,7 +59,7 @@ class CommitBatching:
             self._timer = asyncio.get_running_loop().call_later(wait_s, self._run)
 
     def note_started(self) -> None:
-        """Record the start of a commit. Under load, the next commit waits up to `IN_FLIGHT_MAX_S` for this one to end."""
+        """Record the start of a commit. The next batch waits for this commit to end, unless that batch fills up or times out."""
         self._started_s = monotonic()
         self._until_s = self._started_s + IN_FLIGHT_MAX_S
 

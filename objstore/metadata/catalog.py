@@ -48,7 +48,7 @@ __all__ = [
 ]
 
 ANY_TIME_MS: Final = 2**62
-"""A time later than any timestamp, even from a clock that ran ahead. Use it as a query's cutoff to match entries of any age."""
+"""A time later than any real timestamp, even one from a fast clock. As a query's cutoff time, it matches entries of any age."""
 
 DueItem: TypeAlias = tuple[PartitionId, BucketId, DueEntry]
 
@@ -134,13 +134,12 @@ class Catalog(Protocol):
     ) -> ListPage:
         """List the keys that were written or deleted since the bucket snapshot `bucket.snapshot` was taken.
 
-        Only the key in each returned row is meaningful. A key may be listed even if it was changed back and now holds the same
-        object as in the snapshot.
+        Only the key in each returned row is meaningful. The result can include keys that were changed and then changed back.
         """
         ...
 
     async def snapshots(self, bucket: BucketRecord) -> Sequence[tuple[PartitionId, SnapshotRow]]:
-        """Return the point-in-time snapshots of a bucket as (partition, record) pairs. Each partition has its own records."""
+        """Return a bucket's point-in-time snapshots as (partition, record) pairs. Each partition has its own records."""
         ...
 
     async def list_versions(
@@ -155,8 +154,8 @@ class Catalog(Protocol):
     ) -> VersionsPage:
         """Return a page of versions and delete markers, sorted by key and then newest first (s3 rule 5.4).
 
-        If `with_arrivals` is True, the size field of each row instead holds the time at which this server or cluster received the
-        version, or -1 if its record is damaged.
+        If `with_arrivals` is True, each row's size field holds the version's arrival time instead: when this server or cluster
+        received the version. That time is -1 if the version's record is damaged.
         """
         ...
 
@@ -208,7 +207,7 @@ class Catalog(Protocol):
     async def garbage(
         self, *, before_ms: int, limit: int, after: Mapping[PartitionId, int] = ...
     ) -> Sequence[tuple[PartitionId, Garbage]]:
-        """Return the garbage collection queue entries older than `before_ms` with their partitions, oldest first.
+        """Return the garbage collection entries queued before the timestamp `before_ms`, oldest first, each with its partition.
 
         `after` maps a partition to the sequence number after which to resume. Other partitions are read from the start.
         """
@@ -289,8 +288,8 @@ class Catalog(Protocol):
         """Return the lifecycle rule evaluations that are scheduled at or before `until`, in the partitions that this node leads.
 
         `lane` selects the queue: `METADATA_LANE` for actions that change only metadata, or `REWRITE_LANE` for transitions that
-        copy data. `limit` is divided equally among the (bucket, partition) pairs that have due entries, and each pair contributes
-        its earliest ones. Each pair contributes at least one entry, so the result can exceed `limit`.
+        copy data. Each (bucket, partition) pair with due entries gets an equal share of `limit`, filled with its earliest
+        entries. A share is at least one entry, so the result can exceed `limit`.
         """
         ...
 

@@ -10,7 +10,7 @@ __all__ = ["Connectivity", "is_quorum"]
 
 
 def is_quorum(nodes: Collection[NodeId], electorate: Collection[NodeId]) -> bool:
-    """Return whether `nodes` include a majority of `electorate`, the nodes that elect the coordinator. True if there are none."""
+    """Return whether `nodes` include a majority of the coordinator's electors (`electorate`). True if there are no electors."""
     return not electorate or 2 * sum(node in nodes for node in electorate) > len(electorate)
 
 

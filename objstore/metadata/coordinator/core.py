@@ -39,9 +39,9 @@ GRACE_S: Final = 2.0
 The wait starts when the coordinator is elected, when its process resumes after a stall, or when the metadata ring changes.
 """
 CUT_S: Final = 1.5
-"""The time after which the coordinator treats a broken link between two nodes as a network fault.
+"""How long a link between two nodes must stay broken before the coordinator treats it as a network fault.
 
-Both nodes must keep sending status reports for this long, which shows that neither of them has crashed.
+Both nodes must keep sending status reports during this time, which shows that neither of them has crashed.
 """
 TAKEOVER_S: Final = 3.0
 """How long a newly assigned leader may take to learn of its assignment and start serving before it is replaced."""
@@ -66,16 +66,16 @@ class NodeReport(msgspec.Struct, frozen=True, array_like=True):
     serving: dict[PartitionId, Epoch] = {}
     """The partitions that the node leads and serves, with their epochs."""
     promised: dict[PartitionId, Epoch] = {}
-    """The partitions whose assigned leader is on this node, but has stepped down or cannot lead.
+    """The partitions that this node was assigned to lead, but where its replica has stepped down or cannot lead.
 
-    Each maps to the highest epoch that is known to be used, so the next leader must be assigned a higher one.
+    Each maps to the highest epoch known to be used in that partition. The next leader must be assigned a higher epoch.
     """
     down: tuple[NodeId, ...] = ()
     """The peers that the node's failure detector considers down."""
     members: dict[PartitionId, Membership] = {}
-    """The voters and learners in the node's own log of each partition, listed only where they differ from the metadata ring."""
+    """Each partition's voters and learners in the node's own log. Partitions that match the metadata ring are omitted."""
     handed_over: dict[PartitionId, ReplicaId] = {}
-    """For each leadership transfer that is ready, the partition and the target replica, which can now be assigned as leader."""
+    """The leadership transfers whose target has caught up, as partition to target replica. The coordinator completes them."""
     ring_version: int | None = None
     """The metadata ring version that the node used for this report. Older releases omit this field and all fields after it."""
     blank: tuple[PartitionId, ...] = ()
@@ -104,9 +104,9 @@ class Coordinator:
         self._grace_until = 0.0
         self._broken_since: dict[tuple[NodeId, NodeId], float] = {}
         self._lagging: dict[NodeId, tuple[int, float]] = {}
-        """The nodes that have missed leader assignments, each with a target and the time at which it fell behind.
+        """The nodes that have missed leader assignments, each mapped to (epoch sum, time at which it fell behind).
 
-        The target is the sum of all partitions' epochs at that time. The node has caught up once it reports at least that sum.
+        The epoch sum is the total of all partitions' epochs at that time. The node has caught up once it reports that much.
         """
         self._unserved_since: dict[PartitionId, float] = {}
         self._takeover_s: dict[PartitionId, float] = {}
@@ -115,7 +115,7 @@ class Coordinator:
         """The planned leadership transfers (partition to new leader) that have not been sent to the current leader's node yet."""
         self._ready_transfers: dict[PartitionId, ReplicaId] = {}
         self._settled: object = None
-        """The inputs of the last leader assignment round if it left nothing to do, else None. Used to skip identical rounds."""
+        """The inputs of the last leader assignment round, or None if work remains. A round with the same inputs is skipped."""
 
     def change_layout(self, layout: Layout) -> None:
         self._settled = None
@@ -127,9 +127,9 @@ class Coordinator:
     def record_report(self, report: NodeReport, now: float) -> bool:
         """Record a node's status report. Return whether leaders should be assigned now instead of at the next periodic run.
 
-        The result is True for a node's first report, for a leadership transfer that is ready to complete, and when the node's
-        usable replicas, unreachable peers or ring version have changed. In these cases client requests may be waiting for a new
-        leader.
+        Clients may be waiting for a new leader in these cases, so the result is True:
+        * This is the node's first report, or it announces a leadership transfer that is ready to complete.
+        * The node's usable replicas, unreachable peers or ring version have changed.
         """
         node = report.node_id
         if node in self._reports and now - self._reports[node][0] > CUT_S:
@@ -231,9 +231,9 @@ class Coordinator:
     def _has_enough_reports(self, fresh: Mapping[NodeId, NodeReport], now: float) -> bool:
         """Return whether the coordinator has enough node status reports to assign leaders.
 
-        A majority of the nodes that elect the coordinator must be reporting. Two more conditions apply for `GRACE_S` after an
-        election, a stall of this process, a ring change or a period without that majority. All reports must be based on the
-        current metadata ring, and each node that is not reporting must be listed as down in more than half of the reports.
+        A majority of the nodes that elect the coordinator must be reporting. During a grace period, all reports must also use the
+        current metadata ring, and each silent node must be listed as down in more than half of them. A grace period of `GRACE_S`
+        follows each election, stall of this process, ring change or loss of that majority.
         """
         has_quorum = bool(fresh) and is_quorum(fresh, self.layout.electorate)
         if not has_quorum or now - self._decided_at > GRACE_S:
@@ -309,10 +309,10 @@ class Coordinator:
     def _replace_removed(
         self, picture: ReplicaView, healthy: Collection[ReplicaId], candidates: _Candidates
     ) -> dict[PartitionId, ReplicaId]:
-        """Choose a new leader for each partition that is led by a replica which the metadata ring no longer assigns to it.
+        """Choose a new leader for each partition whose leader is no longer one of its replicas in the metadata ring.
 
-        A partition keeps its leader until all replicas that the ring assigns to it have become voters. A replica is chosen only
-        if its own log lists it as a voter, because it would otherwise refuse to lead and leave the partition without a leader.
+        The old leader stays until all of the partition's replicas in the ring have become voters. The new leader's own log must
+        list it as a voter, because it would otherwise refuse to lead.
         """
         unwanted = [p for p in self._members if picture.leader_of(p) not in picture.wanted[p]]
         if not unwanted:
@@ -361,7 +361,7 @@ class _Candidates:
     def eligible(
         self, partition: PartitionId, assignment: LeaderAssignment, *, is_serving: bool
     ) -> tuple[ReplicaId, ...]:
-        """Return the replicas that are best suited to lead a partition: those that share the best `_rank`.
+        """Return the replicas that tie as the best candidates to lead a partition, based on node health and connectivity.
 
         If the current leader is serving and its node has no broken network links, only that leader is returned.
         """

@@ -45,7 +45,7 @@ PROBE_KEY: Final = "steward-probe"
 """A control store key that is never written. It is not cached locally, so reading it tests the connection to etcd."""
 RETRY_S: Final = 0.1
 QUICK_RETRIES: Final = 5
-"""The number of retries of a failing coordinator task that use the short delay `RETRY_S`. Later ones come every `TICK_S`."""
+"""How many times a failing coordinator task is retried after a short delay, before it falls back to its normal interval."""
 
 CoordinatorJob = Callable[[ControlStore], Awaitable[None]]
 
@@ -76,7 +76,7 @@ class CoordinatorDriver:
         self._problems: dict[str, str] = {}
         """The last error message of each coordinator activity that is currently failing, such as the election or a job."""
         self._early: dict[NodeId, tuple[NodeReport, float]] = {}
-        """The status reports that arrived before this node was ready to act as coordinator: per node, (report, arrival time)."""
+        """The status reports that arrived before this node was ready to act as coordinator, each with its arrival time."""
         self._wake_step = asyncio.Event()
         self._wake_jobs = asyncio.Event()
         self.wake = self._wake_step.set
@@ -110,9 +110,9 @@ class CoordinatorDriver:
         return core.moves_from(report.node_id, lambda partition: assignments[partition].leader)
 
     async def run(self, jobs: Sequence[CoordinatorJob] = ()) -> None:
-        """Run leader assignment, the check of the etcd connection and `jobs` until cancelled.
+        """Run three loops until cancelled: one assigns leaders, one checks the etcd connection, and one calls the `jobs`.
 
-        Each of the three has its own task, so that a slow job cannot delay the replacement of a failed leader.
+        Each loop has its own task, so that a slow job cannot delay the replacement of a failed leader.
         """
         async with asyncio.TaskGroup() as group:
             group.create_task(self._repeat("step", self.step, WRITE_S, self._wake_step))
