@@ -39,7 +39,7 @@ KEY_END: Final = b"\xff"
 STEP_FIRST: Final = 64
 STEP_MIN: Final = 4
 _REACH_MAX: Final = 8_000
-"""The approximate maximum number of rows that one scan examines when it lists a bucket snapshot and so has to skip rows."""
+"""The approximate maximum number of rows, including skipped ones, that one database scan examines to list a bucket snapshot."""
 
 Row: TypeAlias = tuple[Any, ...]
 """A database row in a bucket listing. Its first column is the object key."""
@@ -196,7 +196,7 @@ def _walk_grouped(cursor: Cursor, start: Position, upper: bytes, grouping: _Grou
 
 
 def _after(row: Row) -> Position:
-    """Return the scan position just after a listing row: its object key, and its last column, which orders that key's rows."""
+    """Return the scan position just after a listing row. The row's last column orders the versions or uploads of one key."""
     return Position(row[0], row[-1])
 
 

@@ -477,7 +477,7 @@ class SqlCatalog:
     ) -> None:
         """After reading a listing page of a bucket snapshot, check that the page is still valid.
 
-        Raise an error if, during the read, the bucket snapshot was deleted or a partition replica that was read was replaced.
+        Raise an error if the bucket snapshot was deleted during the read, or if the replica of one of `partitions` was replaced.
         """
         if isinstance(cursor, SnapshotCursor):
             cuts = self._reader(partitions).cuts(bucket.bucket_id, partitions, bucket.snapshot)

@@ -62,7 +62,7 @@ class PageKind(Generic[P]):
     resume_at: Callable[[_Marker], Any]
     """Converts the last marker of a truncated listing page to the `after` argument of the request that continues it.
 
-    Returns None if continuing is unsafe, in which case the page is read again from its start with a higher limit.
+    Returns None if continuing could repeat entries. The page is then read again from its start with a higher limit.
     """
 
 

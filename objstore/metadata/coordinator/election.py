@@ -66,7 +66,7 @@ class ElectionControl(Protocol):
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
     ) -> int | None:
-        """Write a key if it is at `expected_revision` and the guard key named in `while_held` is still at its given revision."""
+        """Write `key` if it is at `expected_revision` and `while_held`, a required revision of a second key, still holds."""
         ...
 
     async def delete(
@@ -76,7 +76,7 @@ class ElectionControl(Protocol):
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
     ) -> bool:
-        """Delete a key if it is at `expected_revision` and the guard key named in `while_held` is still at its given revision."""
+        """Delete `key` if it is at `expected_revision` and `while_held`, a required revision of a second key, still holds."""
         ...
 
     def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]: ...

@@ -16,7 +16,7 @@ __all__ = ["Layout"]
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """The node of each catalog replica, and the replicas that the newest metadata ring assigns to each partition."""
+    """The catalog's placement: which replicas the newest metadata ring assigns to each partition, and which node holds each."""
 
     ring_version: int
     electorate: frozenset[NodeId]

@@ -32,9 +32,9 @@ POLL_S: Final = 2.0
 RETRY_S: Final = 0.5
 """The interval between availability polls of the leader nodes while any partition is unavailable."""
 FAILOVER_S: Final = 10.0
-"""The time allowed for a leader failover. Until it has passed, an unavailable partition does not make this node unready.
+"""The time allowed for a leader failover: how long a partition must be unavailable before this node can become unready.
 
-The exception is a node that reaches no majority of the nodes. Client requests wait longer than this for a leader.
+A node that cannot reach a majority of the nodes becomes unready at once. Client requests wait longer than this for a leader.
 """
 
 _REMEDY: Final = (

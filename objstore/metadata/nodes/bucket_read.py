@@ -44,7 +44,7 @@ class BucketRead(Generic[T]):
     async def call(self, arguments: Mapping[int, Mapping[str, Any]]) -> list[T]:
         """Read from several nodes concurrently, and return the results in the order of `arguments`.
 
-        `arguments` maps a node's position in the constructor's `nodes` to the `Catalog` method arguments for that node.
+        `arguments` has the `Catalog` method arguments for each node, keyed by the node's index in this object's list of nodes.
         """
         results = await self._round(arguments, self._claims)
         for _, votes in results.values():

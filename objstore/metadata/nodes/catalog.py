@@ -228,7 +228,7 @@ class ClusterCatalog(RoutedCatalog):
     async def _retrying(
         self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]
     ) -> T:
-        """Retry a catalog request until it succeeds, is rejected for overload or lack of space, or the retry timeout expires."""
+        """Retry a catalog request until it succeeds or the retry timeout expires. Overload and out-of-space errors are final."""
         until = monotonic() + self.retry_timeout_s
         failure: Exception | None = None
         while True:
@@ -248,7 +248,7 @@ class ClusterCatalog(RoutedCatalog):
 def _framed_bytes_max(read: Read, arguments: Mapping[str, Any]) -> int:
     """Return the largest request size, in bytes, that this read may send over the RPC connection instead of the bulk transport.
 
-    Return 0, which forces the bulk transport, if the response may be too large for an RPC frame.
+    Return 0, which forces the bulk transport, if the read asks for more data than is sure to fit into one RPC frame.
     """
     rows_max = FRAMED_ROWS_MAX.get(read.name)
     is_large = read.is_large if rows_max is None else arguments["limit"] > rows_max

@@ -32,7 +32,7 @@ __all__ = ["REJOINED", "Coordination"]
 
 REPORT_S: Final = 0.5
 REJECTED_S: Final = 3.0
-"""How long status reports to the coordinator must keep failing before a node considers it down, even if heartbeats succeed."""
+"""How long a node's status reports must keep failing before it considers the coordinator down, even if heartbeats succeed."""
 
 _FLAG: Final = Codec[bool](lambda is_set: bytes([is_set]), lambda data: data == b"\x01")
 _Transfers = Mapping[PartitionId, ReplicaId]
@@ -71,7 +71,7 @@ class Coordination:
         """The coordinator to which this node's status reports keep failing, and the time of the first failure."""
         self._relay_number = 0
         self._announced: dict[RemoteNode, Sequence[ReplicaId]] = {}
-        """For each connected peer, the local replicas that this node has reported to it as online since the peer connected."""
+        """For each connected peer, the list of online local replicas that it last received. A disconnect clears the entry."""
         self._report_now = asyncio.Event()
         host.on_change_to_report = partitions.on_coordinator = self._report_now.set
         self.driver = CoordinatorDriver(

@@ -26,9 +26,9 @@ from objstore.rpc.router import Router, is_unknown_method
 __all__ = ["INTACT_REPLICAS", "CopySources"]
 
 RESULT_S: Final = 15.0
-"""How long a replica's checksum scan is kept without being polled. Then it is aborted, or its successful result is dropped."""
+"""How long a replica's checksum scan is kept after its last poll. Then a running scan is aborted, and a passed one forgotten."""
 RESCAN_FACTOR: Final = 10
-"""How long a failed checksum scan is cached, as a multiple of its run time. This keeps rescans from saturating the drive."""
+"""The minimum delay before a failed checksum scan is repeated, as a multiple of its run time. It limits the drive load."""
 
 INTACT_REPLICAS: Final = Method[PartitionId, list[ReplicaId]]("replicas.intact", 3.0)
 """The RPC that asks a node which of its replicas of a partition are intact, meaning that every row has a valid checksum.
@@ -80,9 +80,9 @@ class CopySources:
         router.register(INTACT_REPLICAS, self._intact)
 
     async def can_refill(self, replica: ReplicaId) -> bool:
-        """Return whether a damaged local catalog file can be rebuilt from other replicas.
+        """Return whether each unreadable partition in the local catalog file of `replica` has an intact replica elsewhere.
 
-        Each partition that is unreadable in that file must have an intact replica elsewhere.
+        If so, that file can be rebuilt from the other replicas.
         """
         results = [await self._has_source(p, replica) for p in self._host.unreadable_in(replica)]
         return all(results)

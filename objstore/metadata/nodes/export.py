@@ -2,7 +2,7 @@
 
 An export holds a read transaction on the leader's file, so all its pages show the partition at the same log index. A quorum read
 check before the first page guarantees that this state has every acknowledged write. An export that its client abandons is closed
-after `IDLE_S`, because an open snapshot keeps the WAL growing.
+after `IDLE_S`, because an open read transaction keeps the WAL growing.
 """
 
 from __future__ import annotations

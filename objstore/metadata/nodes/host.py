@@ -33,14 +33,14 @@ __all__ = ["NodeHost"]
 
 TICK_S: Final = 0.1
 IDLE_TICK_S: Final = 0.5
-"""The interval between checks for stalled or full drives, while no local catalog file is being written or is out of space.
+"""The interval between checks for stalled or full drives while all local catalog files are idle and have space.
 
-A drive counts as stalled or full only after a longer time than this, so the interval does not delay detection.
+It does not delay detection, because a drive must be stalled or full for longer than this before it counts as such.
 """
 RECONCILE_S: Final = 0.4
-"""The minimum interval between two rounds of the membership changes that move replicas to where the ring assigns them."""
+"""The minimum interval between two rounds of membership changes. These move replicas to where the ring assigns them."""
 RESIGN_S: Final = 5.0
-"""How long reads that hit a damaged row are retried while the coordinator is asked to give the partition another leader."""
+"""How long reads of a damaged row are retried, counted from the leader's request that the coordinator replace it as leader."""
 RESIGN_AGAIN_S: Final = 600.0
 """The minimum interval between a leader replica's requests to be replaced because of a damaged row.
 
@@ -89,9 +89,9 @@ class NodeHost(ReplicaHost):
         return store
 
     def _show_healthy(self) -> None:
-        """Publish which replica stores may serve local reads: those that have not failed, do not hang and have no known damage.
+        """Publish which replica stores (catalog files) are allowed to serve local reads.
 
-        A store on a full drive may still serve them.
+        A store is excluded if it has failed, hangs, or awaits replacement because of damage. A full drive does not exclude it.
         """
         self.board.show(
             [
@@ -175,7 +175,7 @@ class NodeHost(ReplicaHost):
     # --- other nodes
 
     def rejoined(self, replicas: Collection[ReplicaId]) -> None:
-        """Make local leaders find out again where these replicas' logs end, because their node restarted or was unreachable."""
+        """Handle replicas that are back after a restart or a lost connection: make local leaders probe where their logs end."""
         for replica in replicas:
             self._retention.record_return(replica, monotonic())
             for partition, store in self._serving.items():

@@ -129,9 +129,9 @@ class LocalPartitions:
     ) -> tuple[Any, Votes]:
         """Run the `Catalog` read method `name`, and also report which partition leaders this node's replicas still follow.
 
-        `claims` lists the leaders that the caller expects. If a partition is served here by its expected leader, it is read at
-        once, and the caller must check in all nodes' responses that a majority follows that leader. For the remaining
-        `partitions`, this node confirms its leadership with a quorum before it reads.
+        `claims` lists the leaders that the caller expects. A partition that its expected leader serves here is read without a
+        quorum check. The caller must then confirm that leader by counting the responses of all nodes. For any other partition,
+        this node confirms its leadership with a quorum before it reads.
         """
         host, votes = self._host, Votes({}, {})
         for store in host.stores:

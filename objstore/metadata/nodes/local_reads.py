@@ -52,7 +52,7 @@ class LocalReads:
         file_of: Callable[[int], Store | None],
         thread: ReadThread[Store],
     ) -> None:
-        """`words` is the table of readable local replicas (`SettledBoard`): per partition, a log index and a catalog file ID.
+        """`words` is the table of readable local replicas. For each partition, it has a log index and a catalog file ID.
 
         `file_of` returns the open catalog file with a given ID. `thread` runs the reads.
         """
@@ -136,7 +136,7 @@ class LocalReads:
 
 
 class _OtherNode:
-    """Fetches from a peer the last log index of each replica whose whole log is committed. Has one RPC in flight at a time."""
+    """Asks one peer, one RPC at a time, where its replicas' logs end. The peer reports only logs that are fully committed."""
 
     def __init__(self, peer: Callable[[], RemoteNode | None], calls: BackgroundCalls) -> None:
         self.rank = Random().random()  # noqa: S311 - spreads the load
@@ -152,7 +152,7 @@ class _OtherNode:
         self._is_fetching = False
 
     def indexes(self) -> asyncio.Future[bytes]:
-        """Return a future for the peer's encoded log indexes, which is set to empty bytes if the peer does not respond.
+        """Return a future for the peer's last log index in each partition, as bytes. They are empty if the peer does not respond.
 
         The indexes come from an RPC that is sent after this call, so they are never older than the caller's read.
         """

@@ -34,9 +34,9 @@ from objstore.rpc.router import Router
 __all__ = ["CONFIRM", "Claim", "Promises", "QuorumReadCheck", "confirms", "is_quorum_confirmed"]
 
 HEDGE_S: Final = 0.3
-"""How long a leader waits for a voter to confirm its leadership before a read. After that, it also asks other voters."""
+"""How long a leader waits for one voter's response before it also asks other voters to confirm its leadership for a read."""
 LATE_S: Final = 1.0
-"""How long leaders prefer other nodes for confirming their leadership, after a node has responded slowly or failed."""
+"""How long a node stays the last choice for confirming a leader, counted from its slow or failed response."""
 CALLS_MAX: Final = 2
 """The maximum number of leader confirmation RPCs in flight to one node. Further requests wait and share the next RPC."""
 
@@ -160,7 +160,7 @@ class _Response:
         self.final: asyncio.Future[bool] = loop.create_future()
 
     def mark_late(self) -> None:
-        """Mark this replica's response as overdue, so that the reads that wait for it ask other voters to confirm the leader."""
+        """Mark this replica's response as overdue. The waiting reads then ask other voters to confirm the leader."""
         if not self.prompt.done():
             self.prompt.set_result(False)
 

@@ -38,7 +38,7 @@ __all__ = [
 
 RETRY_S: Final = 0.5
 LAG_MAX_S: Final = 1.0
-"""The maximum time that a status check waits for a replica to store the committed log entries before it counts as lagging."""
+"""How long a status check waits for a replica to store all committed log entries. After that, the replica counts as lagging."""
 
 
 class Holders(msgspec.Struct, frozen=True, array_like=True):
@@ -142,8 +142,8 @@ class ReplicationStatusBoard:
     async def can_do_without(self, replica: ReplicaId, *, retry_timeout_s: float) -> bool:
         """Wait until the catalog file of `replica` can be discarded safely. Return False on timeout.
 
-        That is the case when, in each of its partitions, the other replicas with all committed log entries form a majority, and
-        each of its unreadable partitions has an intact replica elsewhere.
+        Each partition in that file must keep a majority of voters that have all committed log entries. A partition that is
+        unreadable in that file must also have an intact replica elsewhere.
         """
         until = monotonic() + retry_timeout_s
         while not await self._can_spare(replica):

@@ -50,7 +50,7 @@ class NodeTransport(LocalTransport):
         self._loop = asyncio.get_running_loop()
         self._outboxes: dict[RemoteNode, _Outbox] = {}
         self.leader_commits: dict[ReplicaId, dict[PartitionId, int]] = defaultdict(dict)
-        """For each remote replica and partition, the last commit index that the replica sent to this node as leader.
+        """For each remote replica and partition, the last commit index that this node received while that replica was the leader.
 
         If that replica's log is later found to end below this index, its drive has been reverted to an older state.
         """

@@ -73,7 +73,7 @@ class WorkerCatalog:
     ) -> None:
         """`others` is the live list of the other nodes. `files` opens this node's catalog files for reading.
 
-        `page` is the shared memory in which the main process publishes which local replicas can be read (`SettledBoard`).
+        `page` is the shared memory in which the main process lists the local replicas whose logs are committed and applied.
         """
         self.map = PartitionMap(
             control, _NO_NODE, LiveSequence[RemoteNode](lambda: [main, *others])

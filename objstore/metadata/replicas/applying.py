@@ -29,7 +29,7 @@ from objstore.model.versioned import is_seal_error
 __all__ = ["DamagedError", "EntryApplier", "PoisonError"]
 
 CommandPosition: TypeAlias = tuple[PartitionId, int, int]
-"""The position of a command in the logs: its partition, entry index and offset within the entry."""
+"""The position of a command in the consensus logs: (partition, log index of its entry, index among that entry's commands)."""
 
 
 class PoisonError(Exception):

@@ -77,7 +77,7 @@ class Replicas(Stores, Protocol):
     ) -> bool:
         """Report that a lookup in one of these partitions found a catalog file damaged or unreadable.
 
-        Return whether a retry can succeed, because another replica may be intact.
+        Return True if another replica has no known damage. The caller should then retry the lookup.
         """
         ...
 
@@ -92,7 +92,7 @@ class _TrackedStores:
         self._replicas = replicas
         self._lane = lane
         self.scanned: tuple[PartitionId, ...] = ()
-        """The partition that a scan of all partitions is reading, as a 1-tuple. It is reported as suspect if the read fails."""
+        """The current partition of a scan over all partitions, as a 1-tuple. If the scan fails, this partition is blamed."""
 
     def at(self, partition: PartitionId) -> Store:
         store = self._replicas.at(partition)
@@ -156,8 +156,8 @@ class ReplicatedCatalog(RoutedCatalog):
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
         """Return the lifecycle rule evaluations that are scheduled at or before `until`.
 
-        `lane` selects the queue: metadata-only actions, or transitions that copy data. Usually nothing is due in any catalog
-        file, and the scan of each partition is then skipped.
+        `lane` selects one of two queues: one for transitions that copy data, and one for actions that change only metadata.
+        If no catalog file has anything due, as is usual, no partition is scanned.
         """
 
         async def read() -> Sequence[DueItem]:
@@ -230,8 +230,7 @@ class ReplicatedCatalog(RoutedCatalog):
     async def _report_fault(self, fault: FileFault, partitions: Sequence[PartitionId]) -> Exception:
         """Report that a read found a catalog file damaged or unreadable.
 
-        If another replica may be intact, return the read's error, so that the caller retries. Otherwise raise a corruption
-        error.
+        If another replica has no known damage, return the read's error, and the caller retries. Otherwise raise `Corrupt`.
         """
         suspects = partitions or self._tracked.scanned
         if not await self._replicas.suspect(fault.file, suspects, fault.cause):
@@ -242,8 +241,8 @@ class ReplicatedCatalog(RoutedCatalog):
 def rejection_error(error: Unavailable, *, after: Exception | None) -> Unavailable:
     """Return the error to raise when a request is rejected for overload or lack of space.
 
-    `after` is the error of an earlier attempt, if any. That attempt's write may still commit, so the returned error then says
-    that the outcome is unknown. Otherwise the caller would delete object data that the committed write refers to.
+    If an earlier attempt failed, `after` is its error, and its write could still commit. The returned error then says that the
+    outcome is unknown, so that the caller does not delete the object data of that write.
     """
     return error if after is None else DriveUnavailable("the outcome is unknown")
 

@@ -64,8 +64,8 @@ def read_replicas(
 ) -> dict[PartitionId, ReplicaReading]:
     """Return the state of each partition replica in a catalog file. If `only` is given, read just that partition.
 
-    `history` has the scrub's earlier findings. It is used to ignore damaged object versions that have since been overwritten or
-    deleted, or whose alarm the operator has dismissed. Raises `apsw.Error` or `UnknownFormat` if the file cannot be opened.
+    `history` has the damaged object versions that the scrub found earlier. Such a version is ignored if it has since been
+    overwritten or deleted, or the operator dismissed its alarm. Raises `apsw.Error` or `UnknownFormat` if the file does not open.
     """
     with closing(open_catalog_reader(path)) as connection:
         cursors: list[Any] = connection.execute(_CURSORS).fetchall()

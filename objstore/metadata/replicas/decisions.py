@@ -36,12 +36,12 @@ class ReplicaView:
 
 @dataclass(frozen=True, slots=True)
 class MembershipSteps:
-    """The next leader changes and membership changes that move partitions toward the replicas that the ring assigns to them."""
+    """The next leader changes and membership changes to make. They move replicas to where the ring assigns them."""
 
     moves: dict[PartitionId, ReplicaId] = field(default_factory=dict)
     """The new leader for each partition whose current leader is not among the replicas that the ring assigns to it."""
     aligning: dict[PartitionId, tuple[ReplicaId, ...]] = field(default_factory=dict)
-    """For each partition whose leader should propose a membership change, the voters that are permanently lost (often none)."""
+    """The partitions that need a membership change. Each is mapped to its permanently lost voters, if it has any."""
 
 
 def missing_leaders(
@@ -91,9 +91,9 @@ def next_steps(
 ) -> MembershipSteps:
     """Plan the next step for the partitions in `unaligned`, whose replicas differ from those that the ring assigns.
 
-    The step is normally a membership change. Once all assigned replicas are voters, a leader that is not one of them is replaced.
-    A partition is skipped unless it has a serving leader and all its assigned replicas are in `usable`. `kept` has the replicas
-    that are in use or may return; all other voters count as permanently lost. At most `STEPS_MAX` steps are planned.
+    The step is a membership change, or a leader change if all assigned replicas are voters but the leader is not one of them.
+    A partition is skipped unless it has a serving leader and all its assigned replicas are in `usable`. Voters that are not in
+    `kept` count as permanently lost. At most `STEPS_MAX` steps are planned.
     """
     steps = MembershipSteps()
     for partition in unaligned:

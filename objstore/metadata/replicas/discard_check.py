@@ -34,10 +34,9 @@ class ReplicaProgress(NamedTuple):
 
 
 def holds_everything(before: ReplicaProgress, now: ReplicaProgress, *, without: ReplicaId) -> bool:
-    """Return whether a majority of a partition's voters has stored all committed entries, even if one replica is ignored.
+    """Return whether a majority of a partition's voters has stored all committed entries, not counting the replica `without`.
 
-    `without` is the ignored replica. The commit index comes from the sample `before`, and the voters' progress from the later
-    sample `now`.
+    The commit index comes from the sample `before`. The voters' progress comes from the later sample `now`.
     """
     holders = [
         voter

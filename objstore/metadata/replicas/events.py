@@ -118,7 +118,7 @@ class Bootstrap(msgspec.Struct, frozen=True):
 
 
 class Stage(msgspec.Struct, frozen=True):
-    """A request to store one batch of rows of an incoming partition snapshot. The rows are kept aside until it is installed.
+    """A request to store one batch of rows of an incoming partition snapshot. The rows are staged, not yet installed.
 
     `piece` is the batch, or None to start a new transfer. `copy` identifies the transfer.
     """
@@ -182,7 +182,7 @@ class SteppedDown(msgspec.Struct, frozen=True):
 
 
 class TransferReady(msgspec.Struct, frozen=True):
-    """The target of a leadership transfer has caught up, so it can be assigned as leader."""
+    """Reports that the target of a leadership transfer has caught up, so the coordinator can make it the leader."""
 
     partition: PartitionId
     epoch: Epoch
@@ -208,7 +208,7 @@ class Reconciled(msgspec.Struct, frozen=True):
 
 
 class Reconfigured(msgspec.Struct, frozen=True):
-    """Reports a new membership in a replica's log. If the replica is a follower, that membership may already be outdated."""
+    """Reports a new membership in a replica's log. If the replica is a lagging follower, the leader can have a newer one."""
 
     partition: PartitionId
     membership: Membership

@@ -2,7 +2,7 @@
 
 The in-memory log keeps few entries. The catalog file normally drops entries soon after the in-memory log does. While a replica of
 the partition is offline, the file keeps them until that replica returns or the retention limit is reached. The replica then needs
-only the entries that it missed instead of a full snapshot.
+only the entries that it missed instead of a partition snapshot.
 """
 
 from __future__ import annotations

@@ -152,10 +152,10 @@ class ReplicaHost:
     async def suspect(
         self, store: object, partitions: Sequence[PartitionId], error: Exception
     ) -> bool:
-        """Handle a failed read of a catalog file, and return whether a retry may succeed on another replica.
+        """Handle a failed read of the catalog file `store`, and return whether the caller should retry.
 
-        If the file cannot be read at all, its replica store is taken out of service. If only some data is damaged, the store
-        stops leading each of the given partitions for which another replica may be intact.
+        If the file cannot be read at all, it is taken out of service. If only some data is damaged, the file's replicas stop
+        leading those of `partitions` that have another voter with no known damage.
         """
         local = next((local for local in self.stores if local is store), None)
         if local is None or isinstance(error, apsw.ConnectionClosedError | apsw.BusyError):
@@ -173,7 +173,7 @@ class ReplicaHost:
     def _mark_unreadable(
         self, store: ReplicaStore, partition: PartitionId, error: Exception
     ) -> bool:
-        """Record that a read found a partition's local replica damaged, and return whether another voter may be intact.
+        """Record that a read found a local replica damaged, and return whether another responding voter has no known damage.
 
         If so, the damaged replica stops serving the partition, so that another one can become leader.
         """
@@ -257,9 +257,8 @@ class ReplicaHost:
     ) -> None:
         """Register the callbacks that keep worker processes informed of the state of the partitions.
 
-        `show` gets a partition and the replica store that serves it, or None. `show_full` gets the partitions that reject writes
-        because drives are full. Both are called immediately with the current state, and then whenever it changes, before this
-        process acts on the change.
+        `show` gets a partition and its serving replica store (None if it has none). `show_full` gets the partitions that reject
+        writes because drives are full. Both are called now, and again at each change before this process acts on it.
         """
         self._publish, self._publish_full = show, show_full
         show_full(self._stuck)
@@ -267,7 +266,7 @@ class ReplicaHost:
             show(partition, store)
 
     def fault_of(self, replica: ReplicaId) -> Exception | None:
-        """Return the error that took a replica store out of service, or an error for its damaged data. Return None if healthy."""
+        """Return an error if the catalog file of `replica` has failed or has damaged data. Return None if the file is healthy."""
         store = self._stores.get(replica)
         if store is not None and store.failure is not None:
             return store.failure
@@ -282,7 +281,7 @@ class ReplicaHost:
         return None
 
     def unreadable_in(self, replica: ReplicaId) -> list[PartitionId]:
-        """Return the partitions that reads found damaged in the catalog file of `replica`, except those that it has left."""
+        """Return the partitions that reads found damaged in the catalog file of `replica`, if `replica` is still their member."""
         found = self._trust.unreadable_of(replica, monotonic())
         return [partition for partition, _ in found if replica in self._voters[partition].members]
 
@@ -551,7 +550,7 @@ class ReplicaHost:
     def _responding(self) -> set[ReplicaId]:
         """Return the local replicas that are usable and whose drives are not stalled at this moment.
 
-        Unlike `_usable`, this includes replicas whose drives stalled recently. Those are chosen as leaders only as a last resort.
+        This includes replicas whose drives stalled recently and respond again. Those are chosen as leaders only as a last resort.
         """
         stalled = self._stalled()
         return {s.replica for s in self.stores if s.is_usable and s not in stalled}
