@@ -39,7 +39,7 @@ class Route(Enum):
     WALK = auto()
     """The read scans one partition in batches. Each call returns a batch and the position of the next one."""
     LOCAL = auto()
-    """The read runs on this node only: on the partition in its `partition` argument, or else on all that the node leads."""
+    """The read runs on this node only. It covers its `partition` argument if it has one, or else all partitions led here."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,14 +22,14 @@ __all__ = ["LeaderBalance", "balancing_moves"]
 STEADY_S: Final = 5.0
 STEADY_S_MAX: Final = 900.0
 FORGIVEN_S: Final = 900.0
-"""The number of seconds for which a replica must stay healthy so that leader balancing forgets one of its past failures.
+"""The seconds of uninterrupted health after which leader balancing forgets one of a replica's past failures.
 
-Failures matter because each one doubles the time for which the replica must be healthy before it is given leadership.
+Each remembered failure doubles how long the replica must be healthy before balancing gives it leadership.
 """
 GAP_MIN: Final = 4
 MOVES_MAX: Final = 8
 EVERY_S: Final = 0.4
-"""The minimum interval between leader balancing runs. It is below the cluster coordinator's tick, so every tick has a run."""
+"""The minimum interval between leader balancing runs. It is under 0.5 s, so a run is due on every cluster coordinator tick."""
 
 
 class LeaderBalance:

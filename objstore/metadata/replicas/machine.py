@@ -128,9 +128,9 @@ class ReplicaMachine:
         self._applying: dict[PartitionId, PartitionReplica] = {}
         """The replicas that will apply their committed log entries in the next transaction."""
         self._backlog_scale = 1.0 + crc32(replica.encode()) % 64 / 64
-        """A factor from 1 to 2 that scales how many committed log entries, and bytes, a follower collects before it applies them.
+        """A multiplier from 1 to 2 for the backlog size at which a follower applies its committed log entries.
 
-        The factor differs per drive, so that the followers of a partition do not all pause to apply at the same time.
+        It differs per drive, so that the followers of a partition do not all pause to apply entries at the same time.
         """
         self.clock: Clock | None = None
         """The clock with which a leader timestamps log entries. Only a cluster sets it, because its nodes' clocks differ."""
@@ -172,13 +172,13 @@ class ReplicaMachine:
         return {partition: replica.log for partition, replica in self._replicas.items()}
 
     def snapshot_point(self, partition: PartitionId) -> Snapshot | None:
-        """Return the metadata for a partition's Raft snapshot, or None if the replica is not loaded or has entries to apply."""
+        """Return the metadata for a Raft snapshot of a partition. None if its replica is not loaded or has an apply backlog."""
         replica = self._replicas.get(partition)
         return None if replica is None or replica.behind else replica.log.snapshot_point()
 
     @property
     def has_cleanup(self) -> bool:
-        """Whether the catalog file has obsolete log entries or rows left over from Raft snapshots, for `clean_up` to delete."""
+        """Whether `clean_up` has anything to delete: obsolete log entries, or leftover rows from Raft snapshot transfers."""
         return bool(self._leftovers) or self.history.has_surplus
 
     @property
@@ -280,7 +280,7 @@ class ReplicaMachine:
     def _choose_to_apply(self) -> None:
         """Select the replicas that apply their committed log entries in the next transaction.
 
-        A follower delays applying until its backlog is large. A leader, or a replica that must send a Raft snapshot, does not.
+        A follower waits until its backlog is large. A leader applies at once, as does a replica that must send a Raft snapshot.
         """
         if self._behind_bytes > BEHIND_BYTES_MAX or len(self._lagging) > BEHIND_PARTITIONS:
             self._applying.update(self._lagging)
@@ -479,9 +479,9 @@ class ReplicaMachine:
             self._mark_dirty(replica)
 
     def _is_stale_snapshot(self, partition: PartitionId, message: Message) -> bool:
-        """Return whether a message asks to install a Raft snapshot whose rows are not in this catalog file.
+        """Return whether a message asks to install a Raft snapshot whose rows are missing. If so, the caller drops the message.
 
-        The rows are sent ahead of the message, so a newer transfer may have replaced them. The caller then drops the message.
+        The rows arrive before the message, so they are missing if a newer transfer has replaced them in between.
         """
         return isinstance(message, InstallSnapshot) and not self._stage.has_staged(
             partition, message.snapshot.index

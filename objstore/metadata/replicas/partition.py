@@ -56,15 +56,15 @@ class _Stamped(msgspec.Struct, frozen=True, array_like=True):
 _STAMPED: Final = RecordCodec(_Stamped, version=2)
 BEHIND_ENTRIES: Final = 64
 BEHIND_BYTES: Final = 1024 * 1024
-"""The size in bytes at which a follower applies its backlog of committed log entries, which it collects to apply as a batch.
+"""The backlog size at which a follower applies its committed log entries. Followers delay applying so that they can batch.
 
-`BEHIND_ENTRIES` is the same limit as a count. Both are multiplied by a factor between 1 and 2 that differs per drive.
+A backlog of `BEHIND_ENTRIES` entries is also applied. Each drive multiplies both limits by its own factor between 1 and 2.
 """
 COMPACT_EVERY: Final = 16
 COMPACT_BYTES: Final = 4 * 1024 * 1024
-"""The number of bytes appended to a partition's on-disk log after which that log is due for another compaction.
+"""The number of bytes by which a partition's on-disk log grows before it is due for the next compaction.
 
-With fewer bytes, it is due once the in-memory copy of the log has been compacted `COMPACT_EVERY` times.
+The on-disk log is also due after every `COMPACT_EVERY` compactions of the in-memory log.
 """
 RETAINED_BYTES: Final = 64 * 1024
 """How many bytes of applied entries each partition log keeps in memory for lagging followers. 256 logs keep 16 MiB in all."""
@@ -138,7 +138,7 @@ def commands_in(entries: Sequence[Entry]) -> list[Command]:
 
 
 class Pending(NamedTuple):
-    """A log entry that was proposed but is not applied yet. `tickets` has one handle per command, to deliver its result with."""
+    """A log entry that was proposed but is not applied yet. `tickets` identifies the waiting caller of each of its commands."""
 
     epoch: Epoch
     tickets: list[object]
@@ -160,7 +160,7 @@ class PartitionReplica:
     """The log entries that are known to be committed, but that this replica has not applied to the catalog tables yet."""
     behind_bytes: int = 0
     compact_to: int = 0
-    """The highest log index that compaction may delete from the catalog file, once the entries up to it have been applied."""
+    """The index of the last entry that compaction may delete from the on-disk log. Only applied entries are deleted."""
     compactions: int = 0
     added_bytes: int = 0
 
@@ -188,7 +188,7 @@ class PartitionReplica:
             self.compact_to = self.compactions = self.added_bytes = 0
 
     def is_far_behind(self, scale: float) -> bool:
-        """Return whether a follower has collected enough committed log entries to apply them. `scale` multiplies the limits."""
+        """Return whether the backlog of committed log entries has reached its count or byte limit, each multiplied by `scale`."""
         return (
             len(self.behind) >= BEHIND_ENTRIES * scale or self.behind_bytes >= BEHIND_BYTES * scale
         )

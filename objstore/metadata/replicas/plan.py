@@ -26,9 +26,9 @@ def next_change(
 ) -> MembershipChange | None:
     """Return the next membership change toward the target voters in `wanted`, or None if no change is needed or possible yet.
 
-    Replicas are added before others are removed, so that no step reduces redundancy. Two kinds of unwanted replica are removed
-    first, however: a learner, because nothing depends on it, and a permanently lost voter (one in `gone`), because it raises the
-    quorum without contributing to it. The leader is never removed; it must transfer leadership first.
+    New replicas are added before unwanted ones are removed, so that no step reduces redundancy. There are two exceptions. An
+    unwanted learner is removed first, because nothing depends on it. So is an unwanted voter in `gone` (permanently lost),
+    because it raises the quorum but cannot vote. The leader is never removed; it must transfer leadership first.
     """
     unwanted = [voter for voter in membership.voters if voter not in wanted and voter != leader]
     removable = [learner for learner in membership.learners if learner not in wanted]

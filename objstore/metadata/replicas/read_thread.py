@@ -37,9 +37,9 @@ WATCH_EVERY_S: Final = 0.2
 BLOCK_S: Final = 0.002
 """The longest time for which the event loop blocks to wait for lookup results. Later results arrive asynchronously."""
 TURN_S: Final = 0.05
-"""How long one catalog lookup may run on the shared read thread before other lookups get a turn.
+"""The time slice of one catalog lookup on the shared read thread.
 
-After this time, the lookup moves to the back of the queue when it next yields, and its hang timeout starts over.
+A lookup that has run for longer moves to the back of the queue when its coroutine next yields. Its hang timeout then restarts.
 """
 
 _FAULTS: Final = (Corrupt, apsw.Error)

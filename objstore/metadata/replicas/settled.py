@@ -31,7 +31,7 @@ class SettledReplicas:
         self._settled: dict[PartitionId, Settled] = {}
         self.get = self._settled.get
         self.on_change: Callable[[PartitionId], None] = lambda _partition: None
-        """A callback that gets a partition's ID, on the writer thread, when its `Settled` record is added, changed or deleted."""
+        """A callback that runs on the writer thread when a partition's `Settled` record is added, changed or deleted."""
 
     def withdraw(self, partition: PartitionId) -> None:
         """Record that a replica's log may no longer be fully committed. Call this before the log changes on disk."""

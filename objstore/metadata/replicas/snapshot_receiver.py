@@ -26,7 +26,7 @@ class SnapshotReceiver(Protocol):
     """The receiver of a partition's Raft snapshot. Its methods block the calling thread, and may raise `Unavailable`."""
 
     def stage(self, partition: PartitionId, copy: CopyId, piece: Slice | None) -> bool:
-        """Store one batch (`piece`) of a Raft snapshot's rows for the transfer with the ID `copy`. If `piece` is None, start it.
+        """Store `piece`, a batch of a Raft snapshot's rows. `copy` is the transfer's ID. A `piece` of None starts the transfer.
 
         Return False if a newer transfer of the partition has replaced this one.
         """

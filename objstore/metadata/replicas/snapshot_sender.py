@@ -36,9 +36,9 @@ __all__ = ["SnapshotSender"]
 
 TRANSFERS_MAX: Final = 2
 DAMAGE_RETRY_S: Final = 1.0
-"""How long a Raft snapshot transfer waits for a repair if it hits damage in a partition where an earlier transfer did too.
+"""How long a Raft snapshot transfer that has read a damaged row waits for a repair before it reports the damage.
 
-The wait prevents a tight retry loop.
+It waits only if an earlier transfer of the partition also found damage. The wait prevents a tight retry loop.
 """
 
 _NUMBERS: Final = count()

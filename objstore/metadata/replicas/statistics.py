@@ -24,7 +24,7 @@ class ReplicaStatistics(NamedTuple):
     """The number of partitions that each replica store leads. Stores that have failed or whose drive is full are left out."""
     partitions: int
     writable: int
-    """The number of partitions that have a serving leader and a majority of voters in service, including on full drives."""
+    """The number of partitions with a serving leader and a majority of voters online. Voters on full drives count as online."""
     unaligned: int = 0
     """The number of partitions whose replicas differ from those that the metadata ring assigns."""
     snapshot_rows: int = 0
@@ -43,8 +43,8 @@ def replica_statistics(
 ) -> ReplicaStatistics:
     """Count the replicas in each state, the leaders on each drive, and the writable partitions.
 
-    `leaders` has only the leaders that are serving. A voter that is not in `usable` counts as offline. `in_service` is `usable`
-    plus the replicas on full drives, and a partition is writable only if a majority of its voters is in that set.
+    A partition is writable if it has a serving leader in `leaders` and a majority of its voters in `in_service`. `usable` is
+    `in_service` without the replicas on full drives. A voter that is not in `usable` counts as offline.
     """
     counts = dict.fromkeys(STATES, 0)
     for membership in members_of.values():

@@ -100,7 +100,7 @@ class ReplicaStore:
         self.full_since: float | None = None
         """The monotonic time at which writes began to fail because the drive is full. None while they succeed."""
         self.at_reserve: frozenset[PartitionId] = frozenset()
-        """The partitions that reject commands that add data, because most of their voters have only reserve space left."""
+        """The partitions that accept no new data, because a quorum would need a drive that has only its reserve space left."""
         self.stuck: frozenset[PartitionId] = frozenset()
         """The partitions that reject all commands, even deletes, because full drives prevent a quorum or a leader assignment."""
         self.busy_since: float | None = None
@@ -139,7 +139,7 @@ class ReplicaStore:
         self._failure: Exception | None = None
         self._is_closing = False
         self._cleanup_at = 0.0
-        """The earliest time to retry deleting obsolete log entries and Raft snapshot rows, if a full drive made it fail."""
+        """The earliest time to retry a cleanup (deleting old log entries and Raft snapshot rows) that failed on a full drive."""
         self._outgoing: dict[ReplicaId, list[tuple[PartitionId, Message]]] = {}
         self._results: list[tuple[object, Answer]] = []
         self._reports: list[Report] = []
@@ -289,7 +289,7 @@ class ReplicaStore:
             raise DriveUnavailable("a replica could not be made the only voter", drive=self.replica)
 
     async def inspect_logs(self, inspect: Callable[[Mapping[PartitionId, PartitionLog]], T]) -> T:
-        """Call `inspect` with the partition logs on the writer thread, and return its result.
+        """On the writer thread, call `inspect` with the partition logs, and return its result.
 
         This hangs if that thread has exited, or if it drops the request because the drive is full.
         """
@@ -306,7 +306,10 @@ class ReplicaStore:
         return found[0]
 
     async def between_rounds(self, change: Callable[[apsw.Connection], T]) -> T:
-        """Call `change` with the write connection, on the writer thread between transactions. Can hang like `inspect_logs`."""
+        """Call `change` with the write connection, on the writer thread between transactions.
+
+        This hangs if that thread has exited, or if it drops the request because the drive is full.
+        """
         return await self.inspect_logs(lambda _logs: change(self._connection))
 
     def post(self, event: Event) -> None:
@@ -383,7 +386,7 @@ class ReplicaStore:
             self._close_file()
 
     def _close_file(self) -> None:
-        """Close the catalog file. Skip SQLite's checkpoint, so that after a failure the next open recovers from the WAL."""
+        """Close the catalog file without SQLite's final checkpoint. After a failure, the next open then recovers from the WAL."""
         self.busy_since = None
         with contextlib.suppress(apsw.Error):
             close_writer(self._connection)

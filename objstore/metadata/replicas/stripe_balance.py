@@ -23,9 +23,9 @@ from objstore.model.names import NodeId, PartitionId
 __all__ = ["stripe_swaps"]
 
 TOLERANCE: Final = 1.2
-"""The factor by which a node may exceed its fair share of one bucket's partition leaders before leaders are swapped.
+"""The maximum ratio of a node's leader count in one stripe to its average per stripe. Above it, leaders are swapped.
 
-The fair share is the node's total leader count divided by `STRIPES`. One leader more than that, rounded up, is always allowed.
+A stripe is the group of partitions that a multi-partition bucket uses. One leader above the rounded-up average is always allowed.
 """
 SWAPS_MAX: Final = 4
 
@@ -36,7 +36,7 @@ def stripe_swaps(
     fit: Collection[ReplicaId],
     node_of: Mapping[ReplicaId, NodeId],
 ) -> dict[PartitionId, ReplicaId]:
-    """Return the leadership transfers, as partition to new leader, that spread each bucket's leaders more evenly over the nodes.
+    """Plan leadership transfers that spread each bucket's partition leaders more evenly over the nodes. Return the new leaders.
 
     The transfers come in pairs, in which two replicas swap the leadership of two partitions. Only the replicas in `fit` (the
     healthy ones) take part.

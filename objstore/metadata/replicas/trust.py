@@ -24,7 +24,7 @@ __all__ = ["ReplicaTrust", "is_damage", "is_failure", "is_unreadable"]
 
 UNRECOVERABLE_S: Final = 600.0
 SETTLED_S: Final = 3.0
-"""The delay before a replica in which a lookup found damage is replaced. The lookup uses it to try the other replicas first."""
+"""How long to wait before replacing a replica after a lookup finds damage in it. Meanwhile the lookup tries the others."""
 _DAMAGE: Final = (Corrupt, apsw.CorruptError, apsw.NotADBError)
 _FAILURE: Final = (apsw.IOError, apsw.ReadOnlyError, apsw.CantOpenError, OSError)
 
@@ -81,7 +81,7 @@ class ReplicaTrust:
         others: Collection[ReplicaId],
         now: float,
     ) -> bool:
-        """Record that a lookup found damage in a replica, and return whether another replica may be intact.
+        """Record that a lookup found damage in `replica`. Return whether one of `others` has no known damage and is worth trying.
 
         `others` are the partition's other voters that currently respond.
         """
@@ -107,10 +107,10 @@ class ReplicaTrust:
     def eligible(
         self, partition: PartitionId, voters: Collection[ReplicaId], *groups: Collection[ReplicaId]
     ) -> set[ReplicaId]:
-        """Return the voters that may lead a partition. Voters that have stopped because of damage never may.
+        """Return the voters that may lead a partition. A voter that has stopped because of damage is never included.
 
-        `groups` are sets of candidates in order of preference, and the result comes from the first set that has an intact voter.
-        Only if no set has one does it come from the first set with a voter on which a lookup has found damage.
+        `groups` are sets of candidates in order of preference. Return the intact voters of the first group that has any. If no
+        group has any, repeat the search and also accept voters in which a lookup has found damage.
         """
         able = {voter for voter in voters if self.votes(voter, partition)}
         readable = {voter for voter in able if (voter, partition) not in self._unreadable}

@@ -51,7 +51,7 @@ _TAIL: Final = (
 
 
 class UnappliedWrites:
-    """The data extents that may be added or relocated by catalog commands that are in a replica's log but not yet applied."""
+    """The data extents that unapplied catalog commands would add or relocate. Such commands are only in replica logs so far."""
 
     def __init__(self) -> None:
         self._added: list[Extent] = []
@@ -114,10 +114,10 @@ class UnappliedWrites:
                     yield replace(extent, misplaced=move.misplaced, ring_version=version)
 
     def resolve(self, lost: Collection[DataId]) -> tuple[list[Owner], set[DataId]]:
-        """Start finding the objects that are affected by the loss of the extents whose data IDs are in `lost`.
+        """Return the owners of the `lost` extents among the unapplied writes, and the data IDs to look up for the other owners.
 
-        Return a pair: the affected objects that unapplied commands write, and the data IDs that the caller must look up in the
-        catalog tables to find the rest. Those IDs are `lost`, plus any extent that an unapplied command replaces with a lost one.
+        The caller looks up those IDs in the catalog tables. They include all of `lost`. If an unapplied command replaces an old
+        extent with a lost one, they also include the old extent's ID, because the tables still refer to it.
         """
         ids = {*lost, *(old for new, old in self._replaces.items() if new in lost)}
         return [owner for data_id, owner in self._owners.items() if data_id in ids], ids

@@ -58,7 +58,7 @@ class Applier:
     ) -> None:
         self.state = SqlState(connection, partition, inline_ids, is_replicated=is_replicated)
         self.is_cluster_entry = False
-        """Whether the current log entry is from a cluster. If so, applying it must give the same results on older releases."""
+        """Whether a cluster wrote the current log entry. If so, its results must match those of nodes on an older release."""
         self._results = OpResults(connection, partition)
 
     def read_ahead(self, commands: Sequence[Command]) -> None:

@@ -64,9 +64,9 @@ FORMAT: Final = FileFormat(
 WRITER_CACHE_KIB: Final = 4 * 1024
 """The writer's SQLite page cache size. It is small because each commit scans the cache, and few written pages are read again."""
 WRITER_SPILL_KIB: Final = 32 * 1024
-"""The KiB of dirty pages above which SQLite spills to the WAL. It is high so that a batch writes nothing before its COMMIT."""
+"""The size of dirty pages at which SQLite writes them to the WAL before COMMIT. It is high, so that a batch does not reach it."""
 READER_CACHE_KIB: Final = 2 * 1024
-"""A reader's SQLite page cache size. It is small because every process has such a cache per file, and each commit clears them."""
+"""A reader's SQLite page cache size. It is small because each process has one cache per file, and any commit invalidates it."""
 
 
 def open_catalog_writer(path: Path, *, vfs: str | None = None) -> apsw.Connection:

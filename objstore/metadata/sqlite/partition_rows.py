@@ -45,7 +45,7 @@ __all__ = [
 ]
 
 ROWS_MAX: Final = 250
-"""The maximum number of rows in one batch of a Raft snapshot. A batch reaches 32 MiB only with the largest inline objects."""
+"""The maximum number of rows in one batch of a Raft snapshot. Even with the largest inline objects, a batch is about 32 MiB."""
 PURGED_ROWS: Final = 500
 
 
@@ -117,7 +117,7 @@ def staged(partition: int) -> PartitionId:
 
 
 def doomed(partition: int) -> PartitionId:
-    """Return the temporary partition number under which the rows that a Raft snapshot has replaced await deletion."""
+    """Return the temporary partition number to which installing a Raft snapshot moves the old rows, to be deleted later."""
     return PartitionId(-1_000_000 - partition)
 
 
@@ -254,9 +254,9 @@ class SnapshotStage:
         return int(found or 0)
 
     def leftovers(self) -> list[PartitionId]:
-        """Return the temporary partition numbers that still hold rows.
+        """Return the temporary partition numbers that still hold rows from Raft snapshot transfers.
 
-        These rows either belong to a Raft snapshot that is not installed, or were replaced by one that is.
+        These are either received rows that have not been installed, or old rows that an installed Raft snapshot has replaced.
         """
         found: set[int] = set()
         for table in _present(self._connection, _NUMBERED):

@@ -317,7 +317,7 @@ class CatalogReader:
     def scan_arrivals(
         self, buckets: Sequence[int], start: Position, upper: bytes, limit: int
     ) -> list[Row]:
-        """Return the rows of `scan_versions`, with each version's size replaced by the time at which this store received it."""
+        """Return listing rows of all object versions. Instead of the size, a row has the version's arrival time in this store."""
         rows = self.scan_versions(buckets, start, upper, limit, sql.RECORD_COLUMNS)
         return [(*row[:3], _arrival(row[3]), *row[4:]) for row in rows]
 
@@ -427,9 +427,9 @@ class CatalogReader:
     def due_buckets(
         self, lane: int, until: Instant
     ) -> dict[PartitionId, list[tuple[int, BucketId]]]:
-        """Return, by partition, the (row ID, bucket ID) of each bucket in which a lifecycle action is due by the time `until`.
+        """Return the buckets that have a lifecycle action due by the time `until`, as (row ID, bucket ID) lists by partition.
 
-        `lane` selects the lifecycle queue: one holds transitions that copy data, and the other holds all remaining actions.
+        `lane` selects the lifecycle queue: 1 for storage class transitions that copy data, 0 for all other actions.
         Buckets that are being deleted are skipped.
         """
         found: dict[PartitionId, list[tuple[int, BucketId]]] = {}
@@ -442,7 +442,7 @@ class CatalogReader:
     def due(self, bucket: int, lane: int, until: Instant, limit: int) -> list[DueEntry]:
         """Return up to `limit` entries of a bucket partition's lifecycle schedule that are due by `until`, earliest first.
 
-        `bucket` is the bucket partition's row ID. `lane` selects the queue: transitions that copy data, or all other actions.
+        `bucket` is the bucket partition's row ID. `lane` is the queue: 1 for transitions that copy data, 0 for all other actions.
         """
         rows = self._execute(sql.READ_DUE, (lane, bucket, until, limit))
         return [DueEntry._make(row) for row in rows]

@@ -32,7 +32,7 @@ __all__ = ["Reference", "ReferencePosition", "garbage_extent", "read_references"
 
 _LAST: Final = 2**62
 _KEYS_END: Final = b"\xff\xff"
-"""An upper bound for key scans. It sorts after all object keys, even the prefixed ones of versions kept for later restores."""
+"""An upper bound for key scans. It also sorts after the internal keys of versions that are kept for point-in-time restore."""
 _VERSIONS, _PARTS, _GARBAGE = range(3)
 
 _Execute = Callable[..., Any]
@@ -48,7 +48,7 @@ class ReferencePosition(NamedTuple):
 
 
 class Reference(NamedTuple):
-    """An extent, and the record that refers to it: a version, a part of an upload, or the GC queue."""
+    """An extent, and the record that refers to it. The record is an object version, an upload's part or a GC queue entry."""
 
     extent: Extent
     bucket_id: BucketId | None = None

@@ -17,7 +17,7 @@ __all__ = ["Reserve"]
 
 CHECK_INTERVAL_S: Final = 0.5
 CHECK_INTERVAL_BYTES: Final = MIB
-"""The number of written bytes that triggers a free-space check, because a small filesystem can fill between timed checks."""
+"""The number of bytes written after which free space is checked early. A small filesystem could fill between timed checks."""
 
 
 class Reserve:

@@ -56,7 +56,7 @@ def scan_partition(connection: apsw.Connection, partition: PartitionId) -> Itera
 
 def _scan(verifier: RowVerifier, scopes: list[Scope]) -> Iterator[_Finding]:
     damaged_parts: dict[str, str] = {}
-    """The error messages of damaged parts, by upload ID. Each is held until the scan finds the part's object or upload."""
+    """The error messages of damaged multipart parts, by upload ID. They are reported later, with the part's object or upload."""
     for scope in scopes:
         try:
             for row in verifier.scan(scope):

@@ -86,8 +86,8 @@ class Table(msgspec.Struct, frozen=True, array_like=True):
     def compared(self) -> list[str]:
         """The columns to compare between replicas.
 
-        The first primary key column (the bucket's or partition's ID) and the epoch in the table `partitions` are left out,
-        because they may differ between intact replicas.
+        Two columns are left out, because they can differ between intact replicas. One is the first primary key column (the ID of
+        the bucket's row or of the partition). The other is `epoch` in the table `partitions`.
         """
         local = {self.primary_key[0], "epoch" if self.name == "partitions" else ""}
         return [name for name in self.columns if name not in local]
@@ -99,7 +99,7 @@ class Table(msgspec.Struct, frozen=True, array_like=True):
         return tuple(row[name] for name in self.primary_key[1:])
 
     def at(self, key: tuple[Any, ...]) -> tuple[str, tuple[Any, ...]]:
-        """Return the SQL condition that selects the row whose sort key (see `key_of`) is `key`, with its bound values."""
+        """Return the SQL condition that selects the row with the sort key `key`, and the condition's parameter values."""
         condition = "".join(f' AND "{name}"=?' for name in self.primary_key[1:])
         return condition, (key[0], -key[1]) if self.name == "versions" else key
 
