@@ -33,7 +33,7 @@ _HORIZON: Final = (
 
 
 class Cut(NamedTuple):
-    """The boundary of a bucket snapshot in one bucket partition, whose integer ID is `number`.
+    """Defines what a bucket snapshot contains in one bucket partition. `number` is the ID of that bucket partition.
 
     The snapshot contains only object versions whose commit sequence number is below `sequence`.
     """
@@ -44,7 +44,7 @@ class Cut(NamedTuple):
 
 
 class Selection(Enum):
-    """What to list of a bucket snapshot. Each value is SQL: (columns, filter on `objects`, filter on `snapshot_entries`)."""
+    """The kinds of bucket snapshot listing. Each value is SQL: the columns to select, then one filter for each source table."""
 
     OBJECTS = (LIST_COLUMNS, "sequence<{cut}", "sequence<{cut}")
     VERSIONS = (f"{LIST_COLUMNS}, version_id, 0, sequence", "sequence<{cut}", "sequence<{cut}")

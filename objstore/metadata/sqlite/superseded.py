@@ -27,7 +27,7 @@ from objstore.model.restore_window import object_key_of, parse_retired_id
 __all__ = ["DISMISSED", "DamageHistory", "former_name", "has_released_upload"]
 
 DISMISSED: Final = Instant(0)
-"""A sentinel for the time at which the scrub found a version damaged. It means that the operator ran `scrub dismiss` for it."""
+"""Stored in place of the time when the scrub found a damaged version, if the operator has dismissed the alarm for it."""
 
 _OF_KEY: Final = (
     "shard IN (SELECT number FROM shards WHERE bucket_id=?1 AND partition>=0) AND key=?2"
@@ -49,9 +49,9 @@ class DamageHistory(NamedTuple):
     now: Instant = Instant(0)
 
     def is_superseded(self, connection: apsw.Connection, owner: Owner) -> bool:
-        """Return whether the damaged object version `owner` needs no alarm: it was replaced or deleted, or its alarm dismissed.
+        """Return whether the operator has dealt with the damaged object version `owner`, by replacing, deleting or dismissing it.
 
-        The check uses plain table columns and decodes no version records, because those may be damaged.
+        If so, the scrub raises no alarm. The check reads only plain table columns, because the version records may be damaged.
         """
         with suppress(*READ_ERRORS):
             damaged: Any = connection.execute(_NONCURRENT, owner).get
@@ -75,9 +75,9 @@ class DamageHistory(NamedTuple):
 
 
 def former_name(key: bytes, version_id: str) -> tuple[bytes, str]:
-    """Return the original key and version ID of a deleted or overwritten version that is kept for restore or a bucket snapshot.
+    """Return the key and version ID that an object version had before it was deleted or overwritten.
 
-    Such a version is stored under an internal key and ID. For any other version, the arguments are returned unchanged.
+    Only a version kept for restore or a bucket snapshot is renamed. For any other version, the arguments are returned unchanged.
     """
     if object_key_of(key) != key:
         with suppress(ValueError):
@@ -86,5 +86,5 @@ def former_name(key: bytes, version_id: str) -> tuple[bytes, str]:
 
 
 def has_released_upload(connection: apsw.Connection, owner: Owner, upload_id: str) -> bool:
-    """Return whether the object version `owner` was overwritten or deleted, and so no longer uses the parts of `upload_id`."""
+    """Return whether the object version `owner` no longer uses the parts of `upload_id`. If so, it was overwritten or deleted."""
     return not connection.execute(_REFERS, (*owner, upload_id.encode())).fetchall()

@@ -69,7 +69,7 @@ class WalLimiter:
         return self._pages
 
     def record_checkpointed(self, pages_count: int) -> None:
-        """Record that another connection has checkpointed `pages_count` WAL frames. If that is all, set `is_checkpointed`."""
+        """Mark the WAL as fully checkpointed if it has exactly the `pages_count` frames that another connection checkpointed."""
         if pages_count == self._pages:
             self.is_checkpointed = True
 
@@ -128,7 +128,7 @@ class WalLimiter:
     def truncate(self) -> None:
         """Checkpoint the whole WAL and truncate it, unless a reader blocks that. Raises `apsw.Error`.
 
-        On a full drive the WAL is normally not truncated, because another program could take the space that later commits need.
+        On a full drive only a WAL above 256 MiB is truncated, because another program could take space that later commits need.
         """
         keeps = self._ballast.is_short and not self.is_oversized
         self._reset(apsw.SQLITE_CHECKPOINT_RESTART if keeps else apsw.SQLITE_CHECKPOINT_TRUNCATE)
@@ -143,7 +143,7 @@ class WalLimiter:
     def free_space(self) -> bool:
         """Make space on a full drive by checkpointing the WAL or, if that fails, by shrinking the ballast file (reserved space).
 
-        Return whether a retry of the failed write may succeed. Raises `apsw.Error`.
+        Return True if either step worked, so that the caller should retry the failed write. Raises `apsw.Error`.
         """
         if self.restart():
             return True

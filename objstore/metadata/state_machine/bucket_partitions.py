@@ -151,9 +151,8 @@ def advance_versioning(
 ) -> Done:
     """Set a bucket partition's versioning state, unless the partition has already applied a later versioning change.
 
-    All partitions of the bucket thus converge, in whatever order the commands arrive. If the bucket has object lock, this
-    partition stores "enabled" even if the command says "suspended". Of two changes with the same generation, "enabled" counts as
-    the later one, so it overrides a "suspended" that other partitions have stored.
+    Changes are ordered by `command.generation`, and in a tie "enabled" beats "suspended". So all partitions of the bucket
+    converge, in whatever order the commands arrive. If the bucket has object lock, "suspended" is stored as "enabled".
     """
     versioning = Versioning.ENABLED if has_object_lock(bucket) else command.versioning
     rank = versioning_rank(command.generation, versioning)

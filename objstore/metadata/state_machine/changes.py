@@ -198,10 +198,9 @@ def check_delivered(bucket: BucketPartition) -> None:
 
 
 def _owes_deletions(bucket: BucketPartition, name: str, cursor: Cursor) -> bool:
-    """Return whether the replication destination `name` may still need deletions that its change log cursor has already passed.
+    """Return whether the change log cursor of the replication destination `name` may have skipped version deletions.
 
-    This can happen because the cursor skips changes after a gap in the log, after a failed delivery and while a rule is paused.
-    Only a scan of the tombstones then finds the skipped deletions.
+    That is the case after a gap in the log, a failed delivery or a paused rule, until a scan of the tombstones has caught up.
     """
     if not keeps_tombstones(bucket) or name.partition(":")[0] != CONSUMER_KIND:
         return False

@@ -136,10 +136,10 @@ class SetVersioning(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
 
 
 class FenceShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Block writes to an empty bucket partition during DeleteBucket. Can raise `BucketNotEmpty` or `OperationAborted`.
+    """Block writes to a bucket partition during DeleteBucket. Raises `BucketNotEmpty` unless the bucket partition is empty.
 
-    Reads and open uploads are unaffected. Commands that add content, and other DeleteBucket attempts, are rejected with
-    `OperationAborted`. The error's detail `deletion` holds the ID of the attempt that blocks the partition.
+    Commands that add content then fail with `OperationAborted`, and so do other DeleteBucket attempts. That error names the
+    blocking attempt in its detail `deletion`. Reads and open uploads are unaffected.
     """
 
     deletion: int
@@ -149,13 +149,13 @@ class FenceShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
 
 
 class UnfenceShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Undo `FenceShard`: unblock writes if the DeleteBucket attempt `deletion` blocked them. Can raise `NoSuchBucket`."""
+    """Unblock writes if the DeleteBucket attempt with the ID `deletion` blocked them. A missing bucket raises `NoSuchBucket`."""
 
     deletion: int
 
 
 class DropFencedShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Remove a bucket partition that `FenceShard` has blocked, and abort its uploads. Can raise `OperationAborted`."""
+    """Remove a bucket partition and abort its uploads. Raises `OperationAborted` unless `FenceShard` has blocked its writes."""
 
     deletion: int | None
     """The partition is dropped only if the DeleteBucket attempt with this ID blocked it. None accepts any attempt."""
@@ -169,10 +169,10 @@ class AdvanceVersioning(Command, frozen=True, array_like=True, tag=True, kw_only
 
 
 class ApplySettings(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Store a revision of the bucket's settings. Can raise `OperationAborted`.
+    """Store a revision of the bucket's settings.
 
-    The command is rejected if the partition has different settings with the same or a higher revision. The error's detail
-    `settings_revision` then holds that revision.
+    Raises `OperationAborted` if the partition has different settings with the same or a higher revision. The error's detail
+    `settings_revision` then holds the partition's revision.
     """
 
     settings: BucketSettings
@@ -188,7 +188,7 @@ class PutVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     conditions: Conditions = Conditions()
     quota: Quota | None = None
     trusted_at: Instant | None = None
-    """An upper bound on the current time, from which the default retention period is counted. Set only if object lock is on."""
+    """The start of the default retention period: an upper bound on the current time. Set only if the bucket has object lock."""
     actor: Actor | None = None
 
 
@@ -288,7 +288,7 @@ class UpdateAttributes(Command, frozen=True, array_like=True, tag=True, kw_only=
 
 
 class SetRetention(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Replace or remove the retention of a version. Returns `Written` or raises `ObjectLocked`."""
+    """Replace or remove a version's retention. Returns `Written`. Raises `ObjectLocked` if the active retention forbids it."""
 
     key: ObjectKey
     version_id: VersionId
@@ -331,7 +331,7 @@ class CreateUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True
 
 
 class PutPart(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Add or replace a part of a multipart upload. A replaced part's data is queued for GC. Can raise `NoSuchUpload`."""
+    """Add or replace a multipart part, and queue any replaced data for GC. Raises `NoSuchUpload` unless the upload is open."""
 
     key: ObjectKey
     upload_id: UploadId
@@ -363,7 +363,7 @@ class CompleteUpload(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
     object_size: int | None = None
     quota: Quota | None = None
     trusted_at: Instant | None = None
-    """An upper bound on the current time, from which the bucket's default retention period is counted."""
+    """The start of the bucket's default retention period for the new object: an upper bound on the current time."""
     provenance: Provenance | None = None
     """The version ID, date and ETag that an imported or replicated object had at its source.
 
@@ -373,7 +373,7 @@ class CompleteUpload(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
 
 
 class AbortUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Abort a multipart upload and free its parts. Can raise `NoSuchUpload`."""
+    """Abort a multipart upload and free its parts. Raises `NoSuchUpload` unless the upload is open."""
 
     key: ObjectKey
     upload_id: UploadId
@@ -399,7 +399,7 @@ class MoveShards(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     part: int
     misplaced: tuple[Misplaced, ...]
     placed_by: int = 0
-    """The extent's expected placement ring version. A mismatch raises `OperationAborted`. 0 accepts any version."""
+    """The placement ring version that the extent must have, or else the command raises `OperationAborted`. 0 accepts any."""
     ring_version: int = 0
     """The placement ring version to record in the extent after its shards have moved. 0 keeps the recorded version."""
 
@@ -407,8 +407,7 @@ class MoveShards(Command, frozen=True, array_like=True, tag=True, kw_only=True):
 class ReplaceExtent(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Replace an extent with a rewritten copy of the same data, such as one with another redundancy scheme.
 
-    The fields identify the old extent as in `MoveShards`. The old extent is queued for GC. But if no version or part has the
-    old extent any more, the new extent is not needed and is queued instead.
+    The old extent (`data_id`) is queued for GC. If its version or part no longer has it, the new extent is queued instead.
     """
 
     key: ObjectKey
@@ -506,30 +505,33 @@ class MarkReplication(Command, frozen=True, array_like=True, tag=True, kw_only=T
 class MarkDeletions(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Record in tombstones which version deletions one replication destination still needs, and which it has acknowledged.
 
-    The command also turns on tombstones in the bucket partition: later deletions leave one if the bucket replicates deletions.
+    The command also enables tombstones: from then on, deleting a version leaves one if the bucket replicates deletions.
     """
 
     destination: str
     pending: tuple[tuple[ObjectKey, VersionId], ...] = ()
-    """The deletions from the change log, as (key, version ID), to record in tombstones as still needed by the destination."""
+    """The version deletions that the replication destination still needs, as (key, version ID) pairs from the change log."""
     acknowledged: tuple[tuple[ObjectKey, VersionId, int], ...] = ()
-    """The deletions that the destination has acknowledged, as (key, version ID, `origin.change` of the tombstone).
+    """The deletions that the destination has acknowledged, as (key, version ID, change log entry number).
 
-    An item is ignored unless its third value matches the stored tombstone, so a later deletion of the same version stays pending.
+    An item is ignored unless the stored tombstone has that entry number, so a later deletion of the same version stays pending.
     """
 
 
 class BeginSnapshot(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Create a bucket snapshot in this partition. Can raise `SnapshotAlreadyExists`, `TooManySnapshots` or `OperationAborted`."""
+    """Create a bucket snapshot in this partition. Raises `SnapshotAlreadyExists` for a duplicate name.
+
+    Raises `TooManySnapshots` at the limit, and `OperationAborted` if another snapshot blocks writes or has a higher ID.
+    """
 
     snapshot: int
     name: str
     holds_writes: bool
-    """If True, puts and deletes fail with `OperationAborted` (detail `held_by_snapshot`) until `CommitSnapshot` is applied."""
+    """If True, puts and deletes fail with `OperationAborted` until `CommitSnapshot` marks the new bucket snapshot as ready."""
 
 
 class CommitSnapshot(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Mark a bucket snapshot as ready, and unblock the writes that `BeginSnapshot` blocked. Can raise `NoSuchSnapshot`."""
+    """Mark a bucket snapshot as ready, and unblock writes. A missing or deleted snapshot raises `NoSuchSnapshot`."""
 
     snapshot: int
 
@@ -555,7 +557,7 @@ class Written(msgspec.Struct, frozen=True, array_like=True, tag=True):
 
 
 class Deleted(msgspec.Struct, frozen=True, array_like=True, tag=True):
-    """The result of a delete. `version_id` names the new delete marker or the version that was deleted by ID. Else it is None."""
+    """The result of a delete. `version_id` is None unless the command added a delete marker or named a version to delete."""
 
     found: bool
     is_delete_marker: bool
@@ -579,7 +581,7 @@ class LifecycleApplied(msgspec.Struct, frozen=True, array_like=True, tag=True):
     action: str = ""
     """The lifecycle action that the command performed, as a value of the enum `Action`; empty if it did nothing."""
     rewrite_class: str = ""
-    """If a transition is due but the lifecycle job must first copy the data (`extents`): the target storage class. Else empty."""
+    """The target storage class of a due transition for which the lifecycle job must first copy the data. Otherwise empty."""
     extents: tuple[Extent, ...] = ()
 
 

@@ -58,10 +58,9 @@ REWRITE_LANE: Final = 1
 REDUCED: Final = "REDUCED_REDUNDANCY"
 _NO_TIME: Final = Instant(0)
 WALK_START: Final = DueEntry(ObjectKey(b""), WALK, "", METADATA_LANE, _NO_TIME, sequence=2**62)
-"""The schedule entry that starts a rebuild of the lifecycle schedule. It is due at once.
+"""The special entry of the lifecycle schedule that starts a rebuild of that schedule. It is due at once.
 
-Its high `sequence` sorts it after entries with the same due time, so the overdue actions that one step of the rebuild finds run
-before the next step.
+Its high `sequence` sorts it last among entries with the same due time. So overdue actions run before the rebuild's next step.
 """
 
 
@@ -110,9 +109,9 @@ class KeySchedule:
     def __init__(
         self, state: CatalogState, bucket: BucketPartition, key: ObjectKey, now: Instant = _NO_TIME
     ) -> None:
-        """`now` is the current time from the clock in `objstore.model.trusted_time`, which ignores jumps of the system clock.
+        """`now` is the current time from a clock that ignores jumps of the system clock (`objstore.model.trusted_time`).
 
-        `now` is omitted for S3 client writes. No lifecycle action then counts as overdue, so the earliest one is scheduled.
+        Writes by S3 clients omit `now`. No lifecycle action then counts as overdue, so the earliest action is scheduled.
         """
         self._state = state
         self._bucket = bucket

@@ -72,7 +72,7 @@ def changed_lock(
 ) -> ObjectLock | None:
     """Return the object lock settings that result from applying the command to a version's `present` settings.
 
-    Raises `ObjectLocked` if the command would weaken the retention and is not allowed to.
+    An active retention can only be extended, unless the command bypasses governance mode. Other changes raise `ObjectLocked`.
     """
     check_lockable(bucket)
     lock = present or _NO_LOCK

@@ -174,9 +174,9 @@ def install(
     *,
     current: VersionRow | None,
 ) -> Written:
-    """Store `version` as its key's current version. The previous one becomes noncurrent, or is deleted if it is overwritten.
+    """Store `version` as its key's current version, and make the previous current version noncurrent.
 
-    A write overwrites the key's null version unless versioning is enabled.
+    Unless versioning is enabled, the key's null version is deleted, because the new version takes its ID.
     """
     at = command.at
     if bucket.settings is not None or version.lock is not None:

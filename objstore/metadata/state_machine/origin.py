@@ -43,7 +43,7 @@ def with_stamps(
 def with_destinations(bucket: BucketPartition, version: ObjectVersion) -> ObjectVersion:
     """Mark a version as pending for each replication destination whose rules match it.
 
-    The result stores the number that the next change log entry will get, so the caller must log this version's change next.
+    The caller must append this version's change to the change log next, because the result already holds that entry's number.
     """
     settings, log = bucket.settings, bucket.log
     if settings is None or settings.replication is None or log is None:

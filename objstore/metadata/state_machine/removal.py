@@ -52,7 +52,7 @@ def removable_version(
     *,
     bypass_governance: bool = False,
 ) -> ObjectVersion | None:
-    """Return the object version in `row`, or None if its record is damaged. Raises `ObjectLocked` if it may not be deleted."""
+    """Decode a version before its deletion. Return None if its record is damaged. Raises `ObjectLocked` if a lock protects it."""
     try:
         version = version_of(row)
     except CorruptRecord:
@@ -97,8 +97,8 @@ def _release_unowned_parts(
 ) -> None:
     """Free the parts of a multipart version whose upload ID is unknown because its record is damaged.
 
-    The parts are found by size: they belong to a completed upload of the version's size to which no other version refers. If
-    another damaged version has the same size, it could own the parts, so they are kept until the last such version is deleted.
+    This frees each completed upload that has the version's size and that no other version uses. If another damaged version has
+    the same size, it could own the parts, so they are kept until the last such version is deleted.
     """
     unowned = set(state.completed_uploads(bucket, row.size))
     is_ambiguous = False

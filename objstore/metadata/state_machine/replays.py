@@ -35,9 +35,9 @@ def replayed_result(
 ) -> CommandResult | None:
     """Return the result of a command whose effect is already stored, or None if the command still has to be applied.
 
-    In a cluster (`is_cluster_entry`), a node with an older release (commit fadf873) would apply a replayed command again, and
-    replicas whose results differ stop serving. So replays are detected there only if the bucket partition has stored settings or
-    a versioning generation, because either proves that all nodes support cluster feature level 2.
+    Release fadf873 applies a replay again, and replicas whose results differ stop serving. So in a cluster (`is_cluster_entry`),
+    replays are detected only if all nodes are known to support feature level 2. That is known if `bucket` has stored settings or
+    a nonzero versioning generation.
     """
     if is_cluster_entry and not bucket.generation and bucket.settings is None:
         return None
@@ -67,10 +67,9 @@ def _version(
     version_id: VersionId,
     not_before: Instant,
 ) -> VersionRow | None:
-    """Find an object version by ID. The caller knows that its last-modified time is `not_before` or later.
+    """Find an object version by ID. `not_before` is a lower bound on that version's last-modified time.
 
-    The noncurrent versions are searched only if necessary: not if the current version is already older than `not_before`, and not
-    if the usage counters show that there are none.
+    Noncurrent versions are not searched if the current version is older than `not_before`, or if the usage counters show none.
     """
     current = state.current(bucket, key)
     if current is not None and current.version_id == version_id:

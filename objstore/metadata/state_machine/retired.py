@@ -55,7 +55,7 @@ __all__ = [
 ]
 
 _KIND: Final = 3
-"""The `DueEntry.kind` that schedules the release of a version kept for point-in-time restore."""
+"""The kind of lifecycle schedule entry that frees a deleted version when its point-in-time restore window ends."""
 _LANE: Final = 0
 _SCAN_ROWS: Final = 200
 _RELEASED_MAX: Final = 1000
@@ -69,11 +69,11 @@ class _Totals(NamedTuple):
 
 
 def arrival_after(latest: VersionRow | None, at: Instant) -> Instant | None:
-    """Return the `arrived` time for a new version that is written at the time `at`, or None if it needs none.
+    """Return the local arrival time to store in a version written at `at`, or None if its Last-Modified is local time already.
 
-    `arrived` is the local time at which a version was stored, and is set if Last-Modified comes from another store's clock. A
-    local write needs it if the key's `latest` version has it and is dated `at` or later, because the new Last-Modified is then
-    derived from that date. The result is `at`, but at least 1 ms after the arrival of `latest`.
+    A replicated or imported version is dated by another store's clock. If the key's `latest` version is such a version and is
+    dated `at` or later, the new Last-Modified derives from that clock too. The result is then `at`, but at least 1 ms after the
+    arrival of `latest`.
     """
     if latest is None or latest.last_modified < at:
         return None
@@ -143,9 +143,9 @@ def _moved(row: VersionRow, version: ObjectVersion | None) -> VersionRow:
 def release_kept(
     state: CatalogState, bucket: BucketPartition, entry: SnapshotEntry, at: Instant
 ) -> None:
-    """Free the deleted version to which `entry` referred, unless the version is still kept for point-in-time restore.
+    """Free a deleted version after `entry`, the last bucket snapshot entry that referred to it, has been removed.
 
-    Call this after removing the last bucket snapshot entry that refers to the version.
+    Does nothing if the version is still kept for point-in-time restore.
     """
     row = state.noncurrent(bucket, ObjectKey(KEPT + entry.key), VersionId(entry.retired_id))
     if row is not None:
@@ -197,10 +197,10 @@ def retired_owner(
     data_ids: Sequence[DataId],
     named: VersionRow | None,
 ) -> VersionRow | None:
-    """Return the deleted version, kept for restore or for a bucket snapshot, that owns an extent in `data_ids`, if any.
+    """Return the deleted or overwritten version of `key` that owns an extent in `data_ids`, or None if there is none.
 
-    A repair or migration needs this because the version that it read may have been deleted or overwritten since. `named` is the
-    row that the command's key and version ID now select, if any. If that row still owns the extent, the result is None.
+    Repairs and migrations use this to find a version that is now kept only for restore or a bucket snapshot. `named` is the row
+    that the caller found by key and version ID, if any. If that row still owns the extent, the result is None.
     """
 
     def is_owner(row: VersionRow) -> bool:

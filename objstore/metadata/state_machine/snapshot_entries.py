@@ -46,14 +46,17 @@ def newest_snapshot(bucket: BucketPartition, before: int = 2**63) -> SnapshotRow
 
 
 def may_be_in_snapshot(bucket: BucketPartition, row: VersionRow) -> bool:
-    """Return whether a snapshot may contain a version, because the version predates the newest bucket snapshot. Reads no rows."""
+    """Return whether the object version `row` was written before the newest bucket snapshot was taken.
+
+    If not, no snapshot contains the version. This check does not query the database.
+    """
     return bool(bucket.snapshots) and row.sequence < bucket.snapshots[-1].cut
 
 
 def record_replaced(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:
-    """Save the current version `row` in the newest bucket snapshot, if that snapshot contains it and has no entry for its key.
+    """Record the current version `row` in the newest bucket snapshot. Call this before `row` is replaced or deleted.
 
-    Call this before `row` is replaced or deleted.
+    Does nothing if `row` was written after that snapshot, or if the snapshot already has an entry for the key.
     """
     if snapshot := _unrecorded(state, bucket, row):
         entry = SnapshotEntry(row.key, snapshot.id, row.sequence, row.version_id, *row[4:11])

@@ -40,7 +40,7 @@ DROPPED_ENTRIES_MAX: Final = 200
 
 
 def check_not_held(bucket: BucketPartition) -> None:
-    """Raise `OperationAborted` while writes are blocked for a new bucket snapshot, which lasts until all partitions have it."""
+    """Raise `OperationAborted` if a new bucket snapshot blocks writes. It blocks them until all partitions have created it."""
     if bucket.snapshots and bucket.snapshots[-1].state == SnapshotState.HOLDING:
         raise OperationAborted(held_by_snapshot=bucket.snapshots[-1].id)
 
@@ -121,9 +121,9 @@ def _keepers(
 def _inherited(
     state: CatalogState, bucket: BucketPartition, entry: SnapshotEntry, previous: SnapshotRow
 ) -> SnapshotEntry | None:
-    """Return the entry that the older bucket snapshot `previous` needs when `entry` is removed, or None if it needs none.
+    """Return the entry to add to the older bucket snapshot `previous` when `entry` is removed, or None if none is needed.
 
-    A snapshot also reads the entries of newer snapshots, so removing `entry` could otherwise change the contents of `previous`.
+    The added entry keeps the contents of `previous` unchanged, because a snapshot also reads the entries of newer snapshots.
     """
     if state.next_entry(bucket, entry.key, previous.id) != entry:
         return None

@@ -62,9 +62,10 @@ class UsageCounters(Struct):
 
 
 class ChangeLog(Struct):
-    """A bucket partition's change log in memory: cursors and settings (`state`), last entry number (`end`) and bytes written.
+    """The in-memory state of a bucket partition's change log. `end` is the last entry's number.
 
-    Only `state` has its own row. `end` and `total_bytes` are read from the newest log entry, so an append writes only one row.
+    Only the field `state` (cursors and settings) has its own row. `end` and `total_bytes` are read from the newest log entry, so
+    an append writes only one row.
     """
 
     state: LogState
@@ -149,8 +150,8 @@ class CatalogState(Protocol):
     ) -> int | None:
         """Return the entry number of the oldest change log entry that is within the age and size limits, if any.
 
-        The entry must be no older than `since` and be numbered `last` or lower. Its end offset in the log (`total_bytes`) must
-        exceed `above_bytes`.
+        The entry must be dated `since` or later, and be numbered `last` or lower. It must end more than `above_bytes` bytes after
+        the start of the log, counting the entries that were already trimmed.
         """
         ...
 
@@ -242,7 +243,7 @@ class CatalogState(Protocol):
     def newer_times(
         self, bucket: BucketPartition, key: ObjectKey, sequence: int, limit: int
     ) -> Sequence[int]:
-        """Return the last-modified times of a key's first `limit` noncurrent versions after `sequence`, oldest first."""
+        """Return the last-modified times of the first `limit` noncurrent versions numbered above `sequence`, oldest first."""
         ...
 
     def scan_current(
@@ -369,7 +370,7 @@ class CatalogState(Protocol):
     def remove_repairs_of(
         self, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
     ) -> None:
-        """Remove a version's repair queue entries by key and version ID, for when its extent ID is lost with a damaged record."""
+        """Remove a version's entries from the repair queue. Use this if a damaged record makes the version's extent unknown."""
         ...
 
     def remove_repair(self, data_id: DataId, part: int) -> None: ...

@@ -91,8 +91,7 @@ def pending_for(
 ) -> ObjectVersion:
     """Return a copy of a tombstone that lists `destinations` as not having acknowledged the deletion.
 
-    The copy's `origin.change` is the number of the newest change log entry. That number distinguishes this deletion from an
-    earlier deletion of the same version.
+    The copy stores the number of the newest change log entry, to distinguish this deletion from earlier ones of the same version.
     """
     log = bucket.log
     origin = replace(

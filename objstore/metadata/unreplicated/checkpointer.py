@@ -77,7 +77,7 @@ class Checkpointer:
         self._pages_done = 0
 
     def wait(self) -> None:
-        """Wait for a running checkpoint to end, and pause checkpoints until `start`. This call blocks its thread."""
+        """Block the calling thread until a running checkpoint ends. No further checkpoint runs until `start()` is called."""
         self._is_paused = True
         self._thread.submit(int).result()
 

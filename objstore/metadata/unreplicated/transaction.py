@@ -189,9 +189,9 @@ class Transactor:
         self._unwritten.append((applier, commands))
 
     def _open(self, partition: PartitionId, position: int) -> Applier:
-        """Load a partition's state on first use, and increment its epoch and its applied log index, as a leader election would.
+        """Load a partition's state on first use. If that fails, the command at index `position` of the batch gets the error.
 
-        This lets the file become a replica later. If loading fails, the command at index `position` of the batch gets the error.
+        The epoch and the applied log index are incremented as in a leader election, so that the file can later become a replica.
         """
         try:
             applier = Applier(self._connection, partition, self._inline_ids)

@@ -65,13 +65,13 @@ BATCH_BYTES_MAX: Final = 8 * MIB
 QUEUE_COMMANDS_MAX: Final = 8_192
 QUEUE_BYTES_MAX: Final = 64 * MIB
 LOOP_PARTS_MAX: Final = 500
-"""The maximum number of multipart parts in a command that is applied on the event loop. The writer thread applies larger ones."""
+"""A command that lists more multipart parts than this is applied on the writer thread, so it does not block the event loop."""
 IDLE_S: Final = 0.5
 _WITH_PARTS: Final = (CompleteUpload, CopyVersion)
 
 
 def _is_slow(command: Command) -> bool:
-    """Return whether a command may take many milliseconds, because it processes every part of a possibly large upload."""
+    """Return whether a command aborts an upload or lists over 500 parts. If so, it counts as too slow for the event loop."""
     return type(command) is AbortUpload or (
         isinstance(command, _WITH_PARTS) and len(command.parts) > LOOP_PARTS_MAX
     )
@@ -339,7 +339,7 @@ class CatalogWriter:
         self._call_loop(self._finish_batch, batch, self._retry_or_fail(batch, error))
 
     def _retry_or_fail(self, batch: Sequence[_Queued], error: Exception) -> Sequence[Answer]:
-        """Handle a failed transaction: retry after a bad row or a full drive, or else fail. Return each command's result."""
+        """Return each command's result after a failed transaction. Only an invalid row or a full drive leads to a retry."""
         try:
             if isinstance(error, SplitBatchError):
                 return self._transactor.run([(item.partition, item.command) for item in batch])

@@ -113,9 +113,9 @@ class WorkerReplicas:
     async def suspect(
         self, store: object, partitions: Sequence[PartitionId], error: Exception
     ) -> bool:
-        """Report a failed catalog read to the main process, and return whether a retry can succeed.
+        """Report a failed catalog read to the main process, and return whether the caller should retry the read.
 
-        After a SQLite error the catalog file is closed. It is reopened later if it still holds a leader.
+        After a SQLite error the catalog file is closed. It is reopened later if it still holds a partition's leader replica.
         """
         number = next((number for number, known in self._open.items() if known is store), None)
         if number is None:

@@ -42,9 +42,9 @@ __all__ = [
 Suspect: TypeAlias = Callable[[ReplicaStore, Sequence[PartitionId], Exception], Awaitable[bool]]
 
 SERVING_WORD: Final = 16
-"""The offset, in 64-bit words, of the shared memory array that maps each partition to the ID of its serving catalog file."""
+"""The index of the first 64-bit word, in the shared memory page, of the array that holds each partition's catalog file ID."""
 _FULL_WORD: Final = SERVING_WORD + PARTITIONS_COUNT
-"""The offset, in 64-bit words, of the shared memory bitmap that marks the partitions whose drives are full."""
+"""The index of the first 64-bit word, in the shared memory page, of the bitmap of partitions whose drives are full."""
 _WORD_BITS: Final = 64
 
 
@@ -69,7 +69,7 @@ class ServedFile(msgspec.Struct, frozen=True, array_like=True):
 FILES: Final = Method[None, list[ServedFile]]("replicas.files", 10.0)
 """The RPC with which a worker process gets the catalog files that it may read."""
 SUSPECT: Final = Method[Suspicion, bool]("replicas.suspect", 10.0)
-"""The RPC with which a worker process reports a failed catalog read. It returns whether a retry can succeed."""
+"""The RPC with which a worker process reports a failed catalog read. It returns whether the worker should retry the read."""
 
 
 class WritableWords(Protocol):
