@@ -92,9 +92,9 @@ class Caller:
         return resource.startswith(prefixes) or resource in literals
 
     def _always_allowed(self, action: str) -> tuple[tuple[str, ...], frozenset[str]]:
-        """Return the resources on which the caller may perform `action` unconditionally, as (ARN prefixes, exact ARNs).
+        """Return the resources on which the identity policies allow `action` unconditionally, as (ARN prefixes, exact ARNs).
 
-        Both are empty if one of the caller's policies might deny the action.
+        Both are empty if the caller has a permissions boundary, session policies, unknown OIDC claims or a Deny for the action.
         """
         prefixes: list[str] = []
         literals: set[str] = set()
@@ -270,9 +270,9 @@ def with_claims(
 
 
 class _PartialFacts(Mapping[str, tuple[str, ...]]):
-    """The condition key values of a caller whose OIDC token had claims that were ambiguous or too large to store in a session.
+    """A caller's condition key values, with some OIDC claims marked as unknown because they were ambiguous or too large.
 
-    Looking up such a claim, or one nested in it, raises `UnknownClaim`.
+    Looking up an unknown claim, or a claim nested in it, raises `UnknownClaim`.
     """
 
     def __init__(self, known: Mapping[str, tuple[str, ...]], unknown: Sequence[str]) -> None:

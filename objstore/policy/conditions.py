@@ -88,7 +88,7 @@ def _presence(values: Sequence[str]) -> _Test:
 def _test(
     set_operator: str | None, matches: _Matcher, *, is_negated: bool, is_optional: bool
 ) -> _Test:
-    """Turn `matches`, which tests one value, into a test of a condition key that may have no value or several in a request.
+    """Build the test for one condition key, which has zero or more values in a request. `matches` tests a single value.
 
     `set_operator` is `forallvalues`, `foranyvalue` or None. `is_optional` means that the operator ends in `IfExists`.
     """

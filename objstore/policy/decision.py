@@ -29,7 +29,7 @@ _POLICY_ACTIONS: Final = frozenset(
 
 
 class Source(Enum):
-    """What decided an authorization request: a kind of policy, or the default access of the resource owner or administrator."""
+    """The reason why a request was allowed or denied: a kind of policy, or the caller's status as owner or administrator."""
 
     OWNER = "resource owner"
     ADMINISTRATOR = "root user"
@@ -69,7 +69,7 @@ class Decision(NamedTuple):
 
 
 class _Match(Struct, frozen=True):
-    """The result of matching a request against one group of policies, such as the identity policies: a Deny, an Allow or none."""
+    """The Deny or Allow statement, if any, that matches a request in one group of policies, such as the identity policies."""
 
     deny: Statement | None = None
     allow: Statement | None = None
@@ -124,7 +124,7 @@ def _cross_account(
 ) -> Decision:
     """Evaluate a cross-account or anonymous request that no statement explicitly denies.
 
-    `limit` is the denial that results if the permissions boundary or session policies do not allow the request; otherwise None.
+    `limit` is None if the permissions boundary and the session policies allow the request. Otherwise it is their denial.
     """
     principal = request.principal
     if resource.allow is None:

@@ -127,7 +127,7 @@ def _actions(written: Mapping[str, Any], statement: Statement) -> Iterator[_Find
 
 
 def _denied_resources(written: Mapping[str, Any]) -> Iterator[_Finding]:
-    """Report the S3 actions in a Deny statement that can never apply, such as an object action with only bucket resources."""
+    """Report each S3 action of a Deny that fits none of its resources, such as an object action with only bucket ARNs."""
     resources = [form for text in _texts(written, "Resource") for form in _s3_forms(text)]
     for action in _texts(written, "Action"):
         is_storage = action != "*" and not actions_matching(action).isdisjoint(_STORAGE_ACTIONS)
@@ -160,7 +160,7 @@ def _key(
 
 
 def _issuers(statement: Statement) -> tuple[str, ...]:
-    """Return `<issuer>:` for each OIDC provider that a statement names. The condition keys for its token claims start with this.
+    """Return the condition key prefix `<issuer>:` of each OIDC provider that a statement names as a principal.
 
     The result is empty if any of the statement's principals is not an OIDC provider.
     """

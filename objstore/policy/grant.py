@@ -25,7 +25,7 @@ class Grant(Struct, frozen=True, array_like=True):
 
 
 class RuleGrant(Struct, frozen=True, array_like=True):
-    """Records which principal saved a group of replication rules. The rules share one destination and one request context."""
+    """Records which principal saved a group of replication rules. They have the same destination and the same request details."""
 
     destination: str
     grant: Grant

@@ -71,9 +71,9 @@ def lost_permissions(text: str) -> list[str]:
 
 
 def buckets_without_allow(text: str) -> list[str]:
-    """Return the ARNs of the buckets for which a policy allows `s3:ListBucket` on `BUCKET/*`, but not on `BUCKET` itself.
+    """Return the ARN of each bucket that a policy lets a client list on MinIO, but not on this server.
 
-    Such a policy lets a client list the bucket on MinIO, but not on this server.
+    This happens if the policy allows `s3:ListBucket` on `BUCKET/*`, but not on `BUCKET` itself.
     """
     resources = [
         resource

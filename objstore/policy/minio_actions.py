@@ -64,7 +64,7 @@ def spelled(actions: AbstractSet[str]) -> list[str]:
 
 
 def widened_actions(patterns: list[str]) -> list[str]:
-    """Return the action patterns, plus the actions that they cover on MinIO but not on this server."""
+    """Return a policy's action patterns, extended by the actions that those patterns cover only on MinIO."""
     named = covered(patterns)
     more = {action for action, checked in _CONTROLLED_BY.items() if checked in named}
     if "s3:GetObjectVersion" in patterns:  # MinIO treats this exact name as an alias.
@@ -73,10 +73,10 @@ def widened_actions(patterns: list[str]) -> list[str]:
 
 
 def narrowed_actions(patterns: list[str], also_allowed: AbstractSet[str]) -> list[str]:
-    """Rewrite action patterns so that they no longer cover actions which they cover on this server but not on MinIO.
+    """Remove from a statement's action patterns the actions that they grant on this server but not on MinIO.
 
-    `also_allowed` has the actions that the policy allows with the same resources and conditions. An action is kept if one of
-    those covers it on MinIO, as `s3:GetObject` covers `s3:GetObjectVersion`.
+    `also_allowed` lists the actions that the policy allows with the same resources and conditions. These count too: if
+    `s3:GetObject` is among them, `s3:GetObjectVersion` is kept, because on MinIO the first grants the second.
     """
     named = covered(patterns) | also_allowed
     explicit = {pattern.lower() for pattern in patterns} - _NO_EFFECT_ALONE

@@ -44,17 +44,17 @@ _SWAPPED: Final = {
     _EXISTING_TAG: (_WITH_NEW_TAGS, _REQUEST_TAG),
     _REQUEST_TAG: (_WITH_STORED_TAGS, _EXISTING_TAG),
 }
-"""The actions for which MinIO evaluates `s3:ExistingObjectTag` as `s3:RequestObjectTag`, or the reverse.
+"""Maps a tag condition key to (the actions for which MinIO reads a different key instead, that different key).
 
-Each entry maps a key to (those actions, the key whose value MinIO uses instead). MinIO does this because it fills both keys from
-one set of tags, either the request's or the object's, depending on the action.
+The two keys are `s3:ExistingObjectTag` and `s3:RequestObjectTag`. MinIO fills both from the same tags: the request's tags for
+some actions, and the stored object's tags for others.
 """
 _ONLY_HERE: Final = {
     _EXISTING_TAG: OBJECT_ACTIONS - _WITH_NEW_TAGS - _WITH_STORED_TAGS,
     "s3:object-lock-legal-hold": actions_named("s3", "PutObjectLegalHold"),
     "s3:object-lock-remaining-retention-days": actions_named("s3", "PutObject"),
 }
-"""Maps a condition key to the actions for which it can have a value on this server, but has none on MinIO."""
+"""Maps a condition key to the actions for which this server supports the key but MinIO does not."""
 _ONLY_ON_MINIO: Final = {_TAG_KEYS: _WITH_STORED_TAGS, "s3:versionid": _ON_LOCKS}
 
 
@@ -111,9 +111,9 @@ def with_minio_variables(text: str, *, grants: bool) -> str:
 
 
 def restricted(clause: Clause, *, is_allow: bool, is_anonymous: bool) -> list[Clause]:
-    """Convert a condition clause from a MinIO policy into clauses that allow only what the original allows on both servers.
+    """Convert a condition clause from a MinIO policy, so that it grants only what the original grants both on MinIO and here.
 
-    This handles the differences between MinIO and this server that apply to every action; `on_minio` handles the others.
+    This handles only the differences that apply to every action. The function `on_minio` handles action-specific ones.
     `is_anonymous` means that the clause is in a bucket policy, which MinIO applies only to unsigned requests.
     """
     operator, key, values = clause
@@ -128,10 +128,10 @@ def restricted(clause: Clause, *, is_allow: bool, is_anonymous: bool) -> list[Cl
 
 
 def on_minio(clauses: list[Clause], action: str, *, is_allow: bool) -> tuple[Clause, ...] | None:
-    """Return the condition clauses that reproduce on this server how MinIO evaluates `clauses` for `action`.
+    """Translate a statement's condition clauses, so that this server evaluates them for `action` as MinIO does.
 
-    Return None if the statement never applies to that action. If a clause's key has a value only on MinIO, this server cannot
-    evaluate it, so the result errs toward denying: None for an Allow, and the remaining clauses for a Deny.
+    Return None if the statement never applies to that action. If a clause uses a key that only MinIO supplies for the action,
+    the translation errs toward denying: it returns None for an Allow, and drops that clause from a Deny.
     """
     seen = []
     for clause in clauses:

@@ -69,10 +69,10 @@ def restricted_statements(written: list[Written]) -> tuple[list[Written], list[s
 
 
 def missing_buckets(resources: list[str]) -> list[str]:
-    """Return the bucket ARNs that these resource patterns cover on MinIO, but that the list does not name.
+    """Return the bucket's ARN for each pattern such as `BUCKET/*` in `resources`, unless that ARN is already in the list.
 
-    MinIO appends a slash to a bucket's name before matching, so `BUCKET/*` also covers the bucket itself. On AWS it covers only
-    the objects.
+    On MinIO, `BUCKET/*` also covers the bucket itself, because MinIO appends a slash to a bucket's name before matching. On AWS
+    it covers only the objects.
     """
     buckets, present = [], set(resources)
     for resource in resources:
@@ -115,9 +115,9 @@ def _scope(statement: Written) -> str:
 
 
 def _is_on_buckets(statement: Written) -> bool:
-    """Return whether MinIO would match this statement's resources against bucket names with a trailing slash (`BUCKET/`).
+    """Return whether a statement belongs to an identity policy and covers a bucket-level action.
 
-    MinIO does that for bucket-level actions in identity policies, but not in bucket policies.
+    If so, MinIO appends a slash to the bucket's name (`BUCKET/`) before matching it against the statement's resources.
     """
     return "Principal" not in statement and not actions_of(statement).isdisjoint(_ON_BUCKETS)
 
@@ -188,8 +188,8 @@ def _without_unmatched_buckets(resources: list[str]) -> list[str]:
 def _with_conditions(statement: Written) -> list[Written]:
     """Rewrite a statement's conditions so that the statement allows only what both MinIO and this server would allow.
 
-    The result is a list, because the statement is split if MinIO evaluates a condition key differently for some of its object
-    actions, such as a tag key for `s3:PutObject`.
+    Return a list of statements. An object action is split off into another statement if it needs different conditions, as
+    `s3:PutObject` does when a condition tests the object's existing tags.
     """
     is_allow = statement["Effect"] == "Allow"
     clauses = [
@@ -219,10 +219,10 @@ def _with_conditions(statement: Written) -> list[Written]:
 
 
 def _with_clauses(statement: Written, clauses: list[Clause]) -> list[Written]:
-    """Replace a statement's conditions with `clauses`, and return the statement in a list.
+    """Replace a statement's conditions with `clauses`. Return a list of that one statement, or [] if it has no actions.
 
-    The list is empty if the statement has no actions, or if it is an Allow and two clauses share an operator and key. Such an
-    Allow is dropped because a `Condition` element can hold only one of the two clauses, so it would grant too much.
+    Also return [] for an Allow in which two clauses share an operator and key. A `Condition` element can hold only one of
+    the two, so that Allow would grant too much.
     """
     if set(clauses) != set(clauses_of(statement)):
         block = {"Condition": block_of(clauses)} if clauses else {}

@@ -34,7 +34,7 @@ _RESTRICTING_OPERATORS: Final = frozenset(
     {"stringequals", "stringequalsignorecase", "stringlike", "arnequals", "arnlike"}
 )
 _PREFIX_BITS_MIN: Final = {4: 8, 6: 32}
-"""The shortest CIDR prefix, in bits, by IP version, for which an `aws:SourceIp` condition counts as restricting access.
+"""Maps an IP version to the minimum CIDR prefix length, in bits, that an `aws:SourceIp` condition needs to keep a policy private.
 
 A policy that allows all principals from a larger network is public.
 """

@@ -67,7 +67,7 @@ class Principal(Struct, frozen=True):
     account: str
     """Canonical ID of the principal's account; empty for an anonymous request, or for a client that has only an OIDC token."""
     names: Mapping[str, Reach]
-    """Maps each name by which a resource policy can refer to this principal (ARN, ID, `*`) to how specific a match on it is."""
+    """Maps each name that matches this principal in a resource policy (an ARN, an ID or `*`) to how specific that match is."""
     is_account: bool = False
     """Whether the principal is its account's root user, which may access the account's resources without an Allow statement."""
     is_administrator: bool = False
@@ -75,7 +75,7 @@ class Principal(Struct, frozen=True):
     has_boundary: bool = False
     """Whether the principal has a permissions boundary.
 
-    If it has one, a Deny applies to it even if the Deny lists it under `NotPrincipal`. AWS behaves the same way.
+    If so, listing the principal under `NotPrincipal` does not exempt it from a Deny. AWS behaves the same way.
     """
 
 
@@ -110,8 +110,8 @@ class Statement(Struct, frozen=True, kw_only=True):
     aliases: Patterns | None = None
     """The patterns in the statement's `Action` that name MinIO's `admin:` actions, which are aliases for this server's actions.
 
-    Always None if the statement uses `NotAction`, because an Allow of everything except `iam:*` must not allow the IAM actions
-    through their aliases.
+    Always None if the statement uses `NotAction`, so that an Allow with `NotAction: iam:*` does not grant the IAM actions under
+    their `admin:` names.
     """
 
     def is_on(self, action: str, alias: str = "") -> bool:

@@ -48,7 +48,7 @@ _BACK_PORTS: Final = ((3, 44, 6), (3, 50, 7))
 _OWNER_ONLY: Final = stat.S_IRUSR | stat.S_IWUSR
 PAGE_BYTES: Final = 4096
 INDEX_BYTES: Final = 128 * 1024
-"""Bytes to preallocate for the WAL index (`-shm` file). This covers a 64 MiB WAL, which only a stalled checkpoint exceeds."""
+"""Bytes to preallocate for the WAL index (`-shm`). Enough for a 64 MiB WAL; a WAL exceeds that only if checkpoints stall."""
 STATEMENT_CACHE_SIZE: Final = 256
 """The number of prepared statements that a write connection caches.
 
@@ -171,9 +171,10 @@ def _make_private(path: Path) -> bool:
 
 
 def forget_cached(path: Path) -> None:
-    """If the WAL is not empty, sync the database and WAL and evict them from the page cache, so that recovery reads the drive.
+    """Sync a database and its WAL and evict both from the page cache, so that crash recovery reads what is on the drive.
 
-    Does nothing if this process has the database open, because closing any descriptor of the file would drop SQLite's locks.
+    Does nothing if the WAL is empty or missing. Also does nothing if this process has the database open, because closing any
+    descriptor of the file would drop SQLite's locks.
     """
     wal = path.with_name(f"{path.name}-wal")
     if not wal.exists() or not wal.stat().st_size or _may_be_open(path):
@@ -191,10 +192,9 @@ def forget_cached(path: Path) -> None:
 def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:
     """Open a query-only connection. Any process on the writer's machine may call this.
 
-    The file is opened read-write nevertheless, because readers register in the WAL index (`-shm` file). If that index is missing
-    and the drive has no space for it, this connection locks the database exclusively and keeps the index in private memory. That
-    is safe because no other connection can be open then. If the WAL is missing too and there are no free inodes to create it, the
-    connection reads only the database file.
+    The file is still opened read-write, because readers register in the WAL index (`-shm` file). If the index is missing and the
+    drive is too full to create it, no other connection can be open. This one then locks the database exclusively and keeps the
+    index in private memory. If the WAL is missing and no inodes are free, the connection reads only the database file.
     """
     check_library()
     has_inodes = _has_inodes(path)

@@ -45,9 +45,9 @@ class FileFormat(Struct, frozen=True):
     steps: Mapping[int, Step] = field(default_factory=dict)
     """Maps each older format version to the function that migrates a database from that version to the next."""
     extensions: Mapping[int, Callable[[], str]] = field(default_factory=dict)
-    """Maps each optional format version to a function that returns the SQL to create that version's additional tables.
+    """Maps each optional format version, which only adds tables, to a function that returns the SQL to create them.
 
-    These versions are higher than `version`. A database is upgraded to one only when its tables are first needed.
+    These versions are higher than the field `version`. A database is upgraded to one only when its tables are first needed.
     """
 
     @property

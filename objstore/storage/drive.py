@@ -45,7 +45,7 @@ class DriveIdentity(msgspec.Struct, frozen=True):
 
 
 class DriveUsage(msgspec.Struct, frozen=True):
-    """A drive's total, free and reserved space and inodes. The reserve is left free for deletes, the catalog and repairs."""
+    """A drive's space and inodes: total, free and reserved. The reserve is left free for deletes, the catalog and repairs."""
 
     total_bytes: int
     free_bytes: int
@@ -59,10 +59,10 @@ class DriveUsage(msgspec.Struct, frozen=True):
 
     @property
     def shortage(self) -> str:
-        """The resource that the drive has run out of, not counting its reserve: `space`, `inodes`, or "" if neither.
+        """What the drive lacks for new shards: `space`, `inodes`, or "" if neither. Its reserve does not count as free.
 
-        Space has run out if less than 4 MiB (one data block) is free beyond the reserve. A reserve below 4 MiB lowers this
-        threshold to the reserve's size.
+        Space is lacking if less than one data block (4 MiB) is free. If the reserve is smaller than a block, the reserve's size
+        is the threshold instead.
         """
         if not self.takes_bytes(min(_BLOCK_BYTES, self.reserve_bytes)):
             return "space"
@@ -110,8 +110,8 @@ class Drive(Protocol):
     async def link(self, links: Sequence[ShardLink]) -> None:
         """Durably hard-link existing shards under new IDs, without reading their data. Each directory is synced once per batch.
 
-        Deleting or repairing a shard under one ID never affects its other IDs. The call is idempotent. Raises `StorageFull`, or
-        `ShardMissing` if a shard cannot be linked, such as one in the trash. After an error, any link may or may not exist.
+        Deleting or repairing a shard under one ID never affects its other IDs. The call is idempotent. After an error, any link
+        may or may not exist. Raises `ShardMissing` if a shard cannot be linked (one in the trash, for example), or `StorageFull`.
         """
         ...
 

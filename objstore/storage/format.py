@@ -142,8 +142,8 @@ class ShardPrefix(msgspec.Struct, frozen=True):
 def extent_hash(data_id: DataId, part: int) -> int:
     """Return a 64-bit hash of the ID of an extent (the data of one object or one multipart part).
 
-    The lowest byte selects the directory of the extent's shards. For an object copied by hard-linking its shards, that byte comes
-    from the timestamp in `data_id`, not from the hash, so that up to 256 parts share one directory and one fsync covers them.
+    The lowest byte selects the directory of the extent's shards. If the object is a hard-linked copy, that byte is derived from
+    the timestamp in `data_id` instead. Up to 256 parts of the copy then share one directory, so one fsync covers them.
     """
     number = xxhash.xxh3_64_intdigest(data_id + part.to_bytes(4, "big"))
     if origin_of(data_id, part)[0] is data_id:

@@ -92,7 +92,7 @@ class _IdentityFile(msgspec.Struct, frozen=True):
     drive_id: str
     created: int
     checksum: str
-    """The xxh3-64 checksum, in hex, of a text with the format version, cluster ID, drive ID and creation time, one per line."""
+    """The xxh3-64 checksum, in hex, of four lines of text: format version, cluster ID, drive ID and creation time."""
 
 
 def shard_path(directory: Path, shard_id: ShardId) -> Path:

@@ -27,7 +27,7 @@ class _NodeFile(msgspec.Struct, frozen=True):
     cluster_id: str
     node_id: NodeId
     checksum: str
-    """The xxh3-64 checksum, in hex, of a text with the format version, cluster ID and node ID, each on its own line."""
+    """The xxh3-64 checksum, in hex, of three lines of text: format version, cluster ID and node ID."""
 
 
 def read_node(directory: Path, cluster_id: str) -> NodeId:

@@ -52,9 +52,9 @@ One half holds the files used most recently. When it fills up, the files in the 
 """
 _VERIFY_BYTES: Final = MIB
 _GAP_BYTES_MAX: Final = 512 * KIB
-"""The maximum distance between a shard file's header and a requested range at which both are fetched in a single read.
+"""A shard file's header and a requested range are fetched in one read if at most this many bytes lie between them.
 
-Up to this distance, reading the unneeded bytes in between costs less than a second read.
+Reading a gap of up to this size costs less than reading the header and the range separately.
 """
 
 

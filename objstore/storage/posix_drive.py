@@ -60,7 +60,7 @@ class DriveSettings(msgspec.Struct, frozen=True):
     If this reserve is too small, object deletes can fail on a full drive, because the catalog needs space to record them.
     """
     cache_size: int = GENERATION_MAX
-    """Half the maximum number of shard files that the drive keeps open. Its cache has two generations of this size."""
+    """The number of files in each of the two generations of the drive's cache of open shard files."""
 
 
 class PosixDrive:
@@ -164,7 +164,7 @@ class PosixDrive:
 
     @property
     def stalled_s(self) -> float:
-        """Seconds for which reads, or writes, have been in flight without any completing. The longer of the two times."""
+        """Seconds for which the drive has had reads in flight and completed none, or likewise writes, whichever is longer."""
         now = monotonic()
         return max(self._reads.stalled_s(now), self._writes.stalled_s(now))
 
@@ -252,11 +252,10 @@ class PosixDrive:
         return await self._run(partial(self._shards.list_names, directory))
 
     def _write(self, shards: Sequence[NewShard], suspensions_count: int) -> None:
-        """Write shards on a drive thread, and delete them again if the drive was suspended as hung in the meantime.
+        """Write shards on a drive thread. If the drive was suspended as hung during the write, delete them again.
 
-        In that case the caller already got an error, so nothing refers to the shards. They are kept if the drive has resumed
-        since, because a retry may have written the same shards. `suspensions_count` is the number of suspensions before this
-        write was queued.
+        The suspension already failed the caller's request, so nothing refers to the shards. They are kept if that suspension has
+        ended, because a retry may have written the same shards. `suspensions_count` counts the suspensions before this request.
         """
         self._shards.write(shards)
         if self._suspension and self._suspensions_count == suspensions_count + 1:

@@ -89,11 +89,11 @@ _CACHED_READ_BYTES_MAX: Final = 1 * MIB
 At this size, verifying and copying the data takes 150 µs, which is comparable to the 100 µs that using a thread adds.
 """
 _IDENTITY_CHECK_S: Final = 0.1
-"""The minimum time, in seconds, between two checks by shard reads that the drive's identity file is unchanged."""
+"""The minimum interval, in seconds, at which shard reads verify that the drive's identity file is unchanged."""
 _AMPLE_BYTES: Final = 8 * GIB
 _AMPLE_FILES: Final = 100_000
 _AMPLE_S: Final = 0.1
-"""The time, in seconds, for which shard writes skip the free-space check after it has found plenty of space and inodes."""
+"""How long, in seconds, shard writes skip further free-space checks after one check has found plenty of space and inodes."""
 _SETTLED_S: Final = 1.0
 _NS_PER_MS: Final = 1_000_000
 
@@ -134,9 +134,9 @@ class ShardDirectory:
 
     @property
     def failure(self) -> str:
-        """A description of the drive's write or fsync error, or "" if it had none. A drive with such an error is taken offline.
+        """A description of the drive's write or fsync error, or "" if it had none. The node takes such a drive offline.
 
-        Until then, all operations fail if an fsync failed, whereas reads still work after any other write error.
+        Until it is offline, a drive with a write error still serves reads. After an fsync error, all operations fail at once.
         """
         return self._failure or self._write_error
 
@@ -183,8 +183,8 @@ class ShardDirectory:
     def _restore_folders(self) -> None:
         """Re-create a drive's missing subdirectories, provided that its identity file is intact.
 
-        Does nothing if the data directory changed within the last second, because an operator may be wiping it. Re-created
-        subdirectories would interfere, as a wiped drive can be formatted again only if it ends up empty.
+        Does nothing if the data directory changed within the last second, because an operator may be wiping it. A wiped drive
+        must end up empty to be formatted again.
         """
         with self._completing:
             self.check_in_service()
@@ -284,8 +284,8 @@ class ShardDirectory:
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:
         """Return a verified range of a shard from the page cache without blocking, or None if the caller must use `read`.
 
-        It also returns None when the periodic check of the drive's identity file is due, because only `read` runs that check.
-        Without the check, a removed data directory would go unnoticed, because its open files stay readable.
+        It also returns None when the drive's identity file is due to be checked, so that `read` checks it. That periodic check
+        detects a removed data directory, whose open files would still be readable.
         """
         if not self._has_nowait_reads or self._failure or length > _CACHED_READ_BYTES_MAX:
             return None

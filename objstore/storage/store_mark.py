@@ -31,11 +31,11 @@ class StoreMark(msgspec.Struct, frozen=True):
 
     drive_id: DriveId
     run: int
-    """The number of the last server start that used this drive. Each start gets a higher number than all earlier ones."""
+    """The sequence number of the last server start that used this drive. It increases with every start."""
     is_closed: bool
     """Whether the server shut down cleanly, with this drive online, when it last used the drive."""
     directories: tuple[str, ...]
-    """The paths of the node's data directories when this file was written. An unreplicated catalog is in the first directory."""
+    """The node's data directories when this file was written. If the catalog is not replicated, it is in the first one."""
 
 
 class _MarkFile(msgspec.Struct, frozen=True):
@@ -51,10 +51,10 @@ class _MarkFile(msgspec.Struct, frozen=True):
 
 
 def read_mark(directory: Path, drive: DriveId) -> tuple[StoreMark, bool] | None:
-    """Read the file in which a data directory records the last server start that used it.
+    """Read a data directory's store mark, the file that records the last server start that used the directory.
 
-    Return the record, and whether the directory is a copy of the one in which the record was written. Return None if the file
-    is missing, damaged or from another drive.
+    Return (mark, is_copy), where `is_copy` means that the directory is a copy of the one in which the mark was written.
+    Return None if the file is missing, damaged or from another drive.
     """
     try:
         record = msgspec.json.decode((directory / MARK_NAME).read_bytes(), type=_MarkFile)

@@ -81,9 +81,9 @@ def register_writer(
 
 
 def register_replica_writer(router: Router, host: ReplicaHost) -> None:
-    """Register the main process's RPC handler for catalog commands from workers. It forwards each to its partition's leader.
+    """Register the main process's RPC handler that forwards a worker's catalog command to the leader of its partition.
 
-    The handler does not retry if the leader changes; the worker process does.
+    If the leader changes, the worker process retries the command; the handler does not.
     """
     register_writer(
         router, lambda partition, command: host.at(partition).submit(partition, command)
