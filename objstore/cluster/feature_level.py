@@ -150,7 +150,7 @@ class FeatureGate:
             await self.require(feature)
 
     async def require(self, feature: Feature) -> None:
-        """Increase the cluster's feature level to what `feature` needs. Raises `UpgradeIncomplete` if a node is too old."""
+        """Increase the cluster feature level if it is too low for `feature`. Raises `UpgradeIncomplete` if a node is too old."""
         if feature.level <= self.known_level:
             return
         if blocking := await self._raise_to(feature.level, feature.name):

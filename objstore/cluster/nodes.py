@@ -42,7 +42,10 @@ STORAGE: Final = "storage"
 WITNESS: Final = "witness"
 """The role of a node that acts as tiebreaker between two storage nodes. It holds catalog replicas but no object data."""
 NEW: Final = "new"
-"""Value of `NodeRecord.out`: the node joined an existing cluster and receives no data until an operator runs `cluster add`."""
+"""Value of `NodeRecord.out`: the node receives no data until an operator runs `cluster add`.
+
+A node gets this value if it joins a cluster that already has a bucket and enough storage nodes, unless it replaces another node.
+"""
 DRAINED: Final = "drained"
 """Value of `NodeRecord.out`: an operator has asked to move all data off the node."""
 REMOVED: Final = "removed"

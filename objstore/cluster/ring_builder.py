@@ -181,8 +181,8 @@ def ring_of_nodes(
     """Return the next metadata ring, or None if nothing changes or fewer than `nodes_min` nodes are available.
 
     `out` lists the nodes that should leave the ring. Some of them stay if they are needed to keep `nodes_min` nodes (five if
-    `replicas` is 5). The nodes in `drained` are kept first, because a node that is being drained is still running. A node in
-    `out` that has already left is never added back, because it may be permanently lost.
+    `replicas` is 5 and five are available). The nodes in `drained` are kept first, because a node that is being drained is still
+    running. A node in `out` that has already left is never added back, because it may be permanently lost.
     """
     nodes = {member.node for member in members}
     placed = nodes if newest is None else nodes & {member.node for member in newest.members}

@@ -53,7 +53,7 @@ class Follower(ReplicaState):
     # --- rule 1: promise
 
     def _may_promise(self) -> bool:
-        """Return whether this replica has stored state, which it needs to vote. Without it, it could have forgotten a vote."""
+        """Return whether this replica may vote. A replica without stored state may not, because it may have forgotten a vote."""
         return self.membership != NO_MEMBERSHIP
 
     def _on_promise_request(self, message: PromiseRequest, now: Instant) -> None:  # noqa: ARG002 common handler signature

@@ -127,7 +127,7 @@ class Progress:
         self.paused = True
 
     def needs_snapshot(self, *, index: int, deadline: Instant) -> None:
-        """Pause sending until the follower has installed a Raft-style snapshot of the log up to `index`, or until `deadline`."""
+        """Pause sending until the follower has installed a partition snapshot at `index` or later, or until `deadline`."""
         self.state = SNAPSHOT
         self.snapshot_index = index
         self.snapshot_deadline = deadline

@@ -56,7 +56,7 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     retained_bytes: int = 1024 * 1024
     """Maximum total size of the applied log entries that are kept in memory for sending to lagging followers."""
     has_history: bool = False
-    """Whether old log entries remain on disk after they leave memory. If so, lagging followers can catch up from them."""
+    """Whether old log entries remain on disk after they leave memory. If so, lagging followers get them, not a snapshot."""
     expects_rollback: bool = False
     """Whether to guard against a replica that rejoins with older data under the same ID, as after a VM snapshot is restored.
 
@@ -183,7 +183,7 @@ class Ready(msgspec.Struct, frozen=True):
     soft_state: SoftState | None = None
     trace: Sequence[Trace] = ()
     entries_wanted: Sequence[EntriesWanted] = ()
-    """Requests for old log entries that lagging followers need. The caller reads them from disk and passes them to the log."""
+    """Requests for old log entries that lagging followers need. The caller reads them from disk and calls `send_entries`."""
 
     @property
     def may_send_appends_early(self) -> bool:

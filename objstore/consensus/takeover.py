@@ -49,7 +49,7 @@ class Candidate(Leader):
         self._source = NO_REPLICA
         self._retry_at: Instant | None = None
         self._awaits_all = False
-        """Whether the candidate waits briefly for all votes, not just a majority. Set if a voter may have lost log entries."""
+        """Whether the candidate waits up to `resend_ms` for all votes, because a voter may have lost log entries."""
 
     def become_leader(self, epoch: Epoch, now: Instant) -> NotLeader | None:
         """Start the election for an epoch that the control store has assigned to this replica. Idempotent.
@@ -77,9 +77,9 @@ class Candidate(Leader):
     def force_membership(self, epoch: Epoch) -> None:
         """For disaster recovery, make this replica the only voter, without the consent of a majority.
 
-        This can lose data: committed entries that this replica lacks are lost. Nothing happens unless `epoch` is above the
-        replica's current epoch. The caller must ensure that the former majority never rejoins the partition, and must then assign
-        this replica as leader for an even higher epoch.
+        This breaks the log's durability guarantee: committed entries that this replica lacks are lost. Nothing happens unless
+        `epoch` is above the replica's current epoch. The caller must ensure that the former majority never rejoins the partition,
+        and must then assign this replica as leader for an even higher epoch.
         """
         if epoch <= self._epoch:
             return

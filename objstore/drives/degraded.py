@@ -31,9 +31,9 @@ class Availability(NamedTuple):
     readable: int = 1
     writable: int = 1
     tolerance: int = 1
-    """How many simultaneous node failures (drive failures, on a standalone server) the store is configured to survive.
+    """How many simultaneous node failures (drive failures, on a standalone server) the data ring is built to survive.
 
-    The write quorum depends on this number.
+    This number sets the write quorum. It can be lower than the configured tolerance.
     """
 
 

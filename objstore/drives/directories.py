@@ -80,7 +80,7 @@ _log = structlog.get_logger("objstore.drives")
 
 
 class DataDirectory(Struct):
-    """One data directory, and its drive while it is in service."""
+    """One configured data directory and its state. `drive` is the open drive in it, or None while the directory is offline."""
 
     directory: Path
     drive_id: DriveId = _NO_DRIVE
@@ -270,8 +270,9 @@ class DataDirectories:
     async def record_run(self, control: ControlStore, data_dirs: Iterable[DataDirectory]) -> None:
         """Record which drives are online at this server start, so that a later start can recognize an outdated copy of a drive.
 
-        Each start has a higher *run number* than the last. The control store gets the number only after all online drives have
-        stored it. So a drive is an outdated copy if it holds a lower number than the control store has recorded for that drive.
+        Each start has a higher *run number* than the last. The number is written to the online drives first, in order, and then
+        to the control store. If a drive cannot be written, the control store is not updated. So only an outdated copy of a drive
+        holds a lower number than the control store has recorded for that drive.
         """
         runs = await _runs(control)
         if not self._has_run:

@@ -12,7 +12,8 @@ fault takes the whole drive out of service immediately: its shards, its catalog 
   is then also reinitialized.
 - Anything else (missing, another directory, partly deleted): offline until that changes.
 
-A drive's catalog is discarded only if the other drives hold all committed entries. Until they do, the drive stays in service.
+A drive's catalog is discarded only if the other drives hold all committed entries. Until they do, it is kept, and it serves
+requests while its drive is online.
 
 A hung drive is suspended: requests do not wait for it, and it resumes when the hung call returns. If many drives hang at the
 same time, the cause is elsewhere and no drive would be left to use, so requests wait for them instead.
@@ -131,7 +132,10 @@ class ControlOnDrives(ControlStore, Protocol):
         ...
 
     def was_full(self, name: str) -> bool:
-        """Return whether the control store copy on drive `name` needs a resync, for example after the drive ran out of space."""
+        """Return whether the online drive with the ID `name` lacks a current copy of the control store.
+
+        The usual cause is that the drive was full, so its copy missed writes. The monitor then calls `adopt` to rewrite the copy.
+        """
         ...
 
     async def adopt(self, name: str, path: Path, *, instead_of: str) -> None:
@@ -333,7 +337,7 @@ class DriveMonitor:
     async def _reinitialize_if_redundant(self, data_dir: DataDirectory) -> None:
         """Reinitialize a drive, which discards its catalog, but only if the other drives still hold all committed entries.
 
-        The monitor has already checked this, but another drive may have failed or been wiped since then.
+        This repeats an earlier check under the recovery lock, because another drive may have failed or been wiped since then.
         """
         if await self._can_do_without(data_dir):
             await self._reinitialize(data_dir)

@@ -35,7 +35,7 @@ def ask_for_change(
 def plan_lines(outlook: Outlook, *, is_proposal: bool = False) -> Iterator[str]:
     """Yield the output lines for a rebalance plan: the redundancy, each node's share of the data, and the rebalance's progress.
 
-    `is_proposal` marks a dry run. The progress is then omitted, because it does not refer to the proposed change.
+    `is_proposal` marks the preview of a change. The progress is then omitted, because it does not refer to that change.
     """
     yield f"{outlook.scheme}"
     width = max((len(node.address) for node in outlook.nodes), default=0)

@@ -1,4 +1,7 @@
-"""`objstore-node cluster wait`: polls a node until the cluster is ready, balanced and fault tolerant, as after a restart."""
+"""`objstore-node cluster wait`: polls a node until the cluster is ready, balanced and fault tolerant.
+
+An operator runs it between the steps of a procedure, such as a rolling upgrade, to learn when the next step is safe.
+"""
 
 from __future__ import annotations
 

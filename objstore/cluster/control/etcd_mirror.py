@@ -196,11 +196,14 @@ class EtcdMirror:
 
     @property
     def newest(self) -> Position:
-        """The position (etcd revision) that another node's mirror of etcd must reach to include every change in this mirror."""
+        """The position that another node's mirror of etcd must reach to include every change in this mirror."""
         return self._position._replace(revision=min(self._position.revision, self._last_write))
 
     async def reach(self, position: Position) -> None:
-        """Wait until this mirror of etcd has reached `position` (an etcd revision). Raises `Unavailable` after `CATCH_UP_S`."""
+        """Wait until this mirror of etcd is at or beyond `position`. Raises `Unavailable` after `CATCH_UP_S`.
+
+        Positions are ordered by their counts of etcd recoveries and repairs, and then by etcd revision.
+        """
         await self._until(lambda: self._position.order >= position.order)
 
     def last_change(self, prefix: str, *, after_revision: int) -> int:
@@ -335,7 +338,8 @@ class EtcdMirror:
     async def execute(self, call: EtcdCall) -> Item | None:
         """Run a get, put or delete directly on etcd.
 
-        A put or delete returns an `Item` with the key and the new revision but no value, or None if a condition failed.
+        A put or delete returns an `Item` with the key and the new revision but no value. It returns None if a condition
+        failed or the item to delete does not exist.
         """
         if self._link is Link.DIVERGED:
             raise public_error(ROLLED_BACK)
@@ -532,7 +536,10 @@ class EtcdMirror:
                     await self._retry_now.wait()
 
     async def _connect(self) -> bool:
-        """Connect to etcd and copy its items into the mirror. Return False, without copying, if etcd was rolled back."""
+        """Connect to etcd and copy its items into the mirror.
+
+        Return False, without copying, if etcd lacks a change that the mirror has, as it does after a rollback.
+        """
         self._retry_now.clear()
         try:
             await self._source.get(CLUSTER_KEY)  # Fail before locking if etcd is unreachable.

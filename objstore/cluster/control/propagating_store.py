@@ -20,7 +20,10 @@ A bucket configuration takes effect only through a later write of the bucket rec
 
 
 class PropagatingStore:
-    """A `ControlStore` that waits after each successful write, by calling `propagate`, until all processes and nodes see it."""
+    """A `ControlStore` that waits after each successful write, by calling `propagate`, until all processes and nodes see it.
+
+    Writes under the key prefixes in `_NOT_AWAITED` do not wait.
+    """
 
     def __init__(self, store: ControlStore) -> None:
         self.propagate: Propagate | None = None

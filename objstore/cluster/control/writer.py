@@ -190,7 +190,10 @@ class ControlWriter:
         return self._ballast.release()
 
     def _checkpoint(self, *, truncate: bool = False) -> None:
-        """Checkpoint the WAL, unless a reader or a full drive prevents that. `truncate` is ignored on a full drive."""
+        """Checkpoint the WAL, unless a reader or a full drive prevents that.
+
+        `truncate` is ignored on a full drive, so that the WAL keeps its disk blocks for later writes.
+        """
         truncate = truncate and not self._ballast.is_short
         mode = apsw.SQLITE_CHECKPOINT_TRUNCATE if truncate else apsw.SQLITE_CHECKPOINT_RESTART
         with suppress(apsw.BusyError, apsw.FullError), self._full_errors:

@@ -46,7 +46,10 @@ _STALE_TOKEN: Final = ("invalid auth token", "revision of auth store is old", "u
 _COMPACTED: Final = ("revision has been compacted", "is a future revision")
 _FULL: Final = "database space exceeded"
 _LEARNER: Final = "not supported for learner"
-"""The message with which an etcd learner (non-voting member) rejects requests. Its error code changed in etcd 3.6."""
+"""The message with which an etcd learner (non-voting member) rejects requests.
+
+The client matches the text instead of the error code, because the code changed in etcd 3.6.
+"""
 _REQUIRE_LEADER: Final = {"Grpc-Metadata-hasleader": "true"}
 """A request header that makes an etcd server end its watches when it loses its leader."""
 WATCH_LINE_BYTES_MAX: Final = 64 * 1024 * 1024

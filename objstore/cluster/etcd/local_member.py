@@ -168,9 +168,10 @@ class LocalMember:
             self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
 
     async def _start_options(self, query: QueryMember) -> list[str] | None:
-        """Return the command-line options with which etcd restarts, bootstraps or joins a cluster, or None if it must not start.
+        """Return the command-line options with which etcd restarts, bootstraps or joins a cluster, or None if etcd must wait.
 
-        Raises `OSError` if the drive is missing, so that a missing drive is not mistaken for an empty one.
+        After None, the caller tries again later. Raises `OSError` if the drive is missing, so that a missing drive is not
+        mistaken for an empty one.
         """
         files = self._files
         files.directory.stat()

@@ -2,8 +2,8 @@
 
 The version and cluster ID of a server are checked before its first request and after each reconnect. A server with a known bad
 version, or from another cluster than the first one seen, gets no requests (`ControlStoreUnfit`). An etcd learner (a member
-without a vote) refuses to report its cluster ID, so it counts as offline. The checks avoid etcd's status call, because releases
-3.5.28 to 3.5.31 and 3.6.0 to 3.6.11 allow that call to administrators only.
+without a vote) refuses to report its cluster ID, so it counts as offline. No check needs administrator permissions. That rules
+out etcd's status call, which releases 3.5.28 to 3.5.31 and 3.6.0 to 3.6.11 allow to administrators only.
 """
 
 from __future__ import annotations
@@ -184,7 +184,10 @@ class ServerPool:
 
 @cache
 def _warn_if_old(url: str, version: str) -> None:
-    """Log a warning if the server's etcd version has a known bug. Each server is reported only once per process."""
+    """Log a warning if the server's etcd version has a known bug.
+
+    Each server is reported once per process instead of once per client, because some clients live for a single call.
+    """
     if fault := known_fault(version):
         _log.warning("etcd_is_old", endpoint=url, version=version, cause=fault)
 

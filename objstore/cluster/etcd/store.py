@@ -296,7 +296,10 @@ class EtcdControlStore:
         return [change for reply in replies for change in reply.changes(len(self._prefix))]
 
     async def _probe(self, stream: WatchStream) -> Sequence[Change] | None:
-        """Check that an idle watch's etcd server still has a quorum. Return an empty list of changes if so, or else None."""
+        """Check with a linearizable read that an idle watch's etcd server still has a quorum.
+
+        Return an empty list of changes if it does, or else None.
+        """
         try:
             await self._read_at(stream, 0)
         except Unavailable:

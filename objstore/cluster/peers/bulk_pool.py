@@ -40,7 +40,10 @@ __all__ = ["CONNECTIONS_MAX", "BulkPool", "BulkResponse"]
 CONNECTIONS_MAX: Final = 8
 RETRY_TIMEOUT_S: Final = 5.0
 _IDLE_S: Final = IDLE_S / 2
-"""The maximum idle time of a pooled connection. It is half the server's timeout, so the server cannot close it during reuse."""
+"""The longest idle time after which a pooled connection is still reused.
+
+It is half the server's idle timeout, to avoid reusing a connection just as the server closes it.
+"""
 
 
 class BulkResponse(NamedTuple):

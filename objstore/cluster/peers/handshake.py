@@ -55,9 +55,9 @@ LENGTH_BYTES: Final = 4
 CLOCK_ALARM_MS: Final = 1_000
 """The clock skew between two nodes at which the operator is warned. Such skew makes timestamps wrong."""
 _CLOCK_SKEW_MAX_MS: Final = 60_000
-"""The clock skew at which two nodes refuse to connect, unless both run a release newer than 0.1.0.
+"""The clock skew at which a connection is rejected, unless both sides correct their clocks (`objstore.cluster.cluster_time`).
 
-Newer releases tolerate skew: a node whose system clock is wrong uses the time that a majority of the nodes agrees on.
+A node that corrects its clock uses the time of the majority if its system clock is wrong. The CLI and release 0.1.0 do not.
 """
 
 

@@ -92,7 +92,7 @@ class Roster:
         return listed + _ordered(found.difference(listed))
 
     def drop_absent(self, connected: Mapping[str, str]) -> None:
-        """Prune the provisional members: the addresses that count as cluster nodes only because they were discovered at startup.
+        """Prune the provisional members: addresses that count as nodes only because they were configured or found at startup.
 
         An address stays provisional if its node is connected and has not yet written its node record. Call this once the cluster
         has its first metadata ring. `connected` maps the address of each connected peer to its node ID.
