@@ -73,7 +73,10 @@ class DirectoryProbe(Struct, frozen=True, kw_only=True):
     node: NodeId = NO_NODE
     """ID of the node that last used this directory; empty if none is recorded."""
     run: int = 0
-    """The sequence number of the last server start that used this drive; 0 if none is recorded."""
+    """The run number of the last server start that used this drive; 0 if none is recorded.
+
+    Each server start gets a higher run number. A drive with a lower number than the control store expects is an outdated copy.
+    """
     is_closed: bool = True
     """Whether the server shut down cleanly when it last used this drive. Also True if the drive records no server start."""
     is_copied: bool = False
@@ -114,9 +117,9 @@ class RecordedLayout(Struct, frozen=True, kw_only=True):
     is_complete: bool = True
     """Whether the store's first startup has finished. If it has, a catalog must exist."""
     run: int = 0
-    """The sequence number of the latest recorded server start."""
+    """The latest run number in the control store. Run numbers count the server's starts."""
     runs: Mapping[DriveId, int] = field(default_factory=dict)
-    """For each drive, the sequence number of the last server start that used it."""
+    """For each drive, the run number (a counter of server starts) of the last start that used it."""
     cluster: str = ""
     """ID of the cluster that the store has joined; empty for a standalone store."""
 
@@ -155,7 +158,10 @@ class StartupPlan(Struct, frozen=True, kw_only=True):
     node: NodeId = NO_NODE
     """This node's ID; empty if it has none yet."""
     run: int = 1
-    """The lowest sequence number that this server start may use: one more than the highest recorded for an earlier start."""
+    """The lowest run number that this server start may use: one more than the highest on any drive or in the control store.
+
+    Run numbers count the server's starts. They are recorded so that a later start can recognize an outdated copy of a drive.
+    """
     is_bootstrap: bool = False
     """Whether this is the store's first startup, or resumes an interrupted one. In both cases the store holds no data yet."""
     is_replicated: bool
@@ -164,7 +170,7 @@ class StartupPlan(Struct, frozen=True, kw_only=True):
     unlisted: Mapping[DriveId, str] = field(default_factory=dict)
     """The last known path of each drive that belongs to this node but was not found in any configured directory."""
     is_live_copy: bool = False
-    """Whether all data directories are copies that were made while the server was running. Such copies may lack object data."""
+    """Whether all known drives that were found are copies made while the server was running. Such copies may lack objects."""
 
 
 def decide(
@@ -413,7 +419,7 @@ def _missing_at(
     """Return the ID of the missing drive that the control store expects at `path`, or None.
 
     If the drive that was last seen at `path` is now in another directory, this function assumes that mount points were swapped.
-    It then returns a different missing drive.
+    It then returns a different missing drive, if there is one.
     """
     for drive, was_at in missing.items():
         if was_at == path:

@@ -109,10 +109,11 @@ async def open_store_key(control: ControlStore, directories: Sequence[Path]) -> 
 
 
 async def find_store_key(control: ControlStore, directories: Sequence[Path]) -> Secret:
-    """Find the store key, which encrypts S3 secret keys, or generate one if nothing is encrypted yet. Writes no key file.
+    """Find the store key, which encrypts S3 secret keys, or generate a new one if that is safe. Writes no key file.
 
-    Raises `StartupError` if the store key is lost or unreadable. But if the operator has created `RESET_FILE`, this function
-    instead deactivates all access keys and generates a new store key.
+    If no correct copy is found, a new key is safe only if nothing is encrypted and no key file is unreadable. Otherwise this
+    raises `StartupError`, unless the operator has created `RESET_FILE`: then it deactivates all access keys and generates a new
+    key.
     """
     copies = await asyncio.to_thread(_read_copies, directories)
     recorded = await control.get(FINGERPRINT_KEY)

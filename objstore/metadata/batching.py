@@ -28,7 +28,7 @@ EXPECTED_MAX: Final = 32
 
 
 class CommitBatching:
-    """Decides when to commit the queued catalog commands, and then calls `commit`. That callback may find the queue empty."""
+    """Calls `commit` on the event loop when the queued catalog commands should be committed. It may find the queue empty."""
 
     def __init__(self, commit: Callable[[], None]) -> None:
         self._commit = commit
@@ -59,7 +59,7 @@ class CommitBatching:
             self._timer = asyncio.get_running_loop().call_later(wait_s, self._run)
 
     def note_started(self) -> None:
-        """Record the start of a commit. The next batch waits for this commit to end, unless that batch fills up or times out."""
+        """Record the start of a commit. Under load, the next batch waits for its end, unless the batch fills or times out."""
         self._started_s = monotonic()
         self._until_s = self._started_s + IN_FLIGHT_MAX_S
 

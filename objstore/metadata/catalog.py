@@ -4,7 +4,7 @@ Every implementation guarantees:
     * `submit` returns after the command is durable on a quorum and applied. A rejected command raises its specific error. An
       uncertain commit raises `Unavailable`, which means that the outcome is unknown, not that the command failed.
     * Reads are linearizable: they see every command acknowledged before they began.
-    * A read of a bucket that is missing, is being deleted, or was deleted and re-created raises `NoSuchBucket`.
+    * A read of a bucket that is missing, is closed for deletion, or was deleted and re-created raises `NoSuchBucket`.
     * LIST, GET and version listings read the same rows.
     * With `BucketRecord.snapshot` set, `find` and the listings of objects and versions read that bucket snapshot, or raise
       `NoSuchSnapshot`. A bucket snapshot has at most one version of a key.
@@ -216,7 +216,10 @@ class Catalog(Protocol):
     async def repairs(
         self, *, limit: int, after: Mapping[PartitionId, RepairPosition] = ...
     ) -> Sequence[tuple[PartitionId, RepairItem]]:
-        """Return the oldest repair queue entries with their partitions. `after` gives the resume position in each partition."""
+        """Return the oldest repair queue entries, each with its partition.
+
+        `after` maps a partition to the position of the last entry already read.
+        """
         ...
 
     async def changes(

@@ -1,7 +1,8 @@
 """The routing table of catalog reads, shared by the replicated catalog and the cluster catalog.
 
-Every read is finally executed by the `SqlCatalog` method of the same name, on the leader of a partition. The table is the class
-`RoutedCatalog`. Each entry names such a method and the partitions it needs, and keeps its signature so calls are type-checked.
+Every read is finally executed by the `SqlCatalog` method of the same name, on a partition's leader or, in a cluster, on a local
+replica that is confirmed to be current. The table is the class `RoutedCatalog`. Each entry names such a method and the partitions
+it needs, and keeps its signature so calls are type-checked.
 """
 
 from __future__ import annotations

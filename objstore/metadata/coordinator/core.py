@@ -34,9 +34,10 @@ __all__ = ["Coordinator", "NodeReport"]
 FRESH_S: Final = 3.0
 """How long a node's status report stays valid for the coordinator's decisions. Nodes send a report twice per second."""
 GRACE_S: Final = 2.0
-"""The longest time that the coordinator waits for missing or outdated node status reports before it assigns leaders.
+"""How long the coordinator waits for the remaining nodes' current status reports before it assigns leaders without them.
 
-The wait starts when the coordinator is elected, when its process resumes after a stall, or when the metadata ring changes.
+The wait starts when the coordinator is elected, when its process resumes after a stall, when the metadata ring changes, or when
+it regains the reports of a majority. Without that majority it assigns no leaders at all.
 """
 CUT_S: Final = 1.5
 """How long a link between two nodes must stay broken before the coordinator treats it as a network fault.
@@ -66,7 +67,7 @@ class NodeReport(msgspec.Struct, frozen=True, array_like=True):
     serving: dict[PartitionId, Epoch] = {}
     """The partitions that the node leads and serves, with their epochs."""
     promised: dict[PartitionId, Epoch] = {}
-    """The partitions that this node was assigned to lead, but where its replica has stepped down or cannot lead.
+    """The partitions whose assigned leader on this node has stepped down, cannot lead, or asks to be replaced.
 
     Each maps to the highest epoch known to be used in that partition. The next leader must be assigned a higher epoch.
     """
@@ -115,7 +116,10 @@ class Coordinator:
         """The planned leadership transfers (partition to new leader) that have not been sent to the current leader's node yet."""
         self._ready_transfers: dict[PartitionId, ReplicaId] = {}
         self._settled: object = None
-        """The inputs of the last leader assignment round, or None if work remains. A round with the same inputs is skipped."""
+        """The inputs of the last leader assignment round. A round with the same inputs is skipped.
+
+        None if that round left work to do or a timeout running, or if a report or the layout has changed since.
+        """
 
     def change_layout(self, layout: Layout) -> None:
         self._settled = None
@@ -295,7 +299,8 @@ class Coordinator:
     def _is_late(self, partition: PartitionId, assignment: LeaderAssignment, now: float) -> bool:
         """Return whether the coordinator should stop waiting for a partition's assigned leader to start serving.
 
-        It stops after a timeout, or when a node reports that the leader has stepped down or cannot lead in the assigned epoch.
+        It stops after a timeout, or when a node reports that the leader has stepped down, cannot lead in the assigned epoch, or
+        asks to be replaced.
         """
         is_spent = self.promised.get(partition, 0) >= assignment.epoch > 0
         return is_spent or self._has_timed_out(partition, now)
@@ -312,7 +317,7 @@ class Coordinator:
         """Choose a new leader for each partition whose leader is no longer one of its replicas in the metadata ring.
 
         The old leader stays until all of the partition's replicas in the ring have become voters. The new leader's own log must
-        list it as a voter, because it would otherwise refuse to lead.
+        list it as a voter, because it would otherwise refuse to lead after the old leader has already stopped.
         """
         unwanted = [p for p in self._members if picture.leader_of(p) not in picture.wanted[p]]
         if not unwanted:
@@ -383,7 +388,8 @@ class _Candidates:
     def healthy(self) -> set[ReplicaId]:
         """Return the replicas that may receive a planned leadership transfer.
 
-        Their nodes must have no broken network links, and must know the current leader assignments and metadata ring.
+        A node's replicas are excluded if it is isolated, has a lasting network fault (see `_cuts`), or has outdated leader
+        assignments or an outdated metadata ring (see `_behind`).
         """
         unfit = {*self._cuts, *self._behind, *self._links.isolated()}
         return {replica for replica, node in self._usable.items() if node not in unfit}

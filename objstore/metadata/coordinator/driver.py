@@ -38,7 +38,7 @@ TICK_S: Final = 0.5
 WRITE_S: Final = 2.5
 """The timeout for one round of coordinator election and leader assignment.
 
-A timeout is needed because etcd may drop a write without a response while it elects its own leader.
+A timeout is needed because etcd may drop a write without a response while it elects its own leader. The round is then retried.
 """
 PROBE_S: Final = 1.5
 PROBE_KEY: Final = "steward-probe"

@@ -22,7 +22,8 @@ class Layout:
     electorate: frozenset[NodeId]
     """The nodes that elect the coordinator: those in the newest metadata ring that have not been removed.
 
-    With three or more zones, some nodes of a large zone are left out, so that a majority remains if that zone fails.
+    With three or more zones, some nodes of a large zone are left out, so that, if possible, a majority survives the loss of that
+    zone.
     """
     homes: Mapping[ReplicaId, NodeId]
     """The node that holds each replica. Replicas of older rings are included, because they vote until replaced."""

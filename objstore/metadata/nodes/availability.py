@@ -34,7 +34,8 @@ RETRY_S: Final = 0.5
 FAILOVER_S: Final = 10.0
 """The time allowed for a leader failover: how long a partition must be unavailable before this node can become unready.
 
-A node that cannot reach a majority of the nodes becomes unready at once. Client requests wait longer than this for a leader.
+The delay does not apply if this node cannot reach a majority of the nodes that elect the coordinator. Client requests wait longer
+than this for a leader.
 """
 
 _REMEDY: Final = (

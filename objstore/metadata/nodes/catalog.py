@@ -228,7 +228,10 @@ class ClusterCatalog(RoutedCatalog):
     async def _retrying(
         self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]
     ) -> T:
-        """Retry a catalog request until it succeeds or the retry timeout expires. Overload and out-of-space errors are final."""
+        """Run a catalog request, and retry it after transient errors until the retry timeout expires.
+
+        `SlowDown` (overload) and `StorageFull` end the retries at once.
+        """
         until = monotonic() + self.retry_timeout_s
         failure: Exception | None = None
         while True:

@@ -82,7 +82,8 @@ class CopySources:
     async def can_refill(self, replica: ReplicaId) -> bool:
         """Return whether each unreadable partition in the local catalog file of `replica` has an intact replica elsewhere.
 
-        If so, that file can be rebuilt from the other replicas.
+        If so, that file can be rebuilt from the other replicas. A peer on an older release cannot verify its replicas, so it is
+        assumed to have an intact one.
         """
         results = [await self._has_source(p, replica) for p in self._host.unreadable_in(replica)]
         return all(results)

@@ -156,8 +156,9 @@ class NodeHost(ReplicaHost):
     ) -> bool:
         """Record that a read found the local leader's replica damaged, and return whether the read should be retried.
 
-        If no other local replica can take over, ask the coordinator for a leader on another node. That can take long if etcd is
-        down, so the damaged replica keeps serving its intact rows until the new leader is assigned.
+        If no other local replica can take over but a voter on another node is up, ask the coordinator for a new leader, at most
+        once per `RESIGN_AGAIN_S`. The change can take long if etcd is down, so the damaged replica keeps serving its intact rows
+        until then.
         """
         if super()._mark_unreadable(store, partition, error):
             return True

@@ -152,7 +152,10 @@ class _OtherNode:
         self._is_fetching = False
 
     def indexes(self) -> asyncio.Future[bytes]:
-        """Return a future for the peer's last log index in each partition, as bytes. They are empty if the peer does not respond.
+        """Return a future for the peer's last log index in each partition, encoded as a response to the `SETTLED` RPC.
+
+        An index is 0 unless the peer's replica is settled, meaning that its whole log is known to be committed. The result is
+        empty if the RPC fails, or if the peer is still being avoided after an earlier failure (`AVOID_S`).
 
         The indexes come from an RPC that is sent after this call, so they are never older than the caller's read.
         """

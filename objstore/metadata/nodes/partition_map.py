@@ -40,7 +40,7 @@ class FollowedAssignments:
     def __init__(self) -> None:
         self._assignments: Sequence[LeaderAssignment] = ()
         self.epochs_sum = 0
-        """The sum of all partitions' leader epochs. It grows with every assignment, so it shows how current this table is."""
+        """The sum of all partitions' epochs. It shows how current this table is, because assigning a leader raises an epoch."""
 
     def __getitem__(self, partition: PartitionId) -> LeaderAssignment:
         return self._assignments[partition] if partition < len(self._assignments) else _UNASSIGNED

@@ -44,7 +44,7 @@ Promises: TypeAlias = Mapping[PartitionId, tuple[Epoch, ReplicaId]]
 
 
 class Claim(msgspec.Struct, frozen=True, array_like=True):
-    """A claim that a replica leads a partition in an epoch. A majority of the voters must confirm this for each read."""
+    """A claim that a replica leads a partition in an epoch. A majority of voters must confirm it before that leader reads."""
 
     partition: PartitionId
     epoch: Epoch

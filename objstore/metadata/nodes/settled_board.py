@@ -97,7 +97,11 @@ class SettledBoard:
         self._show_all()
 
     def show(self, stores: Collection[ReplicaStore]) -> None:
-        """Publish the replicas of these healthy stores for local reads, and withdraw the replicas of all other stores."""
+        """Set the replica stores (catalog files) that may serve local reads. `stores` must list all the healthy ones.
+
+        The board then publishes the log index of each of their replicas whose whole log is known to be committed. It removes the
+        indexes of all other stores.
+        """
         numbers = {store: number for number, store in self._files.items()}
         if numbers.keys() == set(stores):
             return

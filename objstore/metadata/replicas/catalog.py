@@ -77,7 +77,7 @@ class Replicas(Stores, Protocol):
     ) -> bool:
         """Report that a lookup in one of these partitions found a catalog file damaged or unreadable.
 
-        Return True if another replica has no known damage. The caller should then retry the lookup.
+        Return whether the caller should retry the lookup, because the error may be transient or another replica may be intact.
         """
         ...
 
@@ -144,7 +144,7 @@ class ReplicatedCatalog(RoutedCatalog):
         return self._read(read.partitions(arguments), call)
 
     async def change_logs(self) -> Sequence[LogPage]:
-        """Return the active change logs of buckets. If no catalog file has any, as is usual, no partition is scanned."""
+        """Return the active change logs of buckets. If no catalog file has change log tables, as is usual, skip the scan."""
 
         async def read() -> Sequence[LogPage]:
             if not any(reader.has_change_logs() for reader in self._tracked.files()):
@@ -191,7 +191,10 @@ class ReplicatedCatalog(RoutedCatalog):
         *,
         is_write: bool = False,
     ) -> T:
-        """Run `call` when all `partitions` have serving leaders, and retry it after transient errors until the retry timeout."""
+        """Run `call` when all `partitions` have serving leaders, and retry it after transient errors until the retry timeout.
+
+        `SlowDown` and `StorageFull` end the retries at once. So does damage that a retry cannot avoid, which raises `Corrupt`.
+        """
         until = monotonic() + self.retry_timeout_s
         failure: Exception | None = None
         has_waited = False
@@ -230,7 +233,8 @@ class ReplicatedCatalog(RoutedCatalog):
     async def _report_fault(self, fault: FileFault, partitions: Sequence[PartitionId]) -> Exception:
         """Report that a read found a catalog file damaged or unreadable.
 
-        If another replica has no known damage, return the read's error, and the caller retries. Otherwise raise `Corrupt`.
+        If a retry may succeed, for example on another replica, return the read's error so that the caller retries. Otherwise
+        raise `Corrupt`.
         """
         suspects = partitions or self._tracked.scanned
         if not await self._replicas.suspect(fault.file, suspects, fault.cause):

@@ -155,7 +155,7 @@ class ReplicaHost:
         """Handle a failed read of the catalog file `store`, and return whether the caller should retry.
 
         If the file cannot be read at all, it is taken out of service. If only some data is damaged, the file's replicas stop
-        leading those of `partitions` that have another voter with no known damage.
+        leading those of `partitions` that have another voter which is local, is responding and has no known damage.
         """
         local = next((local for local in self.stores if local is store), None)
         if local is None or isinstance(error, apsw.ConnectionClosedError | apsw.BusyError):
@@ -173,9 +173,9 @@ class ReplicaHost:
     def _mark_unreadable(
         self, store: ReplicaStore, partition: PartitionId, error: Exception
     ) -> bool:
-        """Record that a read found a local replica damaged, and return whether another responding voter has no known damage.
+        """Record that a read found a local replica damaged, and return whether another local voter can take over.
 
-        If so, the damaged replica stops serving the partition, so that another one can become leader.
+        That voter must be responding and have no known damage. If there is one, the damaged replica stops serving the partition.
         """
         _log.error("replica_unreadable", drive=store.replica, partition=partition, cause=str(error))
         others = self._responding().intersection(self._voters[partition].voters) - {store.replica}
@@ -266,7 +266,10 @@ class ReplicaHost:
             show(partition, store)
 
     def fault_of(self, replica: ReplicaId) -> Exception | None:
-        """Return an error if the catalog file of `replica` has failed or has damaged data. Return None if the file is healthy."""
+        """Return an error if the catalog file of `replica` has failed or is known to be damaged, otherwise None.
+
+        Damage that a lookup found is reported only after a delay (`trust.SETTLED_S`), in which the lookup tries other replicas.
+        """
         store = self._stores.get(replica)
         if store is not None and store.failure is not None:
             return store.failure

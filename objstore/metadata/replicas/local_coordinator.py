@@ -70,7 +70,7 @@ class LocalCoordinator(ReplicaHost):
         self._table = LeaderAssignments(control)
         super().__init__(self._table, wanted)
         self.away: frozenset[ReplicaId] = frozenset()
-        """The offline replicas that are expected to return. Each keeps its vote until a replacement has become a voter."""
+        """The offline replicas that may return. Each keeps its vote until a replacement has become a voter."""
         self.balance = LeaderBalance()
         self._last_error = ""
         """The error message of the previous coordinator tick, kept so that a repeated error is logged only once."""

@@ -38,7 +38,10 @@ class LowDrives:
         return frozenset(self._spans)
 
     def simultaneous(self) -> Iterator[frozenset[ReplicaId]]:
-        """Yield each set of replica stores whose drives were down to their free-space reserve at the same time."""
+        """Yield sets of replica stores whose drives all had only their reserve space left at one and the same time.
+
+        Only drives that were still that full at their latest probe are included. The sets can overlap.
+        """
         for moment in {first for first, _ in self._spans.values()}:
             yield frozenset(
                 replica

@@ -1,4 +1,7 @@
-"""The state machine for all replicas in one catalog file: turns events into one transaction, messages, responses and reports.
+"""The state machine for all replicas in one catalog file: processes a batch of events in one transaction.
+
+Its outputs are consensus messages for other replicas, command results for the callers, and reports that notify `ReplicaHost` of a
+change in a replica's state, such as gaining or losing leadership.
 
 It drives the partition logs by the contract of `objstore.consensus.ready`: persist, send, apply, advance. A `Ready` is one log's
 batch of pending work, as in etcd's Raft library. A round takes the `Ready` of every log in the file, and persists and applies
@@ -9,9 +12,9 @@ Three optimizations go beyond the contract and are safe:
 * A leader sends appends before its own COMMIT, unless the `Ready` carries a vote, a truncation or a snapshot. Its own copy counts
   toward the quorum only after `advance`. If it crashes before the COMMIT, it lacks the entry and cannot propose in that epoch
   again.
-* A follower acknowledges that an entry is durable, not that it is applied. Committed entries wait in `behind` until there are
-  enough for one larger transaction or the file is idle, so rows that every entry changes are written once. A replica applies
-  everything before it leads or sends a Raft snapshot.
+* A follower acknowledges that an entry is durable, not that it is applied. Committed entries wait in a backlog
+  (`PartitionReplica.behind`) until there are enough for one larger transaction or the file is idle, so rows that every entry
+  changes are written once. A replica applies everything before it leads or sends a Raft snapshot.
 * A transaction that only applies entries is committed without its own fsync. The entries are already durable earlier in the same
   WAL, and the applied index is stored in the same transaction as the state. After a power failure, WAL recovery keeps a prefix,
   so a lost transaction is applied again from the log. No durable transaction can follow a lost one, because an fsync covers
@@ -220,7 +223,10 @@ class ReplicaMachine:
             self._applying[partition] = self._lagging[partition]
 
     def use_idle_time(self, now: Instant) -> None:
-        """Do deferred work: leaders send their commit index, and one replica is scheduled to apply its committed entries."""
+        """Do deferred work: leaders send their commit index, and one replica is scheduled to apply its committed entries.
+
+        Followers thus learn that their whole log is committed and apply it, which they need in order to serve local reads.
+        """
         leaders, self._unannounced = self._unannounced, {}
         for replica in leaders.values():
             replica.log.send_commit_index(now)

@@ -34,7 +34,7 @@ class PartitionMembers:
         self._ends: dict[PartitionId, tuple[int, int]] = {}
         """For each partition, the last (epoch, index) of the replica log from which its current membership was read."""
         self._are_aligned = False
-        """Whether all partitions are known to have their target members. If so, the method `unaligned` skips its full check."""
+        """Whether all partitions are known to have their target members. Cached because `unaligned` runs ten times per second."""
         self.want(wanted)
 
     def want(self, wanted: Mapping[PartitionId, Sequence[ReplicaId]]) -> None:

@@ -1,4 +1,7 @@
-"""Tracking of the *settled* replicas of one catalog file. A replica is settled if its whole log is known to be committed."""
+"""Tracking of the *settled* replicas of one catalog file: the voters whose whole log is known to be committed.
+
+Reads that bypass the leader rely on this (`metadata.nodes.local_reads`). `PartitionLog.is_settled` has the exact conditions.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ __all__ = ["Settled", "SettledReplicas"]
 
 
 class Settled(NamedTuple):
-    """The state of a voting replica whose whole log is known to be committed."""
+    """The state of a settled replica, which is a voter whose whole log is known to be committed."""
 
     log_index: int
     """The index of the replica's last log entry, which is known to be committed."""
@@ -31,10 +34,13 @@ class SettledReplicas:
         self._settled: dict[PartitionId, Settled] = {}
         self.get = self._settled.get
         self.on_change: Callable[[PartitionId], None] = lambda _partition: None
-        """A callback that runs on the writer thread when a partition's `Settled` record is added, changed or deleted."""
+        """Called on the writer thread when a replica's whole log becomes known to be committed, or stops being so.
+
+        It is also called when any field of the replica's `Settled` record changes.
+        """
 
     def withdraw(self, partition: PartitionId) -> None:
-        """Record that a replica's log may no longer be fully committed. Call this before the log changes on disk."""
+        """Mark a replica as not settled: its log may have uncommitted entries. Call this before the log changes on disk."""
         if self._settled.pop(partition, None) is not None:
             self.on_change(partition)
 

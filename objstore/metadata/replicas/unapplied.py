@@ -51,7 +51,7 @@ _TAIL: Final = (
 
 
 class UnappliedWrites:
-    """The data extents that unapplied catalog commands would add or relocate. Such commands are only in replica logs so far."""
+    """The data extents that unapplied catalog commands may add or relocate. Such commands are only in replica logs so far."""
 
     def __init__(self) -> None:
         self._added: list[Extent] = []

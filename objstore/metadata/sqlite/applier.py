@@ -58,7 +58,8 @@ class Applier:
     ) -> None:
         self.state = SqlState(connection, partition, inline_ids, is_replicated=is_replicated)
         self.is_cluster_entry = False
-        """Whether a cluster wrote the current log entry. If so, its results must match those of nodes on an older release."""
+        """Whether a cluster wrote the current log entry. If so, its results must be the same on nodes that run another release.
+        """
         self._results = OpResults(connection, partition)
 
     def read_ahead(self, commands: Sequence[Command]) -> None:

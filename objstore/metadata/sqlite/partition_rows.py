@@ -45,7 +45,7 @@ __all__ = [
 ]
 
 ROWS_MAX: Final = 250
-"""The maximum number of rows in one batch of a Raft snapshot. Even with the largest inline objects, a batch is about 32 MiB."""
+"""The maximum number of rows in one batch of a Raft snapshot: 32 MiB with the largest inline objects, and usually far less."""
 PURGED_ROWS: Final = 500
 
 

@@ -112,7 +112,8 @@ class CatalogReader:
     ) -> list[BucketPartitionView]:
         """Return the state of a bucket in each of the given partitions of this catalog file.
 
-        Raises `NoSuchBucket` if the bucket is missing or closed for deletion in any of them.
+        One statement reads all partitions, so their states are consistent. Only the bytes that bucket snapshots retain are read
+        separately. Raises `NoSuchBucket` if the bucket is missing or closed for deletion in any of the partitions.
         """
         found: dict[Any, Any] = {
             row[0]: row for row in self._execute(sql.READ_BUCKETS, (bucket_id,))
@@ -222,9 +223,9 @@ class CatalogReader:
     def cuts(
         self, bucket_id: BucketId, partitions: Sequence[PartitionId], snapshot: int
     ) -> list[Cut]:
-        """Return, for each partition, the sequence number at which a bucket snapshot was taken. Raises `NoSuchSnapshot`.
+        """Return a bucket snapshot's `Cut` in each partition. Raises `NoSuchSnapshot`.
 
-        The snapshot contains only object versions with a lower sequence number.
+        A cut has the sequence number at which the snapshot was taken. The snapshot contains only object versions below it.
         """
         found = {}
         if self._supports_snapshots():
@@ -317,7 +318,10 @@ class CatalogReader:
     def scan_arrivals(
         self, buckets: Sequence[int], start: Position, upper: bytes, limit: int
     ) -> list[Row]:
-        """Return listing rows of all object versions. Instead of the size, a row has the version's arrival time in this store."""
+        """Like `scan_versions`, but the size column holds the time at which this server or cluster received the version.
+
+        That time is -1 if the version's record is damaged.
+        """
         rows = self.scan_versions(buckets, start, upper, limit, sql.RECORD_COLUMNS)
         return [(*row[:3], _arrival(row[3]), *row[4:]) for row in rows]
 
@@ -427,10 +431,10 @@ class CatalogReader:
     def due_buckets(
         self, lane: int, until: Instant
     ) -> dict[PartitionId, list[tuple[int, BucketId]]]:
-        """Return the buckets that have a lifecycle action due by the time `until`, as (row ID, bucket ID) lists by partition.
+        """Return the buckets whose lifecycle schedule has an entry due by `until`, as (row ID, bucket ID) lists by partition.
 
-        `lane` selects the lifecycle queue: 1 for storage class transitions that copy data, 0 for all other actions.
-        Buckets that are being deleted are skipped.
+        `lane` selects the lifecycle queue: 1 for storage class transitions that copy data, 0 for all other actions. Buckets that
+        are closed for deletion are skipped.
         """
         found: dict[PartitionId, list[tuple[int, BucketId]]] = {}
         if format_of(self._connection) >= SETTINGS_FORMAT:
