@@ -32,13 +32,16 @@ __all__ = [
 class Temporary:
     """The issue time, expiry time and dependencies of temporary credentials.
 
-    If a client uses these credentials to create another session, that session expires no later than they do.
+    A session that is created with these credentials inherits their dependencies and transitive tags, and expires no later.
     """
 
     issued: Instant
     expires: Instant
     anchors: tuple[str, ...] = ()
-    """The access key, roles and policies that these temporary credentials depend on. Revoking any of them ends the session."""
+    """The access key, roles and policies that these temporary credentials depend on (see `objstore.iam.anchors`).
+
+    Revoking any of them ends the session.
+    """
     transitive_tags: Tags = ()
     is_service_account: bool = False
     """Whether the credentials are a service account: a stored access key that is restricted like a session but has no token."""
@@ -58,7 +61,7 @@ class Caller:
     temporary: Temporary | None = None
     """The lifetime and dependencies of the caller's session, service account or share link; None for an ordinary access key."""
     pin: Pin | None = None
-    """The one bucket snapshot that the caller's temporary credentials may read; None if they are not limited to a snapshot."""
+    """The only bucket that the caller can access, and the snapshot of it that the caller reads; None without such a limit."""
     has_limits: bool = field(init=False, repr=False, compare=False)
     """Whether an identity policy, a permissions boundary or a session policy applies to the caller."""
     _unconditional: dict[str, tuple[tuple[str, ...], frozenset[str]]] = field(

@@ -55,7 +55,7 @@ class ApplicablePolicies(NamedTuple):
     restricts_public: bool = False
     """Whether the bucket's `RestrictPublicBuckets` setting is on (`docs/s3-rules.md` rule 6.2.3).
 
-    If it is on and the bucket policy is public, anonymous requests and requests from other accounts are denied.
+    If it is on and the bucket policy is public, only the owning account and the server's administrator can get access.
     """
 
 

@@ -32,5 +32,5 @@ class RuleGrant(Struct, frozen=True, array_like=True):
     rule_ids: tuple[str, ...]
     """The IDs of the replication rules that this record authorizes; empty if all have since been deleted or replaced.
 
-    The record is kept even then, because object versions that those rules selected may still be waiting for replication.
+    The latest such records of a destination are kept, because versions that their rules selected may still await replication.
     """

@@ -65,7 +65,7 @@ def from_minio(text: str) -> str:
 
 
 def lost_permissions(text: str) -> list[str]:
-    """Return a warning for each statement that `from_minio` makes stricter or removes, because clients may lose access."""
+    """Return a warning for each statement whose conversion by `from_minio` can deny requests that its author meant to allow."""
     document = _parsed(text)
     return restricted_statements(listed(document["Statement"]))[1] if document else []
 

@@ -28,7 +28,7 @@ _CHECKED_FOR: Final = {
     "GetBucketTagging": "ListTagsForResource",
     "PutBucketTagging": "TagResource UntagResource",
 }
-"""Maps an S3 action to a space-separated list of other actions. On MinIO, allowing that action allows the others too."""
+"""Maps an S3 action to a space-separated list of the other actions whose requests or effects it controls on MinIO."""
 _CONTROLLED_BY: Final = {
     f"s3:{other}".lower(): f"s3:{action}".lower()
     for action, others in _CHECKED_FOR.items()
@@ -59,7 +59,7 @@ def covered(patterns: Iterable[str]) -> frozenset[str]:
 
 
 def spelled(actions: AbstractSet[str]) -> list[str]:
-    """Convert lower-case action names to their usual spelling, such as `s3:GetObject`. Omit actions that MinIO lacks."""
+    """Convert lower-case action names to their usual spelling, such as `s3:GetObject`. Omit those with no MinIO equivalent."""
     return [_SPELLING[action] for action in sorted(actions) if action in _SPELLING]
 
 
@@ -87,7 +87,7 @@ def narrowed_actions(patterns: list[str], also_allowed: AbstractSet[str]) -> lis
 def without_actions(patterns: list[str], actions: AbstractSet[str]) -> list[str]:
     """Remove `actions` from a list of action patterns.
 
-    A wildcard pattern that matches any of them is replaced by the names of the other actions that it matches.
+    A wildcard pattern that matches any of them is replaced by the other actions that it matches and that have a MinIO equivalent.
     """
     kept = [pattern for pattern in patterns if actions.isdisjoint(actions_matching(pattern))]
     return kept + spelled(covered(patterns) - covered(kept) - actions)

@@ -54,7 +54,7 @@ _ONLY_HERE: Final = {
     "s3:object-lock-legal-hold": actions_named("s3", "PutObjectLegalHold"),
     "s3:object-lock-remaining-retention-days": actions_named("s3", "PutObject"),
 }
-"""Maps a condition key to the actions for which this server supports the key but MinIO does not."""
+"""Maps a condition key to the actions for which it can have a value on this server, but has none on MinIO."""
 _ONLY_ON_MINIO: Final = {_TAG_KEYS: _WITH_STORED_TAGS, "s3:versionid": _ON_LOCKS}
 
 

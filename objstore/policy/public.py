@@ -34,10 +34,7 @@ _RESTRICTING_OPERATORS: Final = frozenset(
     {"stringequals", "stringequalsignorecase", "stringlike", "arnequals", "arnlike"}
 )
 _PREFIX_BITS_MIN: Final = {4: 8, 6: 32}
-"""Maps an IP version to the minimum CIDR prefix length, in bits, that an `aws:SourceIp` condition needs to keep a policy private.
-
-A policy that allows all principals from a larger network is public.
-"""
+"""Maps an IP version to the minimum CIDR prefix length with which an `aws:SourceIp` condition makes a statement non-public."""
 
 
 def is_public(statements: Iterable[Mapping[str, Any]]) -> bool:

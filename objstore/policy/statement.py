@@ -47,7 +47,7 @@ class Reach(IntEnum):
     ACCOUNT = 1
     """The resource policy names only the caller's account, so an identity policy must allow the request as well."""
     EVERYONE = 2
-    """The resource policy names `*` or the caller's role. A permissions boundary or session policy can still deny the request."""
+    """The resource policy names `*` or the caller's role. The permissions boundary and session policies must also allow."""
     PARENT = 3
     """The resource policy names the user or account to which the caller's session belongs, not the session itself.
 

@@ -46,9 +46,9 @@ __all__ = [
 ]
 
 GENERATION_MAX: Final = 256
-"""The default number of files in each half of a drive's cache of open shard files.
+"""The default capacity of each of the two generations in a drive's cache of open shard files.
 
-One half holds the files used most recently. When it fills up, the files in the other half are closed and the halves swap roles.
+When the recent generation is full, the older one is evicted and the recent one takes its place.
 """
 _VERIFY_BYTES: Final = MIB
 _GAP_BYTES_MAX: Final = 512 * KIB

@@ -60,7 +60,7 @@ class DriveSettings(msgspec.Struct, frozen=True):
     If this reserve is too small, object deletes can fail on a full drive, because the catalog needs space to record them.
     """
     cache_size: int = GENERATION_MAX
-    """The number of files in each of the two generations of the drive's cache of open shard files."""
+    """The capacity of each of the two generations of the drive's open-file cache. Up to twice as many shard files stay open."""
 
 
 class PosixDrive:

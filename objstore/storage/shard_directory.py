@@ -134,9 +134,10 @@ class ShardDirectory:
 
     @property
     def failure(self) -> str:
-        """A description of the drive's write or fsync error, or "" if it had none. The node takes such a drive offline.
+        """A description of the drive's write or fsync error, or "" if it had none. The drive monitor takes such a drive offline.
 
-        Until it is offline, a drive with a write error still serves reads. After an fsync error, all operations fail at once.
+        After an fsync error, all operations fail at once. After a write error, the process that saw it can still read. If that is
+        a worker, it reports the error to the main process, where all operations then fail (`disable`).
         """
         return self._failure or self._write_error
 

@@ -24,7 +24,7 @@ class Reserve:
     """Tracks whether the drive of an unreplicated catalog has reached its free-space reserve."""
 
     def __init__(self, directory: Path, reserve_bytes: int | None, wal: WalLimiter) -> None:
-        """`reserve_bytes` is the space to keep free so that deletes can commit. None selects the default reserve."""
+        """`reserve_bytes` is the space to keep free for deletes. None selects the default of `objstore.storage.headroom`."""
         self._directory = directory
         self._reserve_bytes = reserve_bytes
         self._wal = wal

@@ -44,7 +44,10 @@ class Cut(NamedTuple):
 
 
 class Selection(Enum):
-    """The kinds of bucket snapshot listing. Each value is SQL: the columns to select, then one filter for each source table."""
+    """The kinds of bucket snapshot listing.
+
+    Each value has three SQL fragments: the columns to select, the filter on `objects` and the filter on `snapshot_entries`.
+    """
 
     OBJECTS = (LIST_COLUMNS, "sequence<{cut}", "sequence<{cut}")
     VERSIONS = (f"{LIST_COLUMNS}, version_id, 0, sequence", "sequence<{cut}", "sequence<{cut}")

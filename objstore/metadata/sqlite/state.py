@@ -1,4 +1,6 @@
-"""`CatalogState` on SQLite: the rows of one partition, within the writer's open transaction.
+"""`CatalogState` on SQLite: the rows of one metadata partition, within the writer's open transaction.
+
+A metadata partition holds parts of many buckets. Each such part is called a *bucket partition*.
 
 The state of each bucket partition, the applied log index and the counters are cached between transactions. Changes to frequently
 written tables are buffered. `flush` writes the cached and buffered changes once per transaction, and `load` discards them after a

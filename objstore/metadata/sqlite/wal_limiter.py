@@ -31,7 +31,10 @@ CHECKPOINT_STEP_BYTES: Final = 4 * MIB
 """The minimum growth of the WAL between one PASSIVE checkpoint and the next."""
 TRUNCATE_BYTES: Final = 256 * MIB
 BUSY_BALLAST_BYTES: Final = 2 * CHECKPOINT_BYTES
-"""The size of the ballast file (reserved disk space) under write load: enough for one WAL checkpoint and the deletes after it."""
+"""The target size of the ballast file (reserved disk space) once the WAL has exceeded 4 MiB.
+
+It is enough for one checkpoint of new pages, and for the deletes after it.
+"""
 IDLE_S: Final = 0.5
 """How long the catalog writer must be idle before it checkpoints the whole WAL."""
 

@@ -152,7 +152,8 @@ def advance_versioning(
     """Set a bucket partition's versioning state, unless the partition has already applied a later versioning change.
 
     Changes are ordered by `command.generation`, and in a tie "enabled" beats "suspended". So all partitions of the bucket
-    converge, in whatever order the commands arrive. If the bucket has object lock, "suspended" is stored as "enabled".
+    converge, in whatever order the commands arrive. A partition with object lock stores "suspended" as "enabled", which then
+    outranks the suspension in the other partitions.
     """
     versioning = Versioning.ENABLED if has_object_lock(bucket) else command.versioning
     rank = versioning_rank(command.generation, versioning)

@@ -26,7 +26,7 @@ __all__ = ["awaits_replication", "mark_deletions", "mark_replication"]
 def mark_replication(
     state: CatalogState, bucket: BucketPartition, command: MarkReplication
 ) -> Done:
-    """Record in each listed version whether its replication to one destination failed. Skips missing and damaged versions."""
+    """Record in each listed version the outcome of its replication to one destination. Skips missing and damaged versions."""
     name, revision = command.destination, 0 if bucket.settings is None else bucket.settings.revision
     for key, version_id, is_failed in command.versions:
         row = find_row(state, bucket, key, version_id)

@@ -399,15 +399,16 @@ class MoveShards(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     part: int
     misplaced: tuple[Misplaced, ...]
     placed_by: int = 0
-    """The placement ring version that the extent must have, or else the command raises `OperationAborted`. 0 accepts any."""
+    """The data ring version that the extent must have, or else the command raises `OperationAborted`. 0 accepts any."""
     ring_version: int = 0
-    """The placement ring version to record in the extent after its shards have moved. 0 keeps the recorded version."""
+    """The data ring version to record in the extent after its shards have moved. 0 keeps the recorded version."""
 
 
 class ReplaceExtent(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Replace an extent with a rewritten copy of the same data, such as one with another redundancy scheme.
 
-    The old extent (`data_id`) is queued for GC. If its version or part no longer has it, the new extent is queued instead.
+    The old extent is identified as in `MoveShards`, and is queued for GC. If its version or part no longer has it, the new extent
+    is queued instead.
     """
 
     key: ObjectKey
@@ -485,10 +486,7 @@ class AdvanceLog(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """The current time from the trusted clock, used to compute the age of change log entries."""
     age_s: int
     bytes_max: int
-    """The maximum size of the change log. The oldest entries are deleted to meet it, even if they are undelivered.
-
-    The same holds for entries that are older than `age_s`.
-    """
+    """The change log's size limit. Entries beyond this size or older than `age_s` are deleted even if they are undelivered."""
 
 
 class MarkReplication(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -510,7 +508,7 @@ class MarkDeletions(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
 
     destination: str
     pending: tuple[tuple[ObjectKey, VersionId], ...] = ()
-    """The version deletions that the replication destination still needs, as (key, version ID) pairs from the change log."""
+    """The (key, version ID) pairs of the deletions in the change log that have no tombstone for this destination yet."""
     acknowledged: tuple[tuple[ObjectKey, VersionId, int], ...] = ()
     """The deletions that the destination has acknowledged, as (key, version ID, change log entry number).
 
@@ -527,7 +525,10 @@ class BeginSnapshot(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
     snapshot: int
     name: str
     holds_writes: bool
-    """If True, puts and deletes fail with `OperationAborted` until `CommitSnapshot` marks the new bucket snapshot as ready."""
+    """If True, puts and deletes fail until `CommitSnapshot` marks the new bucket snapshot as ready.
+
+    They get `OperationAborted`, with the snapshot's ID in the detail `held_by_snapshot`.
+    """
 
 
 class CommitSnapshot(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -557,7 +558,10 @@ class Written(msgspec.Struct, frozen=True, array_like=True, tag=True):
 
 
 class Deleted(msgspec.Struct, frozen=True, array_like=True, tag=True):
-    """The result of a delete. `version_id` is None unless the command added a delete marker or named a version to delete."""
+    """The result of a delete.
+
+    `version_id` identifies the new delete marker, or the version that `DeleteVersion` removed. Otherwise it is None.
+    """
 
     found: bool
     is_delete_marker: bool

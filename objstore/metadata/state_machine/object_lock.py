@@ -72,7 +72,8 @@ def changed_lock(
 ) -> ObjectLock | None:
     """Return the object lock settings that result from applying the command to a version's `present` settings.
 
-    An active retention can only be extended, unless the command bypasses governance mode. Other changes raise `ObjectLocked`.
+    Raises `ObjectLocked` if the command would remove or shorten an active retention, or change its mode. The exception is a
+    retention in governance mode, if the command has `bypass_governance`.
     """
     check_lockable(bucket)
     lock = present or _NO_LOCK

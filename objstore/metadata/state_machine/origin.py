@@ -20,6 +20,9 @@ def with_stamps(
     """Return `new`, with `at` as the change time of each attribute (tags, legal hold, retention) that differs from `old`.
 
     Bucket replication resolves conflicts by these times, so each is made later than the previous one even if the clock goes back.
+    A changed version is also marked as pending for its replication destinations.
+
+    If `old` has no `origin` and the bucket has no stored settings, `new` is returned unchanged.
     """
     # An existing `origin` or stored bucket settings prove that every cluster node supports the `origin` field.
     if old.origin is None and bucket.settings is None:

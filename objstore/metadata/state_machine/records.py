@@ -120,7 +120,7 @@ class PartHead(NamedTuple):
 class TombstoneRow(NamedTuple):
     """A row of the table `tombstones`, which records a deleted version for bucket replication.
 
-    At the time `check_at`, the row is removed unless a replication destination has yet to acknowledge the deletion.
+    From the time `check_at` on, `AdvanceLog` removes the row if no replication destination still needs the deletion.
     """
 
     key: ObjectKey

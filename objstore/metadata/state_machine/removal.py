@@ -52,7 +52,14 @@ def removable_version(
     *,
     bypass_governance: bool = False,
 ) -> ObjectVersion | None:
-    """Decode a version before its deletion. Return None if its record is damaged. Raises `ObjectLocked` if a lock protects it."""
+    """Check that the version in `row` may be deleted, and return it decoded. Raises `ObjectLocked` if a lock protects it.
+
+    For a damaged record the result is None, with two exceptions:
+
+    * `CorruptRecord` is raised if another replica may have an intact copy and the deletion needs the record. A delete marker or
+      an inline object does not need it, unless the bucket has a restore window, snapshots or (for an object) object lock.
+    * Otherwise, in a bucket with object lock, anything but a delete marker raises `ObjectLocked`, because its lock is unknown.
+    """
     try:
         version = version_of(row)
     except CorruptRecord:

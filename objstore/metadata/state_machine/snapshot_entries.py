@@ -9,7 +9,7 @@ snapshot, the key's previous object is recorded in an *entry* of that snapshot. 
 A new key needs no entry, because its sequence number is above every cut. A noncurrent version that becomes current again keeps
 its old sequence number, so an entry marked `ABSENT` hides it from the snapshots in which it was not current.
 
-An entry refers to a version but owns no data. When the version is deleted or overwritten, a hidden row keeps its data
+An entry refers to a version but owns no data. When the version is removed from the bucket, a hidden row keeps its data
 (`objstore.metadata.state_machine.retired`).
 """
 

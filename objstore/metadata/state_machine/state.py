@@ -243,7 +243,7 @@ class CatalogState(Protocol):
     def newer_times(
         self, bucket: BucketPartition, key: ObjectKey, sequence: int, limit: int
     ) -> Sequence[int]:
-        """Return the last-modified times of the first `limit` noncurrent versions numbered above `sequence`, oldest first."""
+        """Return the last-modified times of up to `limit` noncurrent versions of `key` after `sequence`, oldest first."""
         ...
 
     def scan_current(
@@ -257,7 +257,7 @@ class CatalogState(Protocol):
     ) -> Sequence[VersionRow]:
         """Return up to `limit` rows of the `versions` table that follow the position `after`, a (key, sequence number) pair.
 
-        Keys are in descending order, and the versions of each key are oldest first.
+        Keys are in descending order, and the versions of each key are oldest first. If `after` is None, start at the last key.
         """
         ...
 
@@ -352,7 +352,7 @@ class CatalogState(Protocol):
     ) -> None: ...
 
     def forget_finished(self, before: Instant) -> None:
-        """Delete a limited batch of the stored results of uploads that were completed before the time `before`."""
+        """Delete a limited batch of the stored results of uploads and renames that completed before the time `before`."""
         ...
 
     # --- queues

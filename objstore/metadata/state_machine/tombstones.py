@@ -39,7 +39,7 @@ __all__ = [
 ]
 
 GRACE_MS: Final = 3_600_000
-"""How long a tombstone is kept after the deletion or its last acknowledgement by a replication destination.
+"""The minimum time for which a tombstone is kept after the deletion or its last acknowledgement by a replication destination.
 
 During this time, a replicated copy of the deleted version may still be in flight.
 """

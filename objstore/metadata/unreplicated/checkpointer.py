@@ -50,7 +50,10 @@ class Checkpointer:
         self._is_paused = False
         self.is_running = False
         self.is_finished = False
-        """True once background checkpoints have nearly caught up or are stalled. The writer then checkpoints the rest itself."""
+        """True once background checkpoints have nearly caught up or are stalled.
+
+        The writer then checkpoints the rest itself, and calls `reset`.
+        """
 
     def advance(self) -> bool:
         """Start a background WAL checkpoint if one is due. The writer calls this between commits.

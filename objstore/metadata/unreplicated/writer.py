@@ -71,7 +71,7 @@ _WITH_PARTS: Final = (CompleteUpload, CopyVersion)
 
 
 def _is_slow(command: Command) -> bool:
-    """Return whether a command aborts an upload or lists over 500 parts. If so, it counts as too slow for the event loop."""
+    """Return whether a command may visit too many parts to run on the event loop: an abort, or a long part list."""
     return type(command) is AbortUpload or (
         isinstance(command, _WITH_PARTS) and len(command.parts) > LOOP_PARTS_MAX
     )
