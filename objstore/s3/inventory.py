@@ -21,7 +21,7 @@ from objstore.s3.encryption import check_key_id
 from objstore.s3.operation import Encoder, Operation
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
-from objstore.s3.xml import Element, tag
+from objstore.s3.xml import Element, nested, optional_tags, tag
 
 __all__ = [
     "BUCKET_ARN",
@@ -123,8 +123,8 @@ def _encode(value: Inventory, _request: S3Request) -> Reply:
 
 
 def _encode_page(page: InventoryPage, request: S3Request) -> Reply:
-    inner = _optional("ContinuationToken", request.query.get("continuation-token"))
-    inner += "".join(_nested(_ROOT, _render(value)) for value in page.inventories)
+    inner = optional_tags(ContinuationToken=request.query.get("continuation-token"))
+    inner += "".join(nested(_ROOT, _render(value)) for value in page.inventories)
     inner += tag("IsTruncated", page.is_truncated)
     if page.is_truncated:
         inner += tag("NextContinuationToken", page.inventories[-1].id)
@@ -190,26 +190,17 @@ def _encryption(element: Element | None) -> tuple[str, str]:
 
 
 def _render(value: Inventory) -> str:
-    destination = _optional("AccountId", value.account_id)
-    destination += tag("Bucket", BUCKET_ARN + value.bucket) + tag("Format", value.format)
-    destination += _optional("Prefix", value.prefix)
+    destination = optional_tags(AccountId=value.account_id, Bucket=BUCKET_ARN + value.bucket)
+    destination += optional_tags(Format=value.format, Prefix=value.prefix)
     if value.encryption:
         key_id = tag("KeyId", value.key_id) if value.encryption == "SSE-KMS" else ""
-        destination += _nested("Encryption", f"<{value.encryption}>{key_id}</{value.encryption}>")
+        destination += nested("Encryption", f"<{value.encryption}>{key_id}</{value.encryption}>")
     return (
         tag("Id", value.id)
         + tag("IsEnabled", value.is_enabled)
-        + _nested("Filter", _optional("Prefix", value.filter_prefix))
-        + _nested("Destination", _nested("S3BucketDestination", destination))
-        + _nested("Schedule", tag("Frequency", value.frequency))
+        + nested("Filter", optional_tags(Prefix=value.filter_prefix))
+        + nested("Destination", nested("S3BucketDestination", destination))
+        + nested("Schedule", tag("Frequency", value.frequency))
         + tag("IncludedObjectVersions", value.versions)
-        + _nested("OptionalFields", "".join(tag("Field", field) for field in value.fields))
+        + nested("OptionalFields", "".join(tag("Field", field) for field in value.fields))
     )
-
-
-def _nested(name: str, inner: str) -> str:
-    return f"<{name}>{inner}</{name}>" if inner else ""
-
-
-def _optional(name: str, value: str | None) -> str:
-    return "" if value is None else tag(name, value)

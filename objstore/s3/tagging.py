@@ -21,9 +21,16 @@ from objstore.model.limits import (
     TAG_VALUE_UNITS_MAX,
 )
 from objstore.model.objects import Tags
-from objstore.s3.xml import Element
+from objstore.s3.xml import Element, tag
 
-__all__ = ["bucket_tags", "check_object_tags", "object_tags", "parse_tagging_header", "tag_set_of"]
+__all__ = [
+    "bucket_tags",
+    "check_object_tags",
+    "object_tags",
+    "parse_tagging_header",
+    "tag_elements",
+    "tag_set_of",
+]
 
 _HEADER_TEXT: Final = (
     "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters "
@@ -74,6 +81,10 @@ def bucket_tags(document: Element) -> Tags:
 def tag_set_of(parent: Element) -> Tags:
     """Read the Tag children of a bucket's new configuration (s3 rule 6.11.1); errors as `bucket_tags`."""
     return _checked_for_buckets(_unique(_pairs_of(parent)))
+
+
+def tag_elements(tags: Tags) -> str:
+    return "".join([f"<Tag>{tag('Key', key)}{tag('Value', value)}</Tag>" for key, value in tags])
 
 
 def _pairs_of_document(document: Element) -> list[tuple[str, str]]:

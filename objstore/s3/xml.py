@@ -29,6 +29,8 @@ __all__ = [
     "document",
     "escape_bytes",
     "escape_text",
+    "nested",
+    "optional_tags",
     "tag",
 ]
 
@@ -277,6 +279,16 @@ def tag(name: str, value: str | int) -> str:
     if isinstance(value, bool):
         return f"<{name}>{'true' if value else 'false'}</{name}>"
     return f"<{name}>{value}</{name}>"
+
+
+def optional_tags(**values: str | int | None) -> str:
+    """Return an element for each value that is not None, in the order of the arguments."""
+    return "".join([tag(name, value) for name, value in values.items() if value is not None])
+
+
+def nested(name: str, inner: str) -> str:
+    """Return an element around the XML `inner`, or nothing if that is empty."""
+    return inner and f"<{name}>{inner}</{name}>"
 
 
 def document(root: str, inner: str) -> bytes:

@@ -30,8 +30,8 @@ from objstore.s3.configurations.kind import ConfigurationKind
 from objstore.s3.decode.address import required
 from objstore.s3.encryption import check_key_id
 from objstore.s3.storage_class import storage_class_of
-from objstore.s3.tagging import tag_set_of
-from objstore.s3.xml import Element, tag
+from objstore.s3.tagging import tag_elements, tag_set_of
+from objstore.s3.xml import Element, nested, optional_tags, tag
 
 __all__ = ["REPLICATION", "SavedReplication"]
 
@@ -205,42 +205,32 @@ def _render(value: Replication) -> str:
 
 def _render_rule(rule: ReplicationRule) -> str:
     wanted = rule.filter
-    conditions = "" if wanted.prefix is None else tag("Prefix", wanted.prefix)
-    conditions += "".join(_nest("Tag", tag("Key", k) + tag("Value", v)) for k, v in wanted.tags)
+    conditions = optional_tags(Prefix=wanted.prefix) + tag_elements(wanted.tags)
     if wanted.form is FilterForm.AND:
         conditions = f"<And>{conditions}</And>"
     if wanted.form is not FilterForm.RULE:
         conditions = f"<Filter>{conditions}</Filter>"
-    destination = (
-        tag("Bucket", rule.bucket_arn)
-        + (rule.storage_class and tag("StorageClass", rule.storage_class))
-        + _nest(
-            "EncryptionConfiguration", rule.kms_key_id and tag("ReplicaKmsKeyID", rule.kms_key_id)
-        )
-    )
+    destination = optional_tags(Bucket=rule.bucket_arn, StorageClass=rule.storage_class or None)
+    key_id = optional_tags(ReplicaKmsKeyID=rule.kms_key_id or None)
+    destination += nested("EncryptionConfiguration", key_id)
     criteria = _render_switches(_CRITERIA, (rule.replica_changes, rule.kms_objects))
-    return _nest(
+    return nested(
         "Rule",
-        tag("ID", rule.rule_id)
-        + ("" if rule.priority is None else tag("Priority", rule.priority))
+        optional_tags(ID=rule.rule_id, Priority=rule.priority)
         + conditions
         + tag("Status", "Enabled" if rule.is_enabled else "Disabled")
-        + _nest("SourceSelectionCriteria", criteria)
-        + _nest("Destination", destination)
+        + nested("SourceSelectionCriteria", criteria)
+        + nested("Destination", destination)
         + _render_switches(_SWITCHES, (rule.markers, rule.deletes, rule.existing)),
     )
 
 
 def _render_switches(names: Sequence[str], values: Sequence[bool | None]) -> str:
     return "".join(
-        _nest(name, tag("Status", "Enabled" if is_on else "Disabled"))
+        nested(name, tag("Status", "Enabled" if is_on else "Disabled"))
         for name, is_on in zip(names, values, strict=True)
         if is_on is not None
     )
-
-
-def _nest(name: str, inner: str) -> str:
-    return inner and f"<{name}>{inner}</{name}>"
 
 
 REPLICATION: Final = ConfigurationKind(

@@ -10,7 +10,7 @@ from objstore.model.cors import CORS_CODEC, CorsConfiguration, CorsRule
 from objstore.model.errors import BadRequestError, MalformedXml, NoSuchCorsConfiguration
 from objstore.model.limits import CORS_RULES_MAX
 from objstore.s3.configurations.kind import ConfigurationKind
-from objstore.s3.xml import Element, tag
+from objstore.s3.xml import Element, optional_tags, tag
 
 __all__ = ["CORS"]
 
@@ -94,11 +94,10 @@ def _render(configuration: CorsConfiguration) -> str:
 
 
 def _render_rule(rule: CorsRule) -> str:
-    inner = "" if rule.rule_id is None else tag("ID", rule.rule_id)
+    inner = optional_tags(ID=rule.rule_id)
     inner += _tags("AllowedOrigin", rule.origins) + _tags("AllowedMethod", rule.methods)
     inner += _tags("AllowedHeader", rule.headers) + _tags("ExposeHeader", rule.exposed)
-    if rule.max_age_s is not None:
-        inner += tag("MaxAgeSeconds", rule.max_age_s)
+    inner += optional_tags(MaxAgeSeconds=rule.max_age_s)
     return f"<CORSRule>{inner}</CORSRule>"
 
 

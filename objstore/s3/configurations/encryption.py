@@ -11,7 +11,7 @@ from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.kind import ConfigurationKind
 from objstore.s3.decode.address import required
 from objstore.s3.encryption import ALGORITHMS, UNSUPPORTED_ALGORITHMS, check_key_id, mode_of
-from objstore.s3.xml import Element, tag
+from objstore.s3.xml import Element, nested, tag
 
 __all__ = ["ENCRYPTION"]
 
@@ -71,9 +71,7 @@ def _render(value: DefaultEncryption) -> str:
         key_id = tag("KMSMasterKeyID", value.key_id) if value.key_id else ""
         rule = f"<{_DEFAULT}>{tag('SSEAlgorithm', ALGORITHMS[value.mode])}{key_id}</{_DEFAULT}>"
     rule += tag("BucketKeyEnabled", value.bucket_key)
-    if value.blocked:
-        types = "".join(tag("EncryptionType", name) for name in value.blocked)
-        rule += f"<{_BLOCKED}>{types}</{_BLOCKED}>"
+    rule += nested(_BLOCKED, "".join(tag("EncryptionType", name) for name in value.blocked))
     return f"<Rule>{rule}</Rule>"
 
 

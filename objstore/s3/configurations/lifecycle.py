@@ -24,7 +24,8 @@ from objstore.s3.configurations.lifecycle_parser import parse_lifecycle
 from objstore.s3.dates import iso_date
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
-from objstore.s3.xml import Element, tag
+from objstore.s3.tagging import tag_elements
+from objstore.s3.xml import Element, optional_tags, tag
 
 __all__ = ["LIFECYCLE", "MINIMUM_SIZE_HEADER", "parse_minimum_size"]
 
@@ -74,10 +75,12 @@ def _rule(rule: Rule) -> str:
         tag("Status", "Enabled" if rule.is_enabled else "Disabled"),
     ]
     for step in rule.transitions:
-        fields = _fields(Days=step.days, Date=_date(step.date), StorageClass=step.storage_class)
+        fields = optional_tags(
+            Days=step.days, Date=_date(step.date), StorageClass=step.storage_class
+        )
         parts.append(_element("Transition", fields))
     if expiration := rule.expiration:
-        fields = _fields(
+        fields = optional_tags(
             Days=expiration.days,
             Date=_date(expiration.date),
             ExpiredObjectDeleteMarker=expiration.removes_lone_markers,
@@ -91,28 +94,24 @@ def _rule(rule: Rule) -> str:
 
 
 def _filter(wanted: Filter) -> str:
-    inner = _fields(Prefix=wanted.prefix)
+    inner = optional_tags(Prefix=wanted.prefix)
     if wanted.form is FilterForm.RULE:
         return inner
-    inner += "".join([_element("Tag", _fields(Key=key, Value=value)) for key, value in wanted.tags])
-    inner += _fields(
+    inner += tag_elements(wanted.tags)
+    inner += optional_tags(
         ObjectSizeGreaterThan=wanted.larger_than, ObjectSizeLessThan=wanted.smaller_than
     )
     return _element("Filter", _element("And", inner) if wanted.form is FilterForm.AND else inner)
 
 
 def _noncurrent(step: NoncurrentAction) -> str:
-    fields = _fields(
+    fields = optional_tags(
         NoncurrentDays=step.days,
         NewerNoncurrentVersions=step.retained,
         StorageClass=step.storage_class or None,
     )
     name = "NoncurrentVersionTransition" if step.storage_class else "NoncurrentVersionExpiration"
     return _element(name, fields)
-
-
-def _fields(**values: str | int | None) -> str:
-    return "".join([tag(name, value) for name, value in values.items() if value is not None])
 
 
 def _element(name: str, inner: str) -> str:

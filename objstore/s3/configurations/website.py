@@ -15,7 +15,7 @@ from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.website import WEBSITE_CODEC, Redirect, RoutingRule, WebsiteConfiguration
 from objstore.s3.configurations.kind import ConfigurationKind
 from objstore.s3.decode.address import required
-from objstore.s3.xml import Element, tag
+from objstore.s3.xml import Element, nested, optional_tags
 
 __all__ = ["WEBSITE"]
 
@@ -167,7 +167,7 @@ def _render(website: WebsiteConfiguration) -> str:
     return (
         _group("IndexDocument", Suffix=website.index_suffix)
         + _group("ErrorDocument", Key=website.error_key)
-        + (rules and f"<RoutingRules>{rules}</RoutingRules>")
+        + nested("RoutingRules", rules)
     )
 
 
@@ -191,8 +191,7 @@ def _render_redirect(name: str, redirect: Redirect) -> str:
 
 def _group(name: str, **children: str | int | None) -> str:
     """Return an element with the children that are set, or nothing if none is."""
-    inner = "".join(tag(child, value) for child, value in children.items() if value is not None)
-    return inner and f"<{name}>{inner}</{name}>"
+    return nested(name, optional_tags(**children))
 
 
 WEBSITE: Final = ConfigurationKind(

@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 
 from objstore.model.digests import encode_digest
 from objstore.model.names import VersionId
-from objstore.model.objects import ObjectVersion, Part, SystemMetadata, Tags
+from objstore.model.objects import ObjectVersion, Part, SystemMetadata
 from objstore.s3.checksums import checksum_headers
 from objstore.s3.dates import http_date, iso_date
 from objstore.s3.encode.documents import checksum_elements, version_header, xml_reply
@@ -30,6 +30,7 @@ from objstore.s3.ranges import content_range
 from objstore.s3.reply import HeaderPairs, Reply
 from objstore.s3.request import S3Request
 from objstore.s3.storage_class import ARCHIVES, RESTORED, STANDARD, shown_class
+from objstore.s3.tagging import tag_elements
 from objstore.s3.uris import with_query
 from objstore.s3.xml import escape_bytes, tag
 
@@ -285,17 +286,13 @@ def _failed(result: DeleteResult) -> str:
 
 def tagging(output: TaggingOutput, _request: S3Request) -> Reply:
     """Write a tag set; an object without tags has an empty one (s3 rule 4.8.4)."""
-    inner = f"<TagSet>{_tag_elements(output.tags)}</TagSet>"
+    inner = f"<TagSet>{tag_elements(output.tags)}</TagSet>"
     return xml_reply("Tagging", inner, version_header(output.version_id))
 
 
 def resource_tags(output: TaggingOutput, _request: S3Request) -> Reply:
     """Write the tags of a bucket as S3 Control does."""
-    return xml_reply("ListTagsForResourceResult", f"<Tags>{_tag_elements(output.tags)}</Tags>")
-
-
-def _tag_elements(tags: Tags) -> str:
-    return "".join([f"<Tag>{tag('Key', key)}{tag('Value', value)}</Tag>" for key, value in tags])
+    return xml_reply("ListTagsForResourceResult", f"<Tags>{tag_elements(output.tags)}</Tags>")
 
 
 def done(output: EmptyOutput, _request: S3Request) -> Reply:

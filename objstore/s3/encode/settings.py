@@ -18,7 +18,7 @@ from objstore.s3.outputs import (
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
 from objstore.s3.unset import EMPTY_DOCUMENTS
-from objstore.s3.xml import tag
+from objstore.s3.xml import optional_tags, tag
 
 __all__ = ["acl", "legal_hold", "policy", "policy_status", "quota", "retention", "unset_setting"]
 
@@ -67,13 +67,8 @@ def policy_status(output: PolicyStatusOutput, _request: S3Request) -> Reply:
 
 def quota(output: QuotaOutput, _request: S3Request) -> Reply:
     """Write GetBucketQuota, an objstore extension: the limits that are set, and the usage."""
-    shown = {
-        "Bytes": output.quota.bytes_max,
-        "Objects": output.quota.objects_max,
-        "UsedBytes": output.used_bytes,
-        "UsedObjects": output.used_objects,
-    }
-    inner = "".join(tag(name, str(value)) for name, value in shown.items() if value is not None)
+    inner = optional_tags(Bytes=output.quota.bytes_max, Objects=output.quota.objects_max)
+    inner += optional_tags(UsedBytes=output.used_bytes, UsedObjects=output.used_objects)
     return xml_reply("QuotaConfiguration", inner)
 
 
