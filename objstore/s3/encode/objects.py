@@ -253,12 +253,11 @@ def delete_object(output: DeleteObjectOutput, _request: S3Request) -> Reply:
 
 def delete_objects(output: DeleteObjectsOutput, _request: S3Request) -> Reply:
     """Write one line per key, or per failure when the client wants quiet (s3 rule 4.14.4)."""
-    lines = [_failed(result) for result in output.results if result.error is not None]
-    if not output.is_quiet:
-        lines = [
-            _deleted(result) if result.error is None else _failed(result)
-            for result in output.results
-        ]
+    lines = [
+        _deleted(result) if result.error is None else _failed(result)
+        for result in output.results
+        if result.error is not None or not output.is_quiet
+    ]
     return xml_reply("DeleteResult", "".join(lines))
 
 
