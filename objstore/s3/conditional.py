@@ -13,10 +13,12 @@ from objstore.model.errors import NotModified, PreconditionFailed
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.s3.dates import parse_http_date
 from objstore.s3.inputs import ReadConditions
+from objstore.s3.request import Headers
 
 __all__ = [
     "evaluate_copy_source",
     "evaluate_read",
+    "parse_conditions",
     "parse_etags",
     "range_applies",
     "strip_etag",
@@ -89,6 +91,16 @@ def range_applies(if_range: str | None, *, etag: str, last_modified: Instant) ->
     if date_s is not None:
         return date_s == last_modified // MS_PER_SECOND
     return not if_range.startswith("W/") and strip_etag(if_range) == etag
+
+
+def parse_conditions(headers: Headers, prefix: str = "") -> ReadConditions:
+    """Parse the four `If-*` headers whose names start with `prefix`. Invalid dates are ignored (s3 rule 4.1.4)."""
+    return ReadConditions(
+        if_match=parse_etags(headers.get(f"{prefix}if-match")),
+        if_none_match=parse_etags(headers.get(f"{prefix}if-none-match")),
+        if_modified_since_s=parse_http_date(headers.get(f"{prefix}if-modified-since")),
+        if_unmodified_since_s=parse_http_date(headers.get(f"{prefix}if-unmodified-since")),
+    )
 
 
 def parse_etags(text: str | None) -> tuple[str, ...] | None:

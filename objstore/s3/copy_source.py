@@ -11,10 +11,9 @@ from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.names import BucketName, ObjectKey, VersionId, is_bucket_name
 from objstore.model.snapshots import parse_snapshot_id
 from objstore.s3.arguments import parse_version_id
-from objstore.s3.conditional import parse_etags
-from objstore.s3.dates import parse_http_date
+from objstore.s3.conditional import parse_conditions
 from objstore.s3.encryption import source_customer_key
-from objstore.s3.inputs import CopySource, ReadConditions
+from objstore.s3.inputs import CopySource
 from objstore.s3.request import Headers
 
 __all__ = [
@@ -24,7 +23,6 @@ __all__ = [
     "parse_source",
     "parse_source_range",
     "selected_snapshot",
-    "source_conditions",
 ]
 
 SNAPSHOT_VERSION: Final = "x-tigris-snapshot-version"
@@ -38,7 +36,7 @@ _RANGE: Final = re.compile(r"bytes=([0-9]{1,19})-([0-9]{1,19})", re.ASCII)
 def copy_source(headers: Headers) -> CopySource:
     """Parse the source of a copy and its conditions. Raises `InvalidArgument` or `KeyTooLong`."""
     bucket, key, version_id = parse_source(headers.get(_HEADER, ""))
-    conditions = source_conditions(headers, f"{_HEADER}-")
+    conditions = parse_conditions(headers, f"{_HEADER}-")
     owner = headers.get("x-amz-source-expected-bucket-owner")
     snapshot = selected_snapshot(headers.get(SNAPSHOT_VERSION))
     customer_key = source_customer_key(headers)
@@ -55,16 +53,6 @@ def selected_snapshot(text: str | None) -> int:
             argument_value=(text or "")[:200],
         )
     return snapshot_id
-
-
-def source_conditions(headers: Headers, prefix: str) -> ReadConditions:
-    """Parse the four `If-*` headers whose names start with `prefix`."""
-    return ReadConditions(
-        if_match=parse_etags(headers.get(f"{prefix}if-match")),
-        if_none_match=parse_etags(headers.get(f"{prefix}if-none-match")),
-        if_modified_since_s=_date(headers.get(f"{prefix}if-modified-since")),
-        if_unmodified_since_s=_date(headers.get(f"{prefix}if-unmodified-since")),
-    )
 
 
 def parse_source(value: str) -> tuple[BucketName, ObjectKey, VersionId | None]:
@@ -127,7 +115,3 @@ def _decoded(text: str, value: str) -> str:
 
 def _refused(text: str, value: str) -> InvalidArgument:
     return InvalidArgument(text, argument_name=_HEADER, argument_value=value)
-
-
-def _date(text: str | None) -> int | None:
-    return None if text is None else parse_http_date(text)

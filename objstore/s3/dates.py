@@ -89,12 +89,12 @@ _FORMS: Final = tuple(
 )
 
 
-def parse_http_date(text: str) -> int | None:
-    """Return a date as Unix seconds, or None if it is invalid. Fractions of a second are truncated.
+def parse_http_date(text: str | None) -> int | None:
+    """Return a date as Unix seconds, or None if it is absent or invalid. Fractions of a second are truncated.
 
     Accepts RFC 1123, RFC 850 and asctime (RFC 9110 section 5.6.7), and ISO 8601.
     """
-    return _parsed(text) if len(text) <= _DATE_LENGTH_MAX else None
+    return _parsed(text) if text is not None and len(text) <= _DATE_LENGTH_MAX else None
 
 
 @lru_cache(maxsize=1024)

@@ -13,7 +13,7 @@ from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.names import BucketName, ObjectKey
 from objstore.model.objects import Tags
 from objstore.s3.arguments import invalid_argument
-from objstore.s3.copy_source import source_conditions
+from objstore.s3.conditional import parse_conditions
 from objstore.s3.inputs import ReadConditions
 from objstore.s3.request import Headers
 
@@ -71,8 +71,8 @@ def parse_rename(bucket: BucketName, key: ObjectKey, headers: Headers) -> Rename
         key,
         source,
         None if is_certain else ObjectKey(path),
-        source_conditions(headers, f"{RENAME_SOURCE}-"),
-        source_conditions(headers, ""),
+        parse_conditions(headers, f"{RENAME_SOURCE}-"),
+        parse_conditions(headers),
         token or "",
     )
 

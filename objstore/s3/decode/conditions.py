@@ -11,8 +11,7 @@ from typing import Final
 from objstore.model.errors import NotImplementedByStore
 from objstore.model.names import VersionId
 from objstore.model.objects import Conditions
-from objstore.s3.conditional import parse_etags, strip_etag
-from objstore.s3.dates import parse_http_date
+from objstore.s3.conditional import parse_conditions, strip_etag
 from objstore.s3.decode.unsupported import not_implemented
 from objstore.s3.inputs import ReadConditions
 from objstore.s3.request import Headers
@@ -43,12 +42,7 @@ def read_conditions(headers: Headers) -> ReadConditions:
     """Read the four conditions of a GET or HEAD; dates that cannot be parsed are ignored (s3 rule 4.1.4)."""
     if _CONDITION_NAMES.isdisjoint(headers):
         return NO_READ_CONDITIONS
-    return ReadConditions(
-        if_match=parse_etags(headers.get("if-match")),
-        if_none_match=parse_etags(headers.get("if-none-match")),
-        if_modified_since_s=_date(headers.get("if-modified-since")),
-        if_unmodified_since_s=_date(headers.get("if-unmodified-since")),
-    )
+    return parse_conditions(headers)
 
 
 def write_conditions(headers: Headers) -> Conditions:
@@ -105,7 +99,3 @@ def _unaccepted(shown: str) -> NotImplementedByStore:
     return not_implemented(
         shown, reason=f"We don't accept the provided value of {shown} header for this API"
     )
-
-
-def _date(text: str | None) -> int | None:
-    return None if text is None else parse_http_date(text)
