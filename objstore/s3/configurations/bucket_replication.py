@@ -21,12 +21,12 @@ from objstore.model.errors import (
     NotImplementedByStore,
 )
 from objstore.model.lifecycle import Filter, FilterForm
-from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.targets import target_name
 from objstore.model.versioned import RecordCodec
 from objstore.policy.grant import Grant, RuleGrant
 from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.kind import ConfigurationKind
+from objstore.s3.configurations.lifecycle_parser import parse_prefix
 from objstore.s3.decode.address import required
 from objstore.s3.encryption import check_key_id
 from objstore.s3.storage_class import storage_class_of
@@ -125,7 +125,7 @@ def _switch(parent: Element, name: str) -> bool | None:
 def _filter(rule: Element) -> Filter:
     element = rule.child("Filter")
     if element is None:
-        return Filter(FilterForm.RULE, _prefix(rule))
+        return Filter(FilterForm.RULE, parse_prefix(rule))
     if rule.child("Prefix") is not None:
         raise MalformedXml("A rule cannot have both Filter and Prefix.")
     if len(element.children) > 1:  # MinIO's SDK also writes the unused conditions, but empty.
@@ -137,14 +137,7 @@ def _filter(rule: Element) -> Filter:
     holder = element.child("And") or element
     holder.only(("Prefix", "Tag"))
     tags = tag_set_of(Element("TagSet", children=tuple(holder.children_named("Tag"))))
-    return Filter(FilterForm(holder.name), _prefix(holder), tags)
-
-
-def _prefix(parent: Element) -> str | None:
-    prefix = parent.text_of("Prefix")
-    if prefix is not None and len(prefix.encode()) > KEY_BYTES_MAX:
-        raise BadRequestError(f"The maximum size of a prefix is {KEY_BYTES_MAX}")
-    return prefix
+    return Filter(FilterForm(holder.name), parse_prefix(holder), tags)
 
 
 def _destination(arn: str, role: str) -> str:

@@ -39,7 +39,7 @@ from objstore.model.objects import Tags
 from objstore.s3.tagging import tag_set_of
 from objstore.s3.xml import Element
 
-__all__ = ["parse_lifecycle", "parse_time"]
+__all__ = ["parse_lifecycle", "parse_prefix", "parse_time"]
 
 _CONDITIONS: Final = ("Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan")
 _NONCURRENT: Final = ("NoncurrentDays", "NewerNoncurrentVersions")
@@ -182,7 +182,7 @@ def _with_unique_ids(rules: Sequence[Rule]) -> Iterator[Rule]:
 
 def _filter(rule: Element) -> Filter:
     """Read the conditions of a rule. `mc` adds an empty `Filter` to each rule that has the deprecated `Prefix`."""
-    element, prefix = rule.child("Filter"), _prefix(rule)
+    element, prefix = rule.child("Filter"), parse_prefix(rule)
     if element is None and prefix is None:
         raise MalformedXml("A rule must have a Filter. An empty Filter selects all objects.")
     if element is None:
@@ -206,10 +206,10 @@ def _conditions(element: Element) -> Filter:
     smaller = _integer(holder, "ObjectSizeLessThan", least=1, bits=63)
     if larger is not None and smaller is not None and larger >= smaller:
         raise BadRequestError("'ObjectSizeLessThan' must be greater than 'ObjectSizeGreaterThan'.")
-    return Filter(FilterForm(holder.name), _prefix(holder), _tags(holder), larger, smaller)
+    return Filter(FilterForm(holder.name), parse_prefix(holder), _tags(holder), larger, smaller)
 
 
-def _prefix(parent: Element) -> str | None:
+def parse_prefix(parent: Element) -> str | None:
     prefix = parent.text_of("Prefix")
     if prefix is not None and len(prefix.encode()) > KEY_BYTES_MAX:
         raise BadRequestError(f"The maximum size of a prefix is {KEY_BYTES_MAX}")
