@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-import msgspec
-
 from objstore.model.notifications import NotificationRule
 from objstore.s3.configurations.notification import check_events
 from objstore.s3.operation import Access, row
@@ -28,15 +26,13 @@ def _decode(request: S3Request, _document: object) -> NotificationRule:
     return NotificationRule("Config", "", "", events, query.get("prefix"), query.get("suffix"))
 
 
-LISTEN: Final = msgspec.structs.replace(
-    row(
-        "ListenBucketNotification",
-        "GET /B?{events}",
-        "s3:ListenBucketNotification",
-        Access.OWNER,
-        parameters="prefix suffix ping",
-        handler="listen_bucket_notification",
-    ),
+LISTEN: Final = row(
+    "ListenBucketNotification",
+    "GET /B?{events}",
+    "s3:ListenBucketNotification",
+    Access.OWNER,
+    parameters="prefix suffix ping",
+    handler="listen_bucket_notification",
     decode=_decode,
     encode=lambda _output, _request: Reply(200, _HEADERS),
 )

@@ -175,6 +175,8 @@ def row(  # noqa: PLR0913 - the columns of a table
     names_region: bool = False,
     superseded_by: str | None = None,
     handler: str | None = None,
+    decode: Decoder | None = None,
+    encode: Encoder | None = None,
 ) -> Operation:
     """Build a row from a request line in S3's own notation.
 
@@ -209,4 +211,6 @@ def row(  # noqa: PLR0913 - the columns of a table
         names_region=names_region,
         superseded_by=superseded_by,
         handler=handler,
+        decode=decode,
+        encode=encode,
     )

@@ -72,41 +72,35 @@ def _requested(request: S3Request) -> str | None:
     return request.headers.get(SNAPSHOT_VERSION, request.query.get(SNAPSHOT_VERSION))
 
 
-_CREATE_SNAPSHOT: Final = replace(
-    row(
-        "CreateBucketSnapshot",
-        "PUT /B",
-        "s3:CreateBucketSnapshot",
-        Access.OWNER,
-        headers=(_SNAPSHOT,),
-        body=BodyKind.XML,
-        handler="create_bucket_snapshot",
-    ),
+_CREATE_SNAPSHOT: Final = row(
+    "CreateBucketSnapshot",
+    "PUT /B",
+    "s3:CreateBucketSnapshot",
+    Access.OWNER,
+    headers=(_SNAPSHOT,),
+    body=BodyKind.XML,
+    handler="create_bucket_snapshot",
     decode=_decode_name,
     encode=lambda found, _: Reply(200, [(SNAPSHOT_VERSION.encode(), b"%d" % found)]),
 )
-_LIST_SNAPSHOTS: Final = replace(
-    row(
-        "ListBucketSnapshots",
-        "GET /B",
-        "s3:ListBucketSnapshots",
-        Access.OWNER,
-        headers=(_SNAPSHOT,),
-        handler="list_bucket_snapshots",
-    ),
+_LIST_SNAPSHOTS: Final = row(
+    "ListBucketSnapshots",
+    "GET /B",
+    "s3:ListBucketSnapshots",
+    Access.OWNER,
+    headers=(_SNAPSHOT,),
+    handler="list_bucket_snapshots",
     decode=lambda *_: None,
     encode=_encode_list,
 )
-_DELETE_SNAPSHOT: Final = replace(
-    row(
-        "DeleteBucketSnapshot",
-        "DELETE /B",
-        "s3:DeleteBucketSnapshot",
-        Access.OWNER,
-        headers=(SNAPSHOT_VERSION,),
-        success_status=204,
-        handler="delete_bucket_snapshot",
-    ),
+_DELETE_SNAPSHOT: Final = row(
+    "DeleteBucketSnapshot",
+    "DELETE /B",
+    "s3:DeleteBucketSnapshot",
+    Access.OWNER,
+    headers=(SNAPSHOT_VERSION,),
+    success_status=204,
+    handler="delete_bucket_snapshot",
     decode=lambda request, _: selected_snapshot(_requested(request)),
     encode=lambda *_: Reply(204, []),
 )
