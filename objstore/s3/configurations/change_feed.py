@@ -12,10 +12,6 @@ __all__ = ["CHANGE_FEED"]
 
 CHANGE_FEED: Final = ConfigurationKind[FeedSettings](
     subresource="change-feed",
-    root="",
-    parse=lambda _: None,
-    render=lambda _: "",
-    missing="",
     codec=RecordCodec(FeedSettings, version=2),
     setting="feed",
 )

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, NoReturn, TypeVar
 
 from msgspec import Struct
 
-from objstore.model.errors import InvalidArgument, NotFound, check
+from objstore.model.errors import InvalidArgument, InvariantError, NotFound, check
 from objstore.model.limits import CONFIGURATION_VALUE_CHARACTERS_MAX
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
@@ -22,6 +22,10 @@ __all__ = ["Configuration", "ConfigurationKind"]
 T = TypeVar("T")
 
 
+def _no_document(_: object) -> NoReturn:
+    raise InvariantError("this configuration has no XML form")
+
+
 class ConfigurationKind(Struct, Generic[T], frozen=True, kw_only=True):
     """A bucket configuration whose parsed value has the type `T`.
 
@@ -30,13 +34,13 @@ class ConfigurationKind(Struct, Generic[T], frozen=True, kw_only=True):
 
     subresource: str
     """Selects the rows of the operations table, which give the permissions, body limit and status codes."""
-    root: str
-    """Name of the XML document's root element."""
-    parse: Callable[[Element], T | None]
+    root: str = ""
+    """Name of the XML document's root element. A kind that only the admin API uses has no document."""
+    parse: Callable[[Element], T | None] = _no_document
     """Reads and checks the root element. None means that the document removes the configuration."""
-    render: Callable[[T], str]
+    render: Callable[[T], str] = _no_document
     """Returns the XML content of the root element."""
-    missing: type[NotFound] | str
+    missing: type[NotFound] | str = ""
     """What Get returns for a bucket without the configuration: an error, or the XML content of the root element."""
     validate: Callable[[T, BucketRecord], None] | None = None
     """Raises if the value conflicts with the bucket's other settings."""

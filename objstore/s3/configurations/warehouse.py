@@ -12,9 +12,5 @@ __all__ = ["WAREHOUSE"]
 
 WAREHOUSE: Final = ConfigurationKind[Warehouse](
     subresource=SUBRESOURCE,
-    root="",
-    parse=lambda _: None,
-    render=lambda _: "",
-    missing="",
     codec=RecordCodec(Warehouse, version=1),
 )
