@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Sequence
+from itertools import accumulate
 from typing import Final
 
 import msgspec
@@ -59,9 +60,4 @@ class Histogram:
 
     def cumulative(self) -> list[tuple[float, int]]:
         """Return (upper bound, number of values up to it); the last bound is infinity."""
-        running = 0
-        found = []
-        for bound, count in zip((*self.bounds, float("inf")), self.counts, strict=True):
-            running += count
-            found.append((bound, running))
-        return found
+        return list(zip((*self.bounds, float("inf")), accumulate(self.counts), strict=True))

@@ -13,6 +13,8 @@ from collections.abc import Sequence
 from types import MappingProxyType
 from typing import Final
 
+from msgspec.structs import replace
+
 from objstore.model.errors import (
     BadRequestError,
     HeaderSectionTooLarge,
@@ -122,24 +124,13 @@ def _origin_form(raw: RawRequest, host: str) -> tuple[RawRequest, str]:
     if match is None:
         if raw.raw_path and (raw.raw_path != b"*" or raw.method != "OPTIONS"):
             raise _invalid(raw.raw_path)
-        return _with_path(raw, b"/"), host
+        return replace(raw, raw_path=b"/"), host
     authority = match[1].decode("latin-1")
     if host and host.lower() != authority.lower():
         raise BadRequestError("The Host header does not match the request target.")
     if match[2][:1] not in (b"", b"/"):
         raise _invalid(raw.raw_path)
-    return _with_path(raw, match[2] or b"/"), authority
-
-
-def _with_path(raw: RawRequest, path: bytes) -> RawRequest:
-    return RawRequest(
-        method=raw.method,
-        raw_path=path,
-        raw_query=raw.raw_query,
-        headers=raw.headers,
-        scheme=raw.scheme,
-        tls_version=raw.tls_version,
-    )
+    return replace(raw, raw_path=match[2] or b"/"), authority
 
 
 def parse_query(raw_query: bytes) -> Query:
