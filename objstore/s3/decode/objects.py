@@ -13,12 +13,7 @@ from objstore.model.errors import (
     MalformedXml,
     NotImplementedByStore,
 )
-from objstore.model.limits import (
-    DELETE_KEYS_MAX,
-    FORM_FIELDS_BYTES_MAX,
-    KEY_BYTES_MAX,
-    LIST_KEYS_MAX,
-)
+from objstore.model.limits import DELETE_KEYS_MAX, FORM_FIELDS_BYTES_MAX, KEY_BYTES_MAX
 from objstore.model.names import ObjectKey
 from objstore.s3.arguments import invalid_argument, parse_count, parse_page_size, parse_part_number
 from objstore.s3.checksums import algorithm_header, require_digest
@@ -198,7 +193,7 @@ def get_object_attributes(
         key=key_of(request),
         version_id=version_of(request),
         attributes=_attributes(headers),
-        max_parts=min(max_parts, LIST_KEYS_MAX),
+        max_parts=max_parts,
         part_number_marker=parse_count(marker, name="x-amz-part-number-marker", default=0),
         customer_key=customer_key(headers),
     )
