@@ -60,7 +60,7 @@ def _parameters(scope: Scope, method: str) -> frozenset[str]:
         name
         for row in OPERATIONS
         if (row.scope, row.method) == (scope, method) and not row.flags
-        for name in (*row.query, *row.parameters, *dict(row.values))
+        for name in row.parameter_names
     )
 
 

@@ -131,6 +131,11 @@ class Operation(Struct, frozen=True, kw_only=True):
         return tuple(one.action for one in named) + versions
 
     @property
+    def parameter_names(self) -> frozenset[str]:
+        """The required and optional query parameters, without subresources."""
+        return frozenset((*self.query, *self.parameters, *dict(self.values)))
+
+    @property
     def discriminators_count(self) -> int:
         """The number of query parameters and headers that a request must match."""
         named = len(self.flags) + len(self.values) + len(self.query) + len(self.headers)

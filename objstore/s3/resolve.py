@@ -71,11 +71,7 @@ _OPERATION: Final = "x-id"
 """The parameter in which some SDKs name the operation."""
 _NEVER_TWICE: Final = SUBRESOURCES | _SELECTORS | {_VERSION}
 _HARMLESS_PREFIXES: Final = ("x-amz-", "x-id", "response-")
-_HARMLESS_NAMES: Final = frozenset(
-    name
-    for operation in OPERATIONS
-    for name in (*operation.query, *operation.parameters, *dict(operation.values))
-)
+_HARMLESS_NAMES: Final = frozenset(name for row in OPERATIONS for name in row.parameter_names)
 
 _RESOURCE_TYPES: Final[Mapping[str, str]] = {
     "policy": "BUCKETPOLICY",
@@ -124,10 +120,7 @@ _NEUTRAL_PARAMETERS: Final = frozenset(
     }
 )
 """Common parameters that select no operation."""
-_TAKEN: Final = {
-    operation.name: frozenset((*operation.query, *operation.parameters, *dict(operation.values)))
-    for operation in OPERATIONS
-}
+_TAKEN: Final = {operation.name: operation.parameter_names for operation in OPERATIONS}
 """The query parameters that each row knows."""
 _PREFLIGHT: Final = OPERATIONS_BY_NAME["PreflightRequest"]
 
