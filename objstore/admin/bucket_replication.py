@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Nothing, Operation
-from objstore.admin.principal import AdminPrincipal
+from objstore.admin.principal import AdminPrincipal, find_bucket
 from objstore.admin.redaction import delivery_error
 from objstore.metadata.catalog import Catalog
 from objstore.model.bucket_replication import Failure, consumer_name, progress_of
@@ -135,9 +135,7 @@ class BucketReplicationApi:
         )
 
     async def _bucket(self, principal: AdminPrincipal, name: str, operation: str) -> BucketRecord:
-        bucket = await self._registry.find(name)
-        if bucket is None:
-            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
+        bucket = await find_bucket(self._registry, name)
         principal.require(operation, bucket)
         return bucket
 

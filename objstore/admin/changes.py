@@ -8,10 +8,9 @@ from typing import Annotated, Final
 
 import msgspec
 
-from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Operation
 from objstore.admin.permissions import require
-from objstore.admin.principal import AdminPrincipal
+from objstore.admin.principal import AdminPrincipal, find_bucket
 from objstore.admin.redaction import delivery_error
 from objstore.metadata.catalog import Catalog
 from objstore.model.changes import Cause, Change, FeedSettings
@@ -139,7 +138,7 @@ class ChangeFeedApi:
             )
 
     async def _changes(self, principal: AdminPrincipal, request: ChangesRequest) -> Changes:
-        bucket = await self._bucket(request.bucket)
+        bucket = await find_bucket(self._registry, request.bucket)
         listing = "ListObjectVersions" if request.versions else "ListObjectsV2"
         principal.require(listing, bucket, query={"prefix": request.prefix})
         prefix, token, now_s = (
@@ -163,18 +162,18 @@ class ChangeFeedApi:
             await asyncio.sleep(0)
 
     async def _get(self, principal: AdminPrincipal, request: FeedBucket) -> FeedStatus:
-        bucket = await self._bucket(request.bucket)
+        bucket = await find_bucket(self._registry, request.bucket)
         if not principal.may("s3:GetBucketNotification", bucket):
             require(principal, _MANAGE)
         return await self._status(principal, bucket)
 
     async def _put(self, principal: AdminPrincipal, request: FeedRetention) -> FeedStatus:
-        bucket = await self._bucket(request.bucket)
+        bucket = await find_bucket(self._registry, request.bucket)
         await self._feed.configure(bucket, FeedSettings(request.retention_seconds))
         return await self._status(principal, bucket)
 
     async def _delete(self, principal: AdminPrincipal, request: FeedBucket) -> FeedStatus:
-        bucket = await self._bucket(request.bucket)
+        bucket = await find_bucket(self._registry, request.bucket)
         await self._feed.configure(bucket, None)
         return await self._status(principal, bucket)
 
@@ -197,12 +196,6 @@ class ChangeFeedApi:
             sum(page.size_bytes for page in await log_ends(self._catalog, bucket)),
             consumers,
         )
-
-    async def _bucket(self, name: str) -> BucketRecord:
-        bucket = await self._registry.find(name)
-        if bucket is None:
-            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
-        return bucket
 
 
 def _shown(change: Change, *, with_version: bool) -> FeedChange:

@@ -11,7 +11,7 @@ import msgspec
 import xxhash
 
 from objstore.admin.errors import ConsoleError
-from objstore.admin.principal import AdminPrincipal
+from objstore.admin.principal import AdminPrincipal, find_bucket
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partition_of
 from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError, ShardMissing
@@ -92,9 +92,7 @@ class Explainer:
 
     async def explain(self, principal: AdminPrincipal, asked: ExplainAsked) -> Explanation:
         """Look up an object and query its drives. Raises `ConsoleError` if it does not exist."""
-        bucket = await self._registry.find(asked.bucket)
-        if bucket is None:
-            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
+        bucket = await find_bucket(self._registry, asked.bucket)
         if bucket.owner != principal.caller.identity.canonical_id:
             # The answer shows existence and size, which another tenant has to permit.
             principal.require("ListObjectsV2", bucket, query={"prefix": asked.key})

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Operation
-from objstore.admin.principal import AdminPrincipal
+from objstore.admin.principal import AdminPrincipal, find_bucket
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import CorruptRecord, NoSuchLifecycleConfiguration, UnknownFormat
 from objstore.model.instant import MS_PER_DAY, MS_PER_SECOND, Instant
@@ -137,9 +137,7 @@ class LifecyclePreviews:
 
     async def _scope(self, principal: AdminPrincipal, request: LifecyclePreviewRequest) -> Scope:
         """Authorize the request. Unsaved rules need the permission to save them, because a tag filter reveals tags."""
-        bucket = await self._registry.find(request.bucket)
-        if bucket is None:
-            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
+        bucket = await find_bucket(self._registry, request.bucket)
         verb = "Get" if request.rules is None else "Put"
         principal.require(f"{verb}BucketLifecycleConfiguration", bucket)
         versioning = await self._catalog.versioning(bucket)

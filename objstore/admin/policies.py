@@ -6,9 +6,8 @@ from collections.abc import Iterator
 
 import msgspec
 
-from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Nothing, Operation
-from objstore.admin.principal import AdminPrincipal
+from objstore.admin.principal import AdminPrincipal, find_bucket
 from objstore.admin.public_access import (
     PublicGrant,
     honors_public_object_acls,
@@ -83,9 +82,7 @@ class PolicyViews:
     async def _bucket_access(
         self, principal: AdminPrincipal, query: BucketAccessQuery
     ) -> BucketAccess:
-        bucket = await self._registry.find(query.bucket)
-        if bucket is None:
-            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
+        bucket = await find_bucket(self._registry, query.bucket)
         principal.require("GetBucketPolicy", bucket)
         principals = PrincipalIds(self._directory)
         text = await principals.shown(bucket.policy.decode(), bucket.policy_ids, bucket.owner)

@@ -26,8 +26,9 @@ from objstore.s3.request import RawRequest
 from objstore.s3.rules import judge
 from objstore.s3.target import parse_target
 from objstore.service.permits import FindEncryption, FindVersion, Permits
+from objstore.service.registry import BucketRegistry
 
-__all__ = ["AdminPrincipal", "client_headers", "denial"]
+__all__ = ["AdminPrincipal", "client_headers", "denial", "find_bucket"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,6 +126,14 @@ class AdminPrincipal:
             location="",
             region=self.region,
         )
+
+
+async def find_bucket(registry: BucketRegistry, name: str) -> BucketRecord:
+    """Return the bucket on which a request is to be authorized. Raises `ConsoleError` if it does not exist."""
+    bucket = await registry.find(name)
+    if bucket is None:
+        raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
+    return bucket
 
 
 def client_headers(scope: Scope) -> list[tuple[bytes, bytes]]:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Operation
-from objstore.admin.principal import AdminPrincipal
+from objstore.admin.principal import AdminPrincipal, find_bucket
 from objstore.admin.redaction import delivery_error
 from objstore.bucket_replication.destinations import Destinations
 from objstore.bucket_replication.verify import Position, Selection, Verification, VerificationStep
@@ -66,9 +66,7 @@ class ReplicationVerifyApi:
         )
 
     async def _verify(self, principal: AdminPrincipal, request: VerifyRequest) -> VerificationStep:
-        bucket = await self.registry.find(request.bucket)
-        if bucket is None:
-            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
+        bucket = await find_bucket(self.registry, request.bucket)
         principal.require("GetBucketReplication", bucket)
         principal.require("ListObjectVersions", bucket)
         try:

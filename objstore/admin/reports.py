@@ -9,7 +9,7 @@ import msgspec
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Operation
-from objstore.admin.principal import AdminPrincipal
+from objstore.admin.principal import AdminPrincipal, find_bucket
 from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
 from objstore.s3.dates import iso_date
@@ -141,9 +141,7 @@ class ReportsApi:
     async def _bucket(
         self, principal: AdminPrincipal, request: ReportsRequest, operation: str
     ) -> BucketRecord:
-        bucket = await self._registry.find(request.bucket)
-        if bucket is None:
-            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
+        bucket = await find_bucket(self._registry, request.bucket)
         principal.require(operation, bucket)
         return bucket
 

@@ -11,7 +11,7 @@ import msgspec
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Operation
-from objstore.admin.principal import AdminPrincipal, client_headers
+from objstore.admin.principal import AdminPrincipal, client_headers, find_bucket
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.model.features import POINT_IN_TIME_RESTORE, SNAPSHOTS
@@ -223,7 +223,7 @@ class RestoreViews:
         )
 
     async def _start(self, principal: AdminPrincipal, request: NewRestore) -> Restore:
-        bucket, prefix = await self._bucket(request), request.prefix.encode()
+        bucket, prefix = await find_bucket(self._registry, request.bucket), request.prefix.encode()
         if len(prefix) > KEY_BYTES_MAX:
             raise ConsoleError(400, "InvalidParameter", "`prefix` is longer than 1,024 bytes.")
         _require_listing(principal, bucket, prefix)
@@ -318,7 +318,7 @@ class RestoreViews:
                 raise ConsoleError(409, "RestoreInProgress", message)
 
     async def _list(self, principal: AdminPrincipal, request: RestoreBucket) -> Restores:
-        bucket, shown = await self._bucket(request), []
+        bucket, shown = await find_bucket(self._registry, request.bucket), []
         for run in await self._records.of_bucket(bucket):
             try:
                 _require_listing(principal, bucket, run.prefix)
@@ -328,10 +328,11 @@ class RestoreViews:
         return Restores(shown)
 
     async def _get(self, principal: AdminPrincipal, request: RestoreNamed) -> Restore:
-        return _shown(await self._run(principal, await self._bucket(request), request.id))
+        bucket = await find_bucket(self._registry, request.bucket)
+        return _shown(await self._run(principal, bucket, request.id))
 
     async def _cancel(self, principal: AdminPrincipal, request: RestoreNamed) -> Restore:
-        bucket = await self._bucket(request)
+        bucket = await find_bucket(self._registry, request.bucket)
         run = await self._run(principal, bucket, request.id)
         if run.requester.arn != principal.caller.arn:
             principal.require("PutBucketVersioning", bucket)
@@ -348,14 +349,14 @@ class RestoreViews:
     async def _get_window(
         self, principal: AdminPrincipal, request: RestoreBucket
     ) -> RestoreWindowStatus:
-        bucket = await self._bucket(request)
+        bucket = await find_bucket(self._registry, request.bucket)
         principal.require("GetBucketVersioning", bucket)
         return await self._status(bucket, await self._windows.read(bucket), principal.now)
 
     async def _put_window(
         self, principal: AdminPrincipal, request: NewRestoreWindow
     ) -> RestoreWindowStatus:
-        bucket = await self._bucket(request)
+        bucket = await find_bucket(self._registry, request.bucket)
         principal.require("PutBucketVersioning", bucket)
         old = await self._windows.read(bucket)
         is_longer = request.seconds > (0 if old is None else old.seconds)
@@ -386,12 +387,6 @@ class RestoreViews:
             None if earliest is None else _time_text(earliest),
             *await self._windows.usage(bucket),
         )
-
-    async def _bucket(self, request: RestoreBucket) -> BucketRecord:
-        bucket = await self._registry.find(request.bucket)
-        if bucket is None:
-            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
-        return bucket
 
 
 def _require_listing(principal: AdminPrincipal, bucket: BucketRecord, prefix: bytes) -> None:

@@ -18,7 +18,7 @@ from starlette.types import Scope
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Nothing
-from objstore.admin.principal import AdminPrincipal, denial
+from objstore.admin.principal import AdminPrincipal, denial, find_bucket
 from objstore.iam.directory import Directory, link_caller
 from objstore.iam.records import Kind, Share
 from objstore.iam.users import new_id, new_key
@@ -104,9 +104,7 @@ class ShareViews:
 
     async def create(self, principal: AdminPrincipal, asked: NewShare) -> ShownShare:
         """Share an object that the caller may read."""
-        bucket = await self._registry.find(asked.bucket)
-        if bucket is None:
-            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
+        bucket = await find_bucket(self._registry, asked.bucket)
         audit.note_access("objstore:CreateShare", f"arn:aws:s3:::{bucket.name}/{asked.key}")
         caller = principal.caller
         if caller.temporary is not None:

@@ -11,7 +11,7 @@ from starlette.types import Scope
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Nothing, Operation
-from objstore.admin.principal import AdminPrincipal
+from objstore.admin.principal import AdminPrincipal, find_bucket
 from objstore.iam.sessions import Sessions
 from objstore.iam.tokens import check_not_denied
 from objstore.metadata.catalog import Catalog
@@ -253,9 +253,7 @@ async def authorized_bucket(
     buckets: BucketRegistry, principal: AdminPrincipal, request: SnapshotBucket, *operations: str
 ) -> BucketRecord:
     """Return a bucket on which the caller may perform these S3 operations."""
-    bucket = await buckets.find(request.bucket)
-    if bucket is None:
-        raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
+    bucket = await find_bucket(buckets, request.bucket)
     for operation in operations:
         principal.require(operation, bucket)
     return bucket

@@ -15,8 +15,7 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
-from objstore.admin.errors import ConsoleError
-from objstore.admin.principal import AdminPrincipal
+from objstore.admin.principal import AdminPrincipal, find_bucket
 from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
@@ -125,9 +124,7 @@ class ObjectSearch:
 
     async def search(self, principal: AdminPrincipal, asked: SearchAsked) -> Found:
         """Scan a prefix. Raises `ConsoleError` if the caller may not list it."""
-        bucket = await self._registry.find(asked.bucket)
-        if bucket is None:
-            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
+        bucket = await find_bucket(self._registry, asked.bucket)
         principal.require("ListObjectsV2", bucket, query={"list-type": "2", "prefix": asked.prefix})
         prefix, word = asked.prefix.encode(), asked.contains.casefold()
         best = Best(asked.order, asked.limit, asked.after)

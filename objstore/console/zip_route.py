@@ -13,7 +13,7 @@ from starlette.types import Message, Receive, Scope, Send
 
 from objstore.admin.body import read_body
 from objstore.admin.errors import ConsoleError
-from objstore.admin.principal import client_headers
+from objstore.admin.principal import client_headers, find_bucket
 from objstore.admin.responses import JsonResponse
 from objstore.console.origin_checks import require_own_origin
 from objstore.console.s3_route import AsCaller, attachment
@@ -63,9 +63,7 @@ class ZipRoute:
         if not self._sessions.is_form_of(signed_in, form.get("token", [""])[0]):
             raise ConsoleError(403, "NotFromPage", "Invalid CSRF token. Reload the page.")
         selection = _selection(form)
-        bucket = await self._registry.find(selection.bucket)
-        if bucket is None:
-            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
+        bucket = await find_bucket(self._registry, selection.bucket)
         plan = await self._planner.plan(signed_in.principal, bucket, selection)
         if "dry_run" in form:
             await JsonResponse(_summary(plan))(scope, receive, send)
