@@ -224,7 +224,7 @@ class Pipeline:
             proof = self._authenticator.authenticate(_signed_parts(request, request.raw), now=now)
         if operation.is_signed_in_form:
             request, proof = await self._open_form(exchange, request, proof, now)
-        caller = known or self._caller(proof, now)
+        caller = known or self.caller_of(proof, now)
         audit.note_caller(caller)
         if self.is_draining:
             raise Draining
@@ -284,7 +284,7 @@ class Pipeline:
         )
         if self.is_draining or is_revoked or bucket is None:
             raise AccessDenied
-        caller = self._caller(proof, now)
+        caller = self.caller_of(proof, now)
         context = msgspec.structs.replace(context, caller=caller, bucket=bucket, now=now)
         await Permits(context, self._find_version).to_begin()
         return bucket
@@ -340,7 +340,8 @@ class Pipeline:
         exchange.request, proof = await form.open(self._authenticator, now=now)
         return exchange.request, proof
 
-    def _caller(self, proof: Authenticated | Anonymous, now: Instant) -> Caller:
+    def caller_of(self, proof: Authenticated | Anonymous | None, now: Instant) -> Caller:
+        """Return the signer of a request, or the anonymous caller if it is unsigned."""
         if isinstance(proof, Authenticated):
             identities = self._identities
             if proof.session_token is not None:

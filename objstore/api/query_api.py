@@ -28,20 +28,11 @@ from objstore.model.errors import (
     MaxMessageLengthExceeded,
     ObjstoreError,
 )
-from objstore.model.instant import Instant
 from objstore.observability import audit
-from objstore.policy.caller import Caller
 from objstore.s3.errors import error_code
 from objstore.s3.reply import Reply
-from objstore.s3.signature import (
-    Authenticated,
-    Authenticator,
-    RegionPolicy,
-    SignedParts,
-    SigningKeyCache,
-)
+from objstore.s3.signature import Authenticator, RegionPolicy, SignedParts, SigningKeyCache
 from objstore.s3.xml import escape_text
-from objstore.service.identities import NOBODY
 
 __all__ = ["QueryApi", "is_query_request", "read_body", "refusal", "result"]
 
@@ -156,24 +147,15 @@ class QueryApi:
             raise _MissingToken("Request is missing Authentication Token")
         if self._pipeline.is_draining:
             raise Draining
-        call = IamCall(
-            self._caller(proof, now), parameters, now, Origin.of(scope, self._edge.region)
-        )
-        audit.note_caller(call.caller)
+        caller = self._pipeline.caller_of(proof, now)
+        call = IamCall(caller, parameters, now, Origin.of(scope, self._edge.region))
+        audit.note_caller(caller)
         action = parameters.text("Action")
         handler = self._actions[service].get(action)
         if handler is None:
             raise UnknownAction(f"Could not find operation {action} of {service} in this server.")
         await require(call, self._directory, f"{service}:{action}")
         return await handler(call)
-
-    def _caller(self, proof: Authenticated | None, now: Instant) -> Caller:
-        identities = self._edge.identities
-        if proof is None:
-            return NOBODY
-        if proof.session_token is None:
-            return identities.caller_of(proof.access_key)
-        return identities.session_of(proof.access_key, proof.session_token, now)
 
     async def _send(self, send: Send, reply: Reply, request_id: str) -> None:
         envelope = [(b"x-amzn-RequestId", request_id.encode("ascii"))]

@@ -167,9 +167,7 @@ class MinioAdminApi:
             raise AccessDenied
         if self._pipeline.is_draining:
             raise Draining
-        if proof.session_token is None:
-            return identities.caller_of(proof.access_key), secret
-        return identities.session_of(proof.access_key, proof.session_token, now), secret
+        return self._pipeline.caller_of(proof, now), secret
 
     async def _derive(self, secret: str, salt: bytes | None) -> BodyKey:
         return await asyncio.get_running_loop().run_in_executor(
