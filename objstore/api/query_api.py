@@ -122,7 +122,8 @@ class QueryApi:
         except Exception as error:  # noqa: BLE001 - turned into an answer, as the pipeline does
             self._edge.observer.request_failed(name, request_id, error)
             reply = refusal(service, InvariantError("internal error"), request_id)
-        await self._send(send, reply, request_id)
+        envelope = [(b"x-amzn-RequestId", request_id.encode("ascii"))]
+        await send_reply(send, reply, envelope, is_head=False)
         self._edge.observer.request_done(
             name,
             reply.status,
@@ -156,10 +157,6 @@ class QueryApi:
             raise UnknownAction(f"Could not find operation {action} of {service} in this server.")
         await require(call, self._directory, f"{service}:{action}")
         return await handler(call)
-
-    async def _send(self, send: Send, reply: Reply, request_id: str) -> None:
-        envelope = [(b"x-amzn-RequestId", request_id.encode("ascii"))]
-        await send_reply(send, reply, envelope, is_head=False)
 
 
 async def read_body(receive: Receive, bytes_max: int = _BODY_BYTES_MAX) -> bytes:
