@@ -19,6 +19,7 @@ from objstore.iam.errors import (
     MalformedPolicyDocument,
     ValidationError,
 )
+from objstore.iam.ldap_access import policy_name
 from objstore.iam.managed import VERSIONS_MAX, managed_policy_text
 from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Entity, Kind, ManagedPolicy
@@ -46,11 +47,7 @@ class _Attachment(msgspec.Struct):
 
 def policy_names(entity: Entity) -> list[str]:
     """Return the names of the managed policies of a user or group."""
-    return sorted(map(_name_of, entity.attached))
-
-
-def _name_of(arn: str) -> str:
-    return arn.rpartition("/")[2]
+    return sorted(map(policy_name, entity.attached))
 
 
 async def _find(request: AdminRequest, name: str) -> _Policy:
@@ -111,7 +108,7 @@ async def _store(request: AdminRequest, name: str, text: str) -> None:
 
 
 async def _create(request: AdminRequest, policy: _Policy, text: str) -> None:
-    name = _name_of(policy.arn)
+    name = policy_name(policy.arn)
     await request.require("CreatePolicy", PolicyName=name)
     if policy.text is not None and await _is_in_use(request, policy.arn):
         message = f"The built-in policy {name} is in use and cannot be replaced. Detach it, or choose another name."
@@ -171,7 +168,7 @@ async def _list(request: AdminRequest) -> dict[str, msgspec.Raw]:
         **{request.call.arn(Kind.POLICY, one.path, one.name): one.text for one in own},
     }
     return {
-        _name_of(arn): msgspec.Raw(text)
+        policy_name(arn): msgspec.Raw(text)
         for arn, text in texts.items()
         if await request.may("GetPolicyVersion", PolicyArn=arn)
     }
@@ -190,11 +187,11 @@ async def _attachable(
 ) -> list[str]:
     """Authorize attaching policies, and return their ARNs."""
     arns = []
-    for policy_name in dict.fromkeys(names):
-        policy = await _find(request, policy_name)
+    for wanted in dict.fromkeys(names):
+        policy = await _find(request, wanted)
         await _require(request, "Attach", kind, name, policy.arn)
         if policy.text is None:
-            raise not_found(Kind.POLICY, policy_name)
+            raise not_found(Kind.POLICY, wanted)
         arns.append(policy.arn)
     return arns
 
@@ -220,7 +217,7 @@ def changed(request: AdminRequest, member: str, arns: Sequence[str]) -> dict[str
     if not arns:
         message = "The specified policy change is already in effect."
         raise AdminError(400, "XMinioAdminPolicyChangeAlreadyApplied", message)
-    return {member: list(map(_name_of, arns)), "updatedAt": iso_date(request.call.now)}
+    return {member: list(map(policy_name, arns)), "updatedAt": iso_date(request.call.now)}
 
 
 async def _attach(request: AdminRequest) -> dict[str, Any]:
@@ -234,10 +231,10 @@ async def _attach(request: AdminRequest) -> dict[str, Any]:
 
 async def _detach(request: AdminRequest) -> dict[str, Any]:
     kind, name, names = attachment(request)
-    for policy_name in names:
-        await _require(request, "Detach", kind, name, (await _find(request, policy_name)).arn)
+    for wanted in names:
+        await _require(request, "Detach", kind, name, (await _find(request, wanted)).arn)
     held = await request.load(kind, name)
-    removed = [arn for arn in held.record.attached if _name_of(arn) in names]
+    removed = [arn for arn in held.record.attached if policy_name(arn) in names]
     for arn in removed:  # can be a built-in policy that the account's own hides
         await _require(request, "Detach", kind, name, arn)
     await _save(request, kind, held, [arn for arn in held.record.attached if arn not in removed])
