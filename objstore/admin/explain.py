@@ -14,7 +14,7 @@ from objstore.admin.errors import ConsoleError
 from objstore.admin.principal import AdminPrincipal, find_bucket
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partition_of
-from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError, ShardMissing
+from objstore.model.errors import DriveUnavailable, ObjstoreError, ShardMissing
 from objstore.model.names import DriveId, ObjectKey, VersionId
 from objstore.model.objects import BucketRecord, Extent, ExtentBody, ObjectVersion, PartsBody
 from objstore.replication.data_rings import DataRings
@@ -161,8 +161,6 @@ class Explainer:
                 await drive.stat(shard)
         except ShardMissing:
             return "missing"
-        except Corrupt:
-            return "damaged"
         except (DriveUnavailable, TimeoutError):
             return "away"
         except ObjstoreError:
