@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from objstore.cli.admin.commands import admin_command
 from objstore.cli.options import json_option
-from objstore.cli.output import echo, echo_json, format_size
+from objstore.cli.output import echo, echo_response, format_size
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
@@ -54,7 +53,7 @@ async def status(client: AdminClient, *, wait: bool, is_json: bool) -> int:
     if wait and found["state"] == "running":
         client.require_server("scrub", "scrub start --wait")
         found = await _wait(client, found)
-    _print(found, _status_lines(found), is_json=is_json)
+    echo_response(found, _status_lines(found), is_json=is_json)
     return int(bool(found["unrecoverable"] or (found["last"] or {}).get("result") == "incomplete"))
 
 
@@ -75,7 +74,7 @@ async def start(client: AdminClient, bucket: str, *, wait: bool, is_json: bool) 
         found = await _wait(client, found)
     elif client.has_store_open:
         echo("The server is stopped, so the pass starts with it. --wait runs it now.", err=True)
-    _print(found, _status_lines(found), is_json=is_json)
+    echo_response(found, _status_lines(found), is_json=is_json)
     if not wait:
         return 0
     last = found["last"]
@@ -89,7 +88,7 @@ def _add_command(action: str, summary: str) -> None:
     @json_option
     async def command(client: AdminClient, *, is_json: bool) -> None:
         found = await client.api("POST", "scrub", {"action": action})
-        _print(found, _status_lines(found), is_json=is_json)
+        echo_response(found, _status_lines(found), is_json=is_json)
 
 
 _add_command("pause", "Pause the scrub until it is resumed, also across restarts.")
@@ -114,7 +113,7 @@ async def list_unrecoverable(client: AdminClient, *, is_json: bool) -> int:
     objects.sort(key=lambda one: (one["bucket"], one["key"], one["version_id"]))
     lines = [f"{_name(one)}: {one['cause']}" for one in objects]
     lines += dict.fromkeys(map(_remedy, objects))
-    _print({"objects": objects}, lines or ["No unrecoverable objects."], is_json=is_json)
+    echo_response({"objects": objects}, lines or ["No unrecoverable objects."], is_json=is_json)
     return int(bool(objects))
 
 
@@ -138,7 +137,7 @@ async def dismiss(
         "POST", "scrub/dismiss", {"bucket": bucket, "key": key, "version_id": version_id}
     )
     left = counted(found["unrecoverable"], "unrecoverable object")
-    _print(found, [f"Dismissed; {left} left."], is_json=is_json)
+    echo_response(found, [f"Dismissed; {left} left."], is_json=is_json)
 
 
 async def _wait(client: AdminClient, found: Any) -> Any:
@@ -150,14 +149,6 @@ async def _wait(client: AdminClient, found: Any) -> Any:
         await asyncio.sleep(_POLL_S)
         found = await client.api("GET", "scrub")
     return found
-
-
-def _print(document: Any, lines: Iterable[str], *, is_json: bool) -> None:
-    if is_json:
-        echo_json(json.dumps(document, indent=2, ensure_ascii=False))
-        return
-    for line in lines:
-        echo(line)
 
 
 def _name(entry: Mapping[str, str]) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Mapping
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
@@ -14,7 +13,7 @@ import msgspec
 from objstore.cli.admin.commands import admin_command
 from objstore.cli.admin.tolerance import report_lines
 from objstore.cli.options import hidden_alias, json_option
-from objstore.cli.output import echo, echo_json, format_size
+from objstore.cli.output import echo, echo_response, format_size
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
@@ -24,14 +23,6 @@ __all__ = ["explain", "locate", "search", "share", "status"]
 
 _top: Final = click.Group()
 """Holds the top-level commands, which `cli/main.py` imports by name."""
-
-
-def _print(response: Any, lines: Iterator[str], *, is_json: bool) -> None:
-    if is_json:
-        echo_json(json.dumps(response, indent=2, ensure_ascii=False))
-        return
-    for line in lines:
-        echo(line)
 
 
 @admin_command(
@@ -53,7 +44,7 @@ async def locate(
     found = await client.api("GET", "explain", query=parameters)
     cluster = await client.api("GET", "cluster")
     places = {drive["slot"]: drive["directory"] for drive in cluster["drives"]}
-    _print(found, _placement_lines(found, places), is_json=is_json)
+    echo_response(found, _placement_lines(found, places), is_json=is_json)
 
 
 explain: Final = hidden_alias(locate, "explain")
@@ -103,7 +94,7 @@ async def status(client: AdminClient, *, is_json: bool) -> int:
         _warning_lines(warnings),
         report_lines(tolerance) if tolerance else (),
     )
-    _print(
+    echo_response(
         cluster | activity | {"policy_warnings": warnings, "fault_tolerance": tolerance or None},
         lines,
         is_json=is_json,
@@ -197,7 +188,7 @@ async def search(client: AdminClient, /, *, is_json: bool, limit: int, **paramet
     total = f"{counted(found['found'], 'object')}, {format_size(found['bytes'])}"
     if found["found"] > len(lines):
         total += f"; showing the first {len(lines)} (see --limit)"
-    _print(found, iter([*lines, total]), is_json=is_json)
+    echo_response(found, [*lines, total], is_json=is_json)
 
 
 @click.group(short_help="Manage share links (revocable presigned URLs).")
@@ -240,7 +231,7 @@ async def share_list(client: AdminClient, *, is_json: bool) -> None:
         f"{one['id']}  until {one['expires']}  {one['by']}  {one['bucket']}/{one['key']}"
         for one in found["shares"]
     ]
-    _print(found, iter(lines), is_json=is_json)
+    echo_response(found, lines, is_json=is_json)
 
 
 @admin_command(

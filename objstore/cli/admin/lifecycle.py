@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
@@ -11,7 +10,7 @@ import click
 
 from objstore.cli.admin.commands import admin_command
 from objstore.cli.options import json_option
-from objstore.cli.output import echo, echo_json, format_size
+from objstore.cli.output import echo_response, format_size
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
@@ -76,11 +75,7 @@ async def preview(
     if file is not None:
         request |= _read(file)
     report = await _scan(client, request)
-    if is_json:
-        echo_json(json.dumps(report, indent=2, ensure_ascii=False))
-        return
-    for line in _lines(report):
-        echo(line)
+    echo_response(report, _lines(report), is_json=is_json)
 
 
 def _read(file: BinaryIO) -> dict[str, Any]:

@@ -108,7 +108,7 @@ async def status(client: AdminClient, bucket: str, name: str | None, *, is_json:
         return
     found = await client.api("GET", "restores", query={"bucket": bucket})
     lines = [f"{run['id']}  {_title(run)}: {_counts(run)}" for run in found["restores"]]
-    echo_response(found, iter(lines or ["The bucket has no restores."]), is_json=is_json)
+    echo_response(found, lines or ["The bucket has no restores."], is_json=is_json)
 
 
 @admin_command(

@@ -15,7 +15,7 @@ import click
 
 from objstore.cli.admin.commands import admin_command
 from objstore.cli.options import json_option
-from objstore.cli.output import echo, echo_json, format_size
+from objstore.cli.output import echo, echo_json, echo_response, format_size
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
@@ -71,12 +71,8 @@ def _path(bucket: str) -> str:
 async def status(client: AdminClient, bucket: str, *, is_json: bool) -> int:
     report = await client.api("GET", _path(bucket))
     destinations = report["destinations"]
-    if is_json:
-        echo_json(json.dumps(report, indent=2, ensure_ascii=False))
-    else:
-        lines = [line for one in destinations for line in _status_lines(one)]
-        for line in lines or ["The bucket has no replication rules."]:
-            echo(line)
+    lines = [line for one in destinations for line in _status_lines(one)]
+    echo_response(report, lines or ["The bucket has no replication rules."], is_json=is_json)
     return int(any(one["error"] or one["failed"] for one in destinations))
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
@@ -11,7 +10,7 @@ import click
 
 from objstore.cli.admin.commands import admin_command
 from objstore.cli.options import json_option
-from objstore.cli.output import echo, echo_json
+from objstore.cli.output import echo, echo_response
 
 if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
@@ -78,12 +77,7 @@ async def add(
 @json_option
 async def list_targets(client: AdminClient, *, is_json: bool) -> None:
     targets = (await client.api("GET", "targets"))["targets"]
-    if is_json:
-        echo_json(json.dumps({"targets": targets}, indent=2, ensure_ascii=False))
-        return
-    for one in targets:
-        status = f"OFFLINE: {one['error']}" if one["error"] else one["status"]
-        echo(f"{one['name']}  {one['kind']}  {one['arn']}  {one['url']}  {status}")
+    echo_response({"targets": targets}, map(_target_line, targets), is_json=is_json)
 
 
 @admin_command(
@@ -124,6 +118,11 @@ async def skip(client: AdminClient, name: str, bucket: str, key: str) -> None:
 @click.argument("name")
 async def remove(client: AdminClient, name: str) -> None:
     await client.api("DELETE", f"targets/{quote(name, safe='')}")
+
+
+def _target_line(one: dict[str, Any]) -> str:
+    status = f"OFFLINE: {one['error']}" if one["error"] else one["status"]
+    return f"{one['name']}  {one['kind']}  {one['arn']}  {one['url']}  {status}"
 
 
 def _pair(text: str) -> tuple[str, str]:
