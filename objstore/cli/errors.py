@@ -1,4 +1,7 @@
-"""Terminal output of startup errors. A failed `cluster` command reports that nothing changed only if that is certain."""
+"""Errors of commands, and the terminal output of startup errors.
+
+A failed `cluster` command reports that nothing changed only if that is certain.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,13 @@ import click
 
 from objstore.model.startup import EXIT_STARTUP_ERROR, StartupError
 
-__all__ = ["NodeUnavailable", "UnknownOutcome", "print_failure", "print_startup_error"]
+__all__ = [
+    "NodeUnavailable",
+    "RequestError",
+    "UnknownOutcome",
+    "print_failure",
+    "print_startup_error",
+]
 
 EXIT_UNKNOWN_OUTCOME: Final = 3
 
@@ -44,6 +53,14 @@ def _as_typed() -> str:
         return os.path.relpath(sys.argv[0])
     except FileNotFoundError:  # the working directory was deleted
         return sys.argv[0]
+
+
+class RequestError(Exception):
+    """An error response. `code` is its S3, IAM or admin API error code."""
+
+    def __init__(self, code: str, text: str) -> None:
+        super().__init__(text)
+        self.code = code
 
 
 class NodeUnavailable(StartupError):

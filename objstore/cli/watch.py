@@ -12,6 +12,7 @@ from urllib.parse import quote
 import click
 
 from objstore.cli.admin.commands import admin_command
+from objstore.cli.errors import RequestError
 from objstore.cli.output import echo, echo_json, format_size
 
 if TYPE_CHECKING:
@@ -78,8 +79,6 @@ async def watch(
 async def _poll(client: AdminClient, path: str, query: dict[str, str], *, retries: bool) -> Any:
     import asyncio  # noqa: PLC0415 - keeps `--help` fast
     from http.client import HTTPException  # noqa: PLC0415
-
-    from objstore.cli.admin.client import RequestError  # noqa: PLC0415
 
     reported = ""
     while True:

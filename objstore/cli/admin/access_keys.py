@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import click
 
+from objstore.cli.errors import RequestError
 from objstore.cli.output import echo
 from objstore.config.text import decode, plain
 
@@ -73,8 +74,6 @@ def _read_secret(file: BinaryIO) -> str:
 
 async def create_key(client: AdminClient, user_name: str, chosen: dict[str, str]) -> None:
     """Create an access key for a user and print it. A chosen secret is not printed."""
-    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - `--help` does not need it
-
     created = await client("iam", "CreateAccessKey", UserName=user_name, **chosen)
     if not chosen:
         print_key(created)

@@ -12,6 +12,7 @@ import msgspec
 
 from objstore.cli.admin.commands import admin_command
 from objstore.cli.admin.tolerance import report_lines
+from objstore.cli.errors import RequestError
 from objstore.cli.options import hidden_alias, json_option
 from objstore.cli.output import echo, echo_response, format_size
 from objstore.model.plural import counted
@@ -104,8 +105,6 @@ async def status(client: AdminClient, *, is_json: bool) -> int:
 
 async def _optional(client: AdminClient, path: str, failure: str) -> Any:
     """Get a part of the status that may be missing."""
-    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - `--help` does not need it
-
     try:
         return await client.api("GET", path)
     except RequestError as error:

@@ -22,6 +22,7 @@ from urllib.parse import quote, urlencode, urlsplit
 from xml.etree import ElementTree as ET
 
 from objstore.api.app import NodeApp
+from objstore.cli.errors import RequestError
 from objstore.cli.healthcheck import own_url, tls_next_step
 from objstore.clock import SystemClock
 from objstore.config.root_keys import RootKeys, stored_root_keys
@@ -41,7 +42,7 @@ from objstore.storage.layout import IDENTITY_NAME, read_identity
 from objstore.storage.posix_drive import is_served
 from objstore.tasks import background
 
-__all__ = ["AdminClient", "RequestError", "administration", "signed_headers"]
+__all__ = ["AdminClient", "administration", "signed_headers"]
 
 _TIMEOUT_S: Final = 30.0
 
@@ -71,14 +72,6 @@ _CONTROL_REFERENCE: Final = re.compile(rb"&#([12]?\d|3[01]|6553[45]);")
 """The server writes control characters as references, most of which XML 1.0 parsers reject."""
 _NOT_OBJSTORE: Final = "the response is not from an objstore S3 endpoint"
 _KEYS_IN_ENVIRONMENT: Final = "OBJSTORE_ROOT_ACCESS_KEY and OBJSTORE_ROOT_SECRET_KEY"
-
-
-class RequestError(Exception):
-    """An error response. `code` is its S3, IAM or admin API error code."""
-
-    def __init__(self, code: str, text: str) -> None:
-        super().__init__(text)
-        self.code = code
 
 
 @asynccontextmanager

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec
 import click
 
 from objstore.cli.admin.access_keys import chosen_key, create_key, key_options, print_key
-from objstore.cli.errors import print_startup_error
+from objstore.cli.errors import RequestError, print_startup_error
 from objstore.cli.options import PATH, config_option, hidden_alias
 from objstore.cli.output import echo, echo_json
 from objstore.model.startup import StartupError
@@ -87,7 +87,7 @@ def _run(
 ) -> int:
     import asyncio  # noqa: PLC0415 - see the module docstring
 
-    from objstore.cli.admin.client import RequestError, administration  # noqa: PLC0415
+    from objstore.cli.admin.client import administration  # noqa: PLC0415
 
     async def main() -> int:
         async with administration(data, url=url, config=config, is_reading=reads) as client:

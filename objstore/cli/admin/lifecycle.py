@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 import click
 
 from objstore.cli.admin.commands import admin_command
+from objstore.cli.errors import RequestError
 from objstore.cli.options import json_option
 from objstore.cli.output import echo_response, format_size
 from objstore.model.plural import counted
@@ -79,8 +80,7 @@ async def preview(
 
 
 def _read(file: BinaryIO) -> dict[str, Any]:
-    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - `--help` does not need it
-    from objstore.cli.admin.lifecycle_file import read_rule_file  # noqa: PLC0415
+    from objstore.cli.admin.lifecycle_file import read_rule_file  # noqa: PLC0415 - keeps `--help` fast
 
     name = getattr(file, "name", "<stdin>")
     data = file.read(_FILE_BYTES_MAX + 1)

@@ -9,7 +9,8 @@ import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import BinaryIO, Final
 
-from objstore.cli.admin.client import AdminClient, RequestError
+from objstore.cli.admin.client import AdminClient
+from objstore.cli.errors import RequestError
 from objstore.config.text import decode, name_odd_character, plain
 from objstore.iam.builtin_policies import READY_MADE
 

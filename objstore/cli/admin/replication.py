@@ -14,6 +14,7 @@ from urllib.parse import quote
 import click
 
 from objstore.cli.admin.commands import admin_command
+from objstore.cli.errors import RequestError
 from objstore.cli.options import json_option
 from objstore.cli.output import echo, echo_json, echo_response, format_size
 from objstore.model.plural import counted
@@ -124,8 +125,6 @@ async def resync(client: AdminClient, bucket: str, destination: str) -> None:
 async def verify(
     client: AdminClient, /, *, bucket: str, destination: str, is_json: bool, **request: Any
 ) -> int:
-    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - `--help` does not need it
-
     try:
         found = (await _call(client, "GET", _path(bucket)))["destinations"]
     except RequestError as error:
@@ -151,9 +150,7 @@ async def verify(
 
 async def _call(client: AdminClient, method: str, path: str, document: Any = None) -> Any:
     """Call the admin API, and outlast a short outage of either side."""
-    import asyncio  # noqa: PLC0415 - `--help` needs neither import
-
-    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - see above
+    import asyncio  # noqa: PLC0415 - `--help` does not need it
 
     for pause_s in (0, *_RETRY_PAUSES_S):
         await asyncio.sleep(pause_s)

@@ -9,8 +9,10 @@ from urllib.parse import quote
 import click
 
 from objstore.cli.admin.commands import admin_command
+from objstore.cli.errors import RequestError
 from objstore.cli.options import json_option
 from objstore.cli.output import echo, echo_response
+from objstore.config.text import decode, plain
 
 if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
@@ -126,8 +128,6 @@ def _target_line(one: dict[str, Any]) -> str:
 
 
 def _pair(text: str) -> tuple[str, str]:
-    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - `--help` does not need it
-
     name, has_value, value = text.partition("=")
     if not has_value:
         raise RequestError("InvalidArgument", "Give each option as NAME=VALUE.")
@@ -135,9 +135,6 @@ def _pair(text: str) -> tuple[str, str]:
 
 
 def _read(name: str) -> str:
-    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - see above
-    from objstore.config.text import decode, plain  # noqa: PLC0415
-
     try:
         with Path(name).open("rb") as file:
             return plain(decode(file.read(_FILE_BYTES_MAX))).replace("\r\n", "\n")

@@ -9,6 +9,7 @@ from urllib.parse import quote
 import click
 
 from objstore.cli.admin.commands import admin_command
+from objstore.cli.errors import RequestError
 from objstore.cli.options import json_option
 from objstore.cli.output import echo, echo_json
 
@@ -82,8 +83,6 @@ async def create(
     only: str | None,
     is_json: bool,
 ) -> None:
-    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - `--help` does not need it
-
     seconds = None if credential_hours is None else round(credential_hours * 3600)
     try:
         status = await client.api("PUT", _path(bucket), {"credential_seconds": seconds})
@@ -113,8 +112,6 @@ async def create(
 
 async def _new_user(client: AdminClient, status: Any) -> dict[str, str] | None:
     """Return None if the user exists, or if the bucket belongs to another account."""
-    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - `--help` does not need it
-
     identity = await client("sts", "GetCallerIdentity")
     if identity.findtext(".//Account") != status["owner_account"]:
         return None

@@ -6,8 +6,9 @@ import json
 
 import pytest
 
-from objstore.cli.admin.client import AdminClient, RequestError
+from objstore.cli.admin.client import AdminClient
 from objstore.cli.admin.policies import resolve
+from objstore.cli.errors import RequestError
 
 BUILT_IN = "arn:aws:iam::aws:policy/"
 OWN = "arn:aws:iam::123456789012:policy/"
