@@ -16,6 +16,7 @@ import click
 
 from objstore.cli.bench.units import parse_duration, parse_size
 from objstore.cli.errors import print_startup_error
+from objstore.cli.options import option_group
 from objstore.cli.output import echo, format_size
 from objstore.clock import SystemClock
 from objstore.importer.directory import internal_format
@@ -45,10 +46,9 @@ _FLAGS: Final = {
 }
 
 
-def _with_flags(command: Any) -> Any:
-    for name, text in reversed(_FLAGS.items()):
-        command = click.option(name, is_flag=True, help=text)(command)
-    return command
+_with_flags: Final = option_group(
+    *(click.option(name, is_flag=True, help=text) for name, text in _FLAGS.items())
+)
 
 
 @click.command("import", short_help="Copy an S3 server, a bucket or a directory into objstore.")

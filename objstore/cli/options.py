@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from copy import copy
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, TypeVar
 
 import click
 
-__all__ = ["PATH", "config_option", "hidden_alias", "json_option"]
+__all__ = ["PATH", "config_option", "hidden_alias", "json_option", "option_group"]
+
+_Function = TypeVar("_Function", bound=Callable[..., Any])
 
 PATH: Final = click.Path(path_type=Path, readable=False)
 """Not checked by click: the code that opens a path gives better errors."""
@@ -16,6 +19,17 @@ json_option: Final = click.option("--json", "is_json", is_flag=True, help="Outpu
 config_option: Final = click.option(
     "--config", type=PATH, metavar="FILE", help="The server's settings file.  [env OBJSTORE_CONFIG]"
 )
+
+
+def option_group(*options: Callable[[Any], Any]) -> Callable[[_Function], _Function]:
+    """Combine option decorators into one. The help lists the options in this order."""
+
+    def decorate(function: _Function) -> _Function:
+        for option in reversed(options):
+            function = option(function)
+        return function
+
+    return decorate
 
 
 def hidden_alias(command: click.Command, name: str) -> click.Command:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, BinaryIO, Final
+from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
 from objstore.cli.errors import RequestError
+from objstore.cli.options import option_group
 from objstore.cli.output import echo
 from objstore.config.text import decode, plain
 
@@ -21,28 +21,25 @@ __all__ = ["chosen_key", "create_key", "key_options", "print_key"]
 _FILE_BYTES_MAX: Final = 4096
 
 
-def key_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options whose values `chosen_key` takes."""
-    for option in (
-        click.option(
-            "--secret-key-file",
-            type=click.File("rb"),
-            metavar="FILE",
-            help="Read the secret key from this file; - is standard input.",
-        ),
-        click.option(
-            "--secret-key",
-            metavar="SECRET",
-            help="Secret key to use. Other local users can see it in the process list, so prefer --secret-key-file.",
-        ),
-        click.option(
-            "--access-key",
-            metavar="KEY",
-            help="Access key ID to use; requires a secret key.  [default: generate both]",
-        ),
-    ):
-        command = option(command)
-    return command
+key_options: Final = option_group(
+    click.option(
+        "--access-key",
+        metavar="KEY",
+        help="Access key ID to use; requires a secret key.  [default: generate both]",
+    ),
+    click.option(
+        "--secret-key",
+        metavar="SECRET",
+        help="Secret key to use. Other local users can see it in the process list, so prefer --secret-key-file.",
+    ),
+    click.option(
+        "--secret-key-file",
+        type=click.File("rb"),
+        metavar="FILE",
+        help="Read the secret key from this file; - is standard input.",
+    ),
+)
+"""The options whose values `chosen_key` takes."""
 
 
 def chosen_key(

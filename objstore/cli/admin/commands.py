@@ -12,7 +12,7 @@ import click
 
 from objstore.cli.admin.access_keys import chosen_key, create_key, key_options, print_key
 from objstore.cli.errors import RequestError, print_startup_error
-from objstore.cli.options import PATH, config_option, hidden_alias
+from objstore.cli.options import PATH, config_option, hidden_alias, option_group
 from objstore.cli.output import echo, echo_json
 from objstore.model.startup import StartupError
 
@@ -180,7 +180,7 @@ def access() -> None:
 )
 @key_options
 async def add_user(
-    client: AdminClient, name: str, policies: tuple[str, ...], **credentials: Any
+    client: AdminClient, /, name: str, policies: tuple[str, ...], **credentials: Any
 ) -> None:
     from objstore.cli.admin.policies import all_policies, resolve  # noqa: PLC0415
 
@@ -243,7 +243,7 @@ async def _delete_user(client: AdminClient, name: str) -> None:
 )
 @click.argument("user_name", metavar="USER")
 @key_options
-async def add_key(client: AdminClient, user_name: str, **credentials: Any) -> None:
+async def add_key(client: AdminClient, /, user_name: str, **credentials: Any) -> None:
     await create_key(client, user_name, chosen_key(**credentials))
 
 
@@ -360,26 +360,23 @@ async def bucket_policy(client: AdminClient, name: str, file: Any, *, removes: b
         echo_json((await client.bucket("GET", name, "policy")).decode())
 
 
-def _quota_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options that bucket quotas and account quotas share."""
-    for option in (
-        click.option("--remove", "removes", is_flag=True, help="Remove both limits."),
-        click.option(
-            "--objects",
-            "objects_max",
-            metavar="COUNT",
-            help="Maximum number of objects, counting all versions, or 'none'. Does not change the size limit.",
-        ),
-        click.option(
-            "--bytes",
-            "bytes_max",
-            metavar="SIZE",
-            help="Maximum total size, counting all versions and incomplete multipart uploads, or 'none'. "
-            "Does not change the object limit.",
-        ),
-    ):
-        command = option(command)
-    return command
+_quota_options: Final = option_group(
+    click.option(
+        "--bytes",
+        "bytes_max",
+        metavar="SIZE",
+        help="Maximum total size, counting all versions and incomplete multipart uploads, or 'none'. "
+        "Does not change the object limit.",
+    ),
+    click.option(
+        "--objects",
+        "objects_max",
+        metavar="COUNT",
+        help="Maximum number of objects, counting all versions, or 'none'. Does not change the size limit.",
+    ),
+    click.option("--remove", "removes", is_flag=True, help="Remove both limits."),
+)
+"""The options that bucket quotas and account quotas share."""
 
 
 @admin_command(

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 import click
 
 from objstore.cli.admin.commands import admin_command
 from objstore.cli.durations import format_duration, parse_duration
-from objstore.cli.options import json_option
+from objstore.cli.options import json_option, option_group
 from objstore.cli.output import echo_response, format_size
 from objstore.model.plural import counted
 
@@ -20,8 +20,6 @@ if TYPE_CHECKING:
 
 __all__ = ["pitr", "restore_options", "run_restore"]
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 _POLL_S: Final = 0.25
 _PHASES: Final = {"check": "Checking", "copy": "Copying", "delete": "Deleting"}
 _HINTS: Final = {
@@ -29,21 +27,21 @@ _HINTS: Final = {
     "--allow-incomplete. To destroy it, add --allow-data-loss.",
     "DeletionWithheld": "Resolve the other failures and repeat the restore, or add --delete-after-failures.",
 }
+_FLAGS: Final = {
+    "--dry-run": "Make every check and report the changes, without making them.",
+    "--allow-data-loss": "Also change keys where that destroys the only copy of some content.",
+    "--delete-after-failures": "Delete the keys that were created later even if other keys could not be restored.",
+    "--no-wait": "Return as soon as the restore has started.",
+}
 
-
-def restore_options(function: F) -> F:
-    """Add the options that restores to a time and to a snapshot share."""
-    flags = {
-        "--dry-run": "Make every check and report the changes, without making them.",
-        "--allow-data-loss": "Also change keys where that destroys the only copy of some content.",
-        "--delete-after-failures": "Delete the keys that were created later even if other keys could not be restored.",
-        "--no-wait": "Return as soon as the restore has started.",
-    }
-    function = json_option(function)
-    for name, text in reversed(flags.items()):
-        function = click.option(name, is_flag=True, help=text)(function)
-    text = "Restore only keys with this prefix."
-    return click.option("--prefix", default="", metavar="PREFIX", help=text)(function)
+restore_options: Final = option_group(
+    click.option(
+        "--prefix", default="", metavar="PREFIX", help="Restore only keys with this prefix."
+    ),
+    *(click.option(name, is_flag=True, help=text) for name, text in _FLAGS.items()),
+    json_option,
+)
+"""The options that restores to a time and to a snapshot share."""
 
 
 @click.group(short_help="Restore a bucket or prefix to a point in time.")
