@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import MISSING, field, fields
+from dataclasses import field, fields
 from enum import Enum
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -51,19 +51,6 @@ class Scope(Enum):
 
 MAXIMA: Final = {Kind.COUNT: 2**31 - 1, Kind.BYTES: 2**62, Kind.SECONDS: 1_000 * 365 * 86_400}
 """The default maximum of each numeric kind. Counts and sizes fit their integer fields, and dates keep a year of 4 digits."""
-
-
-class _Setting(NamedTuple):
-    """What a field says about its setting (kept in the field's metadata)."""
-
-    scope: Scope
-    kind: Kind
-    meaning: str
-    danger: str
-    choices: tuple[str, ...]
-    flag: str
-    renamed: str
-    limits: tuple[float, float] | None
 
 
 class SettingRow(NamedTuple):
@@ -127,8 +114,9 @@ def _setting(  # noqa: PLR0913 - one parameter per column of the table
     most: float = 0,
 ) -> Any:
     limits = (least, most or MAXIMA[kind]) if kind in MAXIMA else None
-    described = _Setting(scope, kind, meaning, danger, choices, flag, renamed, limits)
-    return field(default=default, metadata={"setting": described})
+    # `rows_of` fills in the name and the group, which a field does not know yet.
+    row = SettingRow("", "", kind, default, meaning, danger, choices, flag, scope, limits, renamed)
+    return field(default=default, metadata={"setting": row})
 
 
 # A setting is declared with the function of its scope, so that none can be added without one.
@@ -142,22 +130,9 @@ enforced: Final = partial(_setting, Scope.ENFORCED)
 def rows_of(part: type, group: str) -> Iterator[SettingRow]:
     """Yield the settings of a dataclass and of the groups nested in it."""
     for item in fields(part):
-        described = item.metadata.get("setting")
-        if described is None:
+        row: SettingRow | None = item.metadata.get("setting")
+        if row is None:
             yield from rows_of(type(item.default), item.name)
             continue
-        default = None if item.default is MISSING else item.default
-        flag = described.flag if described.flag != "auto" else "--" + item.name.replace("_", "-")
-        yield SettingRow(
-            item.name,
-            group,
-            described.kind,
-            default,
-            described.meaning,
-            described.danger,
-            described.choices,
-            flag,
-            described.scope,
-            described.limits,
-            described.renamed,
-        )
+        flag = row.flag if row.flag != "auto" else "--" + item.name.replace("_", "-")
+        yield row._replace(name=item.name, group=group, flag=flag)
