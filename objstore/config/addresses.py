@@ -40,12 +40,10 @@ def parse_address(text: str) -> Address:
     bracketed = host.startswith("[") and host.endswith("]")
     is_bare = ":" in host and not bracketed
     if is_bare and _is_number(host):
-        msg = f"{text!r}: write an IPv6 address in brackets, as in [::1]:{port}"
-        raise ValueError(msg)
+        raise ValueError(f"{text!r}: write an IPv6 address in brackets, as in [::1]:{port}")
     is_port = port.isascii() and port.isdigit() and int(port) <= _PORT_MAX
     if is_bare or "/" in host or not separator or not is_port:
-        msg = f"{text!r} is not HOST:PORT with a port from 0 to {_PORT_MAX}"
-        raise ValueError(msg)
+        raise ValueError(f"{text!r} is not HOST:PORT with a port from 0 to {_PORT_MAX}")
     return Address(host[1:-1] if bracketed else host, int(port))
 
 

@@ -40,8 +40,7 @@ def _node(text: str, port: int) -> Address:
     try:
         address.host.encode("idna")
     except UnicodeError as error:
-        msg = f"{text!r} is not a valid host name"
-        raise ValueError(msg) from error
+        raise ValueError(f"{text!r} is not a valid host name") from error
     return address._replace(host=address.host.lower())
 
 

@@ -153,8 +153,7 @@ def _read(file: Path) -> RootKeys:
 def _value(pair: Mapping[str, object], name: str) -> str:
     if value := str(pair.get(name, "")):
         return value
-    msg = f"{name} is missing or empty"
-    raise ValueError(msg)
+    raise ValueError(f"{name} is missing or empty")
 
 
 def _make(file: Path) -> RootKeys:

@@ -108,8 +108,7 @@ def parse_bytes(text: str) -> int:
     """Read a size: `16384`, `16KiB`, `1.5 GiB`, `10MB`. Raises ValueError."""
     size = _quantity(text, _BYTE_UNITS, "a size such as 16384, 16KiB or 4MiB")
     if size != int(size):
-        msg = "is not a whole number of bytes"
-        raise ValueError(msg)
+        raise ValueError("is not a whole number of bytes")
     return int(size)
 
 
@@ -122,8 +121,7 @@ def _quantity(text: str, units: Mapping[str, Decimal], wanted: str) -> Decimal:
     match = _QUANTITY.fullmatch(text.strip())
     factor = units.get(match[2].lower()) if match else None
     if match is None or factor is None:
-        msg = f"is not {wanted}"
-        raise ValueError(msg)
+        raise ValueError(f"is not {wanted}")
     return Decimal(match[1]) * factor
 
 
@@ -132,8 +130,7 @@ def _items(raw: object) -> tuple[str, ...]:
         return tuple(item for each in raw.split(",") if (item := plain(each)))
     if isinstance(raw, (list, tuple)) and all(isinstance(item, (str, Path)) for item in raw):
         return tuple(str(item) for item in raw)
-    msg = "is not a list of strings"
-    raise ValueError(msg)
+    raise ValueError("is not a list of strings")
 
 
 def _texts(raw: object) -> tuple[str, ...]:
@@ -144,15 +141,13 @@ def _texts(raw: object) -> tuple[str, ...]:
 def _text(raw: object) -> str:
     if isinstance(raw, (str, Path)):
         return unquoted(plain(str(raw)))
-    msg = "is not a string"
-    raise ValueError(msg)
+    raise ValueError("is not a string")
 
 
 def _secret(raw: object) -> Secret:
     """Read a key that somebody typed; no message shows it."""
     if not isinstance(raw, str):
-        msg = "is not a string"
-        raise ValueError(msg)  # noqa: TRY004 - all faults of a value are one kind here
+        raise ValueError("is not a string")  # noqa: TRY004 - all faults of a value are one kind here
     text = plain(raw)
     if unquoted(text) != text:
         msg = "is in quotes: remove them, or use the `_file` setting if they are part of the key"
@@ -165,8 +160,7 @@ def _flag(raw: object) -> bool:
         return raw
     word = unquoted(plain(str(raw))).lower()
     if word not in _TRUE | _FALSE:
-        msg = "is neither true nor false"
-        raise ValueError(msg)
+        raise ValueError("is neither true nor false")
     return word in _TRUE
 
 
@@ -176,8 +170,7 @@ def _count(raw: object) -> int:
     text = _text(raw) if isinstance(raw, str) else ""
     if text.isascii() and text.isdigit():
         return int(text)
-    msg = "is not a whole number"
-    raise ValueError(msg)
+    raise ValueError("is not a whole number")
 
 
 def _bytes(raw: object) -> int:
@@ -189,8 +182,7 @@ def _seconds(raw: object) -> float:
         return parse_seconds(_text(raw))
     if isinstance(raw, (int, float)) and not isinstance(raw, bool) and math.isfinite(raw):
         return float(raw)
-    msg = "is not a number of seconds"
-    raise ValueError(msg)
+    raise ValueError("is not a number of seconds")
 
 
 def _users(raw: object) -> tuple[UserSettings, ...]:
@@ -203,18 +195,15 @@ def _users(raw: object) -> tuple[UserSettings, ...]:
 def _user(entry: object, number: int) -> UserSettings:
     where = f"entry {number}"
     if not isinstance(entry, dict) or not all(isinstance(item, str) for item in entry.values()):
-        msg = f"{where} is not a table of strings"
-        raise ValueError(msg)
+        raise ValueError(f"{where} is not a table of strings")
     unknown = sorted(set(entry) - _USER_KEYS)
     if unknown:
         msg = f"{where} has the unknown name {unknown[0]}{_suggestion(unknown[0], _USER_KEYS)}"
         raise ValueError(msg)
     if not entry.get("name") or not entry.get("access_key"):
-        msg = f"{where} needs `name` and `access_key`"
-        raise ValueError(msg)
+        raise ValueError(f"{where} needs `name` and `access_key`")
     if ("secret_key" in entry) == ("secret_key_file" in entry):
-        msg = f"{where} needs either `secret_key` or `secret_key_file`"
-        raise ValueError(msg)
+        raise ValueError(f"{where} needs either `secret_key` or `secret_key_file`")
     secret = entry.get("secret_key") or first_line(entry.get("secret_key_file", ""))
     return UserSettings(
         name=plain(entry["name"]),
@@ -325,15 +314,12 @@ def first_line(file: str) -> str:
     try:
         text = decode(path.read_bytes())
     except OSError as error:
-        msg = f"cannot read {path}: {error.strerror}"
-        raise ValueError(msg) from error
+        raise ValueError(f"cannot read {path}: {error.strerror}") from error
     except ValueError as error:
-        msg = f"{path}: {error}"
-        raise ValueError(msg) from error
+        raise ValueError(f"{path}: {error}") from error
     line = plain(text.split("\n", 1)[0])
     if not line:
-        msg = f"the first line of {file} is empty"
-        raise ValueError(msg)
+        raise ValueError(f"the first line of {file} is empty")
     return line
 
 
