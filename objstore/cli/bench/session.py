@@ -22,14 +22,7 @@ from objstore.cli.bench.load import Limits, LoadResult, Progress
 from objstore.cli.bench.results import Figures, figures_of
 from objstore.cli.bench.target import Target
 from objstore.cli.bench.units import render_size
-from objstore.cli.bench.worker import (
-    Share,
-    close_workers,
-    open_workers,
-    run_share,
-    run_shares,
-    split,
-)
+from objstore.cli.bench.worker import Share, run_share, run_shares, split, worker_pool
 from objstore.clock import SystemClock
 from objstore.model.limits import GIB, KIB, MIB
 
@@ -110,7 +103,7 @@ async def run_plan(plan: Plan, screen: Screen) -> list[Figures]:
     """Measure everything; return the figures in order. Raises `BenchError`."""
     store = Store(plan.target, SystemClock())
     figures = []
-    with _workers(plan.processes) as workers:
+    with worker_pool(plan.processes) if plan.processes > 1 else contextlib.nullcontext() as workers:
         async with _place(store, plan) as place:
             session = _Session(plan, store, place, screen, workers)
             for measurement in measurements(plan):
@@ -118,18 +111,6 @@ async def run_plan(plan: Plan, screen: Screen) -> list[Figures]:
                 screen.finished(found)
                 figures.append(found)
     return figures
-
-
-@contextlib.contextmanager
-def _workers(processes: int) -> Iterator[Pool | None]:
-    if processes == 1:
-        yield None
-        return
-    workers = open_workers(processes)
-    try:
-        yield workers
-    finally:
-        close_workers(workers)
 
 
 @contextlib.asynccontextmanager

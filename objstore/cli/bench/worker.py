@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from multiprocessing import get_context
 from multiprocessing.pool import Pool
 from time import perf_counter
@@ -22,7 +23,7 @@ from objstore.cli.bench.workload import Workload
 from objstore.clock import SystemClock
 from objstore.server.process.event_loop import new_event_loop
 
-__all__ = ["Share", "close_workers", "open_workers", "run_share", "run_shares", "split"]
+__all__ = ["Share", "run_share", "run_shares", "split", "worker_pool"]
 
 _POLL_S: Final = 0.1
 _GRACE_S: Final = 120.0
@@ -109,14 +110,15 @@ async def run_shares(
     return whole
 
 
-def open_workers(processes: int) -> Pool:
-    """Start worker processes; each is a fresh interpreter, so that no state of this one leaks into a measurement."""
-    return get_context("spawn").Pool(processes, initializer=_leave_interrupts_to_the_parent)
-
-
-def close_workers(workers: Pool) -> None:
-    workers.terminate()
-    workers.join()
+@contextmanager
+def worker_pool(processes: int) -> Iterator[Pool]:
+    """Run worker processes; each is a fresh interpreter, so that no state of this one leaks into a measurement."""
+    workers = get_context("spawn").Pool(processes, initializer=_leave_interrupts_to_the_parent)
+    try:
+        yield workers
+    finally:
+        workers.terminate()
+        workers.join()
 
 
 def _leave_interrupts_to_the_parent() -> None:
