@@ -235,7 +235,7 @@ def _run(options: dict[str, Any]) -> int:
     from objstore.cli.bench.local_server import own_server  # noqa: PLC0415
 
     if options["endpoint"]:
-        return _measure(options, {})
+        return _measure(options, None)
     with own_server(options["data"], keep=options["keep"]) as server:
         own = {
             "endpoint": server.endpoint,
@@ -244,19 +244,19 @@ def _run(options: dict[str, Any]) -> int:
             "region": "us-east-1",
             "ca_file": None,
         }
-        return _measure(options | own, {"data": server.data})
+        return _measure(options | own, server.data)
 
 
-def _measure(options: dict[str, Any], own: dict[str, Path]) -> int:
+def _measure(options: dict[str, Any], data: Path | None) -> int:
     from objstore.cli.bench.screen import Recorder, Terminal, heading  # noqa: PLC0415
     from objstore.cli.bench.session import run_plan  # noqa: PLC0415
     from objstore.server.process.event_loop import new_event_loop  # noqa: PLC0415
 
     plan = _plan(options)
     out = sys.stderr if _is_standard_output(options["json_file"]) else sys.stdout
-    recorder = Recorder(options["json_file"], plan, data=own.get("data"))
+    recorder = Recorder(options["json_file"], plan, data=data)
     screen = Terminal(sys.stderr, recorder)
-    click.echo(heading(plan, data=own.get("data")), file=out)
+    click.echo(heading(plan, data=data), file=out)
     try:
         with asyncio.Runner(loop_factory=new_event_loop) as runner:
             runner.run(run_plan(plan, screen))
@@ -264,10 +264,7 @@ def _measure(options: dict[str, Any], own: dict[str, Path]) -> int:
         screen.clear()
         _show(recorder.rows, out)
     if plan.keeps:
-        kept = (
-            own.get("data")
-            or f"{plan.bucket or 'the bucket'}, prefix objstore-bench/{plan.run_id}/"
-        )
+        kept = data or f"{plan.bucket or 'the bucket'}, prefix objstore-bench/{plan.run_id}/"
         click.echo(f"Kept: {kept}", file=out)
     return _EXIT_ERRORS if any(row.errors for row in recorder.rows) else 0
 
