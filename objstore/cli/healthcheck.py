@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from objstore.config.addresses import parse_address
+from objstore.config.addresses import ANY_HOST, parse_address
 from objstore.config.minio.certificates import tls_settings
 from objstore.config.minio.variables import MinioVariables
 from objstore.config.sources import load_settings
@@ -27,7 +27,7 @@ def own_url(environ: Mapping[str, str], config_file: Path | None = None) -> str:
         flags={}, environ=environ, config_file=config_file, only=wanted, defaults=defaults
     )
     address = parse_address(settings.listen.address)
-    host = "127.0.0.1" if address.host in {"", "0.0.0.0", "::"} else address.host  # noqa: S104 - compared, not bound
+    host = "127.0.0.1" if address.host in ANY_HOST else address.host
     scheme = "http" if settings.listen.tls_cert is None else "https"
     return f"{scheme}://{address._replace(host=host)}"
 

@@ -47,7 +47,6 @@ Examples:
   objstore-node server '/mnt/disk{1...4}'
   objstore-node server 'http://node{1...4}/data{1...2}'
 """
-_DIRECTORY = PATH
 
 
 class Translation(NamedTuple):
@@ -76,10 +75,10 @@ class _Command(click.Command):
 @click.option(
     "-S",
     "--certs-dir",
-    type=_DIRECTORY,
+    type=PATH,
     help="Serve HTTPS if this directory has public.crt and private.key.  [default: ~/.minio/certs]",
 )
-@click.option("-C", "--config-dir", type=_DIRECTORY, help="Look for certificates in PATH/certs.")
+@click.option("-C", "--config-dir", type=PATH, help="Look for certificates in PATH/certs.")
 @click.option("-q", "--quiet", is_flag=True, help="Log only warnings and errors.")
 @click.option("--json", is_flag=True, help="Log in JSON.")
 @click.option("--anonymous", is_flag=True, help="No effect: logs never contain secrets.")

@@ -57,7 +57,8 @@ def cluster_problems(settings: Settings) -> Iterator[str]:
     if missing := [name for name, is_given in wanted.items() if not is_given]:
         yield f"peer_address, join and cluster_secret_file must be set together: {' and '.join(missing)} missing"
         return
-    yield from _lacking_problems(settings)
+    if cluster.witness and not settings.storage.dirs:
+        yield "witness: a witness needs a directory for its catalog replicas"
     if len(cluster.zone) > _ZONE_CHARACTERS_MAX or not cluster.zone.isprintable():
         yield f"zone: {cluster.zone!r} must have at most {_ZONE_CHARACTERS_MAX} printable characters"
     yield from _control_problems(cluster)
@@ -89,12 +90,6 @@ def _port_problems(settings: Settings, peer: Address) -> Iterator[str]:
         if peer.port <= s3.port <= last and s3.host in {*ANY_HOST, peer.host}:
             users = "the other nodes and etcd need" if has_etcd else "the other nodes need"
             yield f"address: {users} port {s3.port} of peer_address {peer}; use another port for one of the two settings"
-
-
-def _lacking_problems(settings: Settings) -> Iterator[str]:
-    """Yield the settings that need a directory and have none."""
-    if settings.cluster.witness and not settings.storage.dirs:
-        yield "witness: a witness needs a directory for its catalog replicas"
 
 
 def _gateway_problems(settings: Settings, own: str, nodes: Sequence[str]) -> Iterator[str]:

@@ -32,7 +32,7 @@ class RuleFile(NamedTuple):
 
 def read_rule_file(data: bytes) -> RuleFile:
     """Return the rules as XML. Raises `ValueError` with the cause and, for a syntax error, the line."""
-    text = decode(data).replace("\r", "\n")
+    text = decode(data)
     document = plain(text)
     if not document:
         raise ValueError("the file is empty")

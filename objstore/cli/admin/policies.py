@@ -84,7 +84,7 @@ def _read(file: BinaryIO) -> str:
     data = file.read(_FILE_BYTES_MAX + 1)
     if len(data) > _FILE_BYTES_MAX:
         raise ValueError("larger than 1 MiB, which is too large for a policy")
-    text = decode(data).replace("\r", "\n")
+    text = decode(data)
     if not plain(text):
         raise ValueError("the file is empty")
     return text

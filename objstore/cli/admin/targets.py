@@ -137,7 +137,7 @@ def _pair(text: str) -> tuple[str, str]:
 def _read(name: str) -> str:
     try:
         with Path(name).open("rb") as file:
-            return plain(decode(file.read(_FILE_BYTES_MAX))).replace("\r\n", "\n")
+            return plain(decode(file.read(_FILE_BYTES_MAX)))
     except (OSError, ValueError) as error:
         cause = error.strerror if isinstance(error, OSError) else error
         raise RequestError("InvalidArgument", f"Cannot read {name}: {cause}") from error
