@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import msgspec
-
 from objstore.metadata.catalog import Catalog
 from objstore.model.names import CanonicalId, ObjectKey, VersionId, is_version_id
 from objstore.model.objects import BucketRecord, ObjectVersion
@@ -50,9 +48,7 @@ class AclService:
         """Raises `AccessControlListNotSupported` if the bucket does not accept the ACL."""
         acl = _wanted(call.bucket, call.bucket.owner, request)
         if acl != call.bucket.acl:
-            await self._registry.change(
-                call.bucket, lambda present: msgspec.structs.replace(present, acl=acl)
-            )
+            await self._registry.update(call.bucket, acl=acl)
         return EmptyOutput()
 
     async def put_object_acl(self, call: Call, request: AclInput) -> EmptyOutput:

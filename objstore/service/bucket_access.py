@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import msgspec
 
 from objstore.iam.principals import PrincipalIds
@@ -55,15 +53,10 @@ class BucketAccessService:
             raise AccessDenied
         if not request.confirms_removal:
             call.permission.to_change_policy(proposed)
-        await self._set(call, policy=request.text, policy_ids=ids)
+        await self._registry.update(call.bucket, policy=request.text, policy_ids=ids)
         return EmptyOutput()
 
     async def delete_bucket_policy(self, call: Call, _: BucketInput) -> EmptyOutput:
         """Succeeds even if there is no policy."""
-        await self._set(call, policy=b"", policy_ids=())
+        await self._registry.update(call.bucket, policy=b"", policy_ids=())
         return EmptyOutput()
-
-    async def _set(self, call: Call, **fields: Any) -> None:
-        await self._registry.change(
-            call.bucket, lambda present: msgspec.structs.replace(present, **fields)
-        )

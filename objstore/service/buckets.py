@@ -23,7 +23,7 @@ from objstore.model.errors import (
 from objstore.model.limits import BUCKET_TAGS_MAX, BUCKETS_PER_PAGE_MAX
 from objstore.model.names import is_bucket_name
 from objstore.model.object_lock import LockConfiguration
-from objstore.model.objects import BucketRecord, Tags, Versioning
+from objstore.model.objects import BucketRecord, Versioning
 from objstore.model.warehouse import is_warehouse
 from objstore.s3.acl import WITH_LISTS, for_others
 from objstore.s3.configurations import LOGGED
@@ -235,10 +235,12 @@ class BucketService:
         return TaggingOutput(call.bucket.tags)
 
     async def put_bucket_tagging(self, call: Call, request: PutBucketTaggingInput) -> EmptyOutput:
-        return await self._set_tags(call, request.tags)
+        await self._registry.update(call.bucket, tags=request.tags)
+        return EmptyOutput()
 
     async def delete_bucket_tagging(self, call: Call, _: BucketInput) -> EmptyOutput:
-        return await self._set_tags(call, ())
+        await self._registry.update(call.bucket, tags=())
+        return EmptyOutput()
 
     async def list_tags_for_resource(self, call: Call, _: BucketInput) -> TaggingOutput:
         return TaggingOutput(call.bucket.tags)
@@ -262,12 +264,6 @@ class BucketService:
             return msgspec.structs.replace(present, tags=kept)
 
         await self._registry.change(call.bucket, untagged)
-        return EmptyOutput()
-
-    async def _set_tags(self, call: Call, tags: Tags) -> EmptyOutput:
-        await self._registry.change(
-            call.bucket, lambda present: msgspec.structs.replace(present, tags=tags)
-        )
         return EmptyOutput()
 
     def _judge_repeat(

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-import msgspec
-
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import AccessDenied, CorruptRecord, InvalidPart, QuotaExceeded
 from objstore.model.names import ObjectKey
@@ -37,9 +35,7 @@ class QuotaService:
         if not call.identity.is_root:
             raise AccessDenied
         quota = None if request.quota == Quota() else request.quota
-        await self._registry.change(
-            call.bucket, lambda present: msgspec.structs.replace(present, quota=quota)
-        )
+        await self._registry.update(call.bucket, quota=quota)
         return EmptyOutput()
 
 

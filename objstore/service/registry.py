@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -186,6 +187,10 @@ class BucketRegistry:
                 if revision is not None:
                     return changed
         raise OperationAborted(bucket_name=record.name)
+
+    async def update(self, record: BucketRecord, **fields: object) -> BucketRecord:
+        """Set fields of an existing bucket with `change`, and return the result."""
+        return await self.change(record, partial(msgspec.structs.replace, **fields))
 
     async def remove(self, record: BucketRecord, now: Instant) -> None:
         """Delete an empty bucket; raise `BucketNotEmpty` and leave it as it was otherwise."""

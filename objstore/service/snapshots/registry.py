@@ -94,7 +94,7 @@ class SnapshotRegistry:
         if name and not is_scheduled:
             check_snapshot_name(name)
         if not bucket.has_snapshots:
-            bucket = await self._buckets.change(bucket, lambda b: replace(b, has_snapshots=True))
+            bucket = await self._buckets.update(bucket, has_snapshots=True)
         newest = max(await self._settled(bucket), default=0)
         for _ in range(_ATTEMPTS_MAX):
             created_ms = max(self._clock.now(), newest // IDS_PER_MS + 1)

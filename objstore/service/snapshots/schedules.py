@@ -114,7 +114,7 @@ class Schedules:
 
         if not bucket.has_snapshots:
             change({})  # Only a valid schedule may raise the feature level.
-            await self._buckets.change(bucket, lambda b: replace(b, has_snapshots=True))
+            await self._buckets.update(bucket, has_snapshots=True)
         return (await self._change(bucket, change))[1][new.name]
 
     async def remove(self, bucket: BucketRecord, name: str) -> bool:
