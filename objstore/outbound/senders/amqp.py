@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import ssl
 from collections.abc import Sequence
-from contextlib import AsyncExitStack
 from typing import Any, Final
 from urllib.parse import quote
 
@@ -27,7 +26,6 @@ class AmqpSender(Sender):
 
     def __init__(self, target: Target) -> None:
         super().__init__(target)
-        self._stack = AsyncExitStack()
         if not target.flag("mandatory"):
             self.caveat = (
                 "with mandatory=off, the broker acknowledges and drops events that reach no queue"
@@ -76,9 +74,6 @@ class AmqpSender(Sender):
             raise ConnectionError(f"no queue is bound to the routing key {key!r}") from error
         except aio_pika.exceptions.DeliveryError as error:
             raise ConnectionError("the broker rejected the event; its queue may be full") from error
-
-    async def close(self) -> None:
-        await self._stack.aclose()
 
     def _encoded(self, message: Message) -> aio_pika.Message:
         headers: dict[str, Any] = {}

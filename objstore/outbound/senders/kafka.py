@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from contextlib import AsyncExitStack
 from contextvars import ContextVar
 from typing import Final
 
 from objstore.lazy_imports import aiokafka
-from objstore.model.targets import Target
 from objstore.outbound.senders.sender import Message, Sender
 from objstore.tasks import gather
 
@@ -37,10 +35,6 @@ _library_log.propagate = False
 
 class KafkaSender(Sender):
     """Publishes through one producer."""
-
-    def __init__(self, target: Target) -> None:
-        super().__init__(target)
-        self._stack = AsyncExitStack()
 
     async def connect(self) -> None:
         username, password = self.login()
@@ -77,9 +71,6 @@ class KafkaSender(Sender):
     def deadline_s(self) -> float:
         """The library looks for a missing topic until the timeout, and then reports it."""
         return self.timeout_s + 2
-
-    async def close(self) -> None:
-        await self._stack.aclose()
 
     async def _stop(self) -> None:
         try:

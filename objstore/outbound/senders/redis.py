@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Sequence
-from contextlib import AsyncExitStack
 from typing import Final
 
 from objstore.lazy_imports import redis
-from objstore.model.targets import Target
 from objstore.outbound.senders.sender import Message, Sender
 
 __all__ = ["SENDER"]
@@ -18,10 +16,6 @@ class RedisSender(Sender):
     """Writes the messages of a call in one transaction."""
 
     is_ordered = True
-
-    def __init__(self, target: Target) -> None:
-        super().__init__(target)
-        self._stack = AsyncExitStack()
 
     async def connect(self) -> None:
         username, password = self.login()
@@ -60,9 +54,6 @@ class RedisSender(Sender):
             else:
                 commands.hset(key, mapping={message.key: b'{"Records":[%b]}' % message.record})
         await commands.execute()
-
-    async def close(self) -> None:
-        await self._stack.aclose()
 
 
 def _connection_class(tls: ssl.SSLContext) -> type[redis.asyncio.SSLConnection]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ssl
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from contextlib import AsyncExitStack
 from urllib.parse import unquote, urlsplit
 
 import msgspec
@@ -41,6 +42,8 @@ class Sender(ABC):
         self.target = target
         self.url = urlsplit(target.url)
         self.timeout_s = int(target.option("timeout"))
+        self._stack = AsyncExitStack()
+        """The resources that `connect` has opened, unless the sender overrides `close`."""
 
     @abstractmethod
     async def connect(self) -> None: ...
@@ -52,9 +55,9 @@ class Sender(ABC):
         Calls can overlap. Any exception means that some messages may be missing.
         """
 
-    @abstractmethod
     async def close(self) -> None:
         """Release the connection, also after a failed `connect`."""
+        await self._stack.aclose()
 
     def deadline_s(self) -> float | None:
         """Return the time limit of a `send`, or None if the sender enforces its own."""
