@@ -316,44 +316,36 @@ class ObjectService:
             permission = await call.permission.to_touch(entry.key, entry.version_id, entry.etag)
             call = msgspec.structs.replace(call, permission=permission)
             if entry.version_id is None:
-                return await self._delete_entry_key(call, entry)
-            return await self._delete_entry_version(
-                call, entry, entry.version_id, bypasses=bypasses
-            )
+                deleted = await self._delete_key(call, entry.key, Conditions(if_match=entry.etag))
+                version_id = deleted.version_id
+            else:
+                version_id = VersionId(entry.version_id)
+                deleted = await self._delete_entry_version(
+                    call, entry, version_id, bypasses=bypasses
+                )
         except ObjstoreError as error:
             row = error_code(error)
             message = row.message if row.is_internal else error.message or row.message
             return DeleteResult(entry.key, entry.version_id, error=(row.code, message))
-
-    async def _delete_entry_key(self, call: Call, entry: DeleteEntry) -> DeleteResult:
-        conditions = Conditions(if_match=entry.etag)
-        deleted = await self._delete_key(call, entry.key, conditions)
-        marker = deleted.version_id if deleted.is_delete_marker else None
         return DeleteResult(
             entry.key,
+            entry.version_id,
             is_delete_marker=deleted.is_delete_marker,
-            delete_marker_version_id=marker,
+            delete_marker_version_id=version_id if deleted.is_delete_marker else None,
         )
 
     async def _delete_entry_version(
-        self, call: Call, entry: DeleteEntry, text: str, *, bypasses: bool
-    ) -> DeleteResult:
-        if not is_version_id(text):
+        self, call: Call, entry: DeleteEntry, version_id: VersionId, *, bypasses: bool
+    ) -> Deleted:
+        if not is_version_id(version_id):
             # Only in DeleteObjects does S3 treat a malformed version ID like an unknown one.
             raise NoSuchVersion
-        version_id = VersionId(text)
         deleted = await self._delete_version(
             call, entry.key, version_id, entry.etag, bypasses=bypasses
         )
         if not deleted.found and version_id != NULL_VERSION:
             raise NoSuchVersion
-        marker = version_id if deleted.is_delete_marker else None
-        return DeleteResult(
-            entry.key,
-            text,
-            is_delete_marker=deleted.is_delete_marker,
-            delete_marker_version_id=marker,
-        )
+        return deleted
 
 
 def _shows_parts(version: ObjectVersion) -> bool:
