@@ -40,7 +40,7 @@ from objstore.service.versions import dated, key_text
 from objstore.service.writes.objects import ObjectWriter, judge_early
 from objstore.service.writes.path import WritePath
 
-__all__ = ["CopyService", "CopySources", "StoredSource"]
+__all__ = ["CopyService", "CopySources", "StoredSource", "check_source_size"]
 
 _SELF_COPY = (
     "This copy request is illegal because it is trying to copy an object to itself without changing "
@@ -241,15 +241,20 @@ class CopyService:
         )
 
 
-def _judge_source(
-    request: CopyObjectInput, source: ObjectVersion, *, encrypts: bool = False
-) -> None:
-    """Reject a source that is too large, and a self-copy that changes nothing (s3 rules 1.6.3, 4.9.5)."""
-    if source.size > COPY_SOURCE_BYTES_MAX:
+def check_source_size(size: int) -> None:
+    """Raise `BadRequestError` if an object is too large to be copied in one request."""
+    if size > COPY_SOURCE_BYTES_MAX:
         raise BadRequestError(
             "The specified copy source is larger than the maximum allowable size for a copy "
             f"source: {COPY_SOURCE_BYTES_MAX}"
         )
+
+
+def _judge_source(
+    request: CopyObjectInput, source: ObjectVersion, *, encrypts: bool = False
+) -> None:
+    """Reject a source that is too large, and a self-copy that changes nothing (s3 rules 1.6.3, 4.9.5)."""
+    check_source_size(source.size)
     is_self = (request.bucket, request.key) == (request.source.bucket, request.source.key)
     if not is_self or request.source.version_id is not None or request.source.snapshot:
         return

@@ -16,9 +16,8 @@ from objstore.metadata.state_machine.commands import (
     CreateUpload,
     PutPart,
 )
-from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.checksum import ChecksumAlgorithm, ChecksumType
 from objstore.model.errors import BadRequestError, NoSuchUpload
-from objstore.model.limits import COPY_SOURCE_BYTES_MAX
 from objstore.model.objects import Conditions, Part, Upload, new_upload
 from objstore.s3.copy_source import check_source_range
 from objstore.s3.inputs import (
@@ -42,11 +41,11 @@ from objstore.s3.outputs import (
 from objstore.s3.uris import encode_key
 from objstore.service.attributes import resolve_attributes
 from objstore.service.completing import UploadCompleter
-from objstore.service.copying import CopySources
+from objstore.service.copying import CopySources, check_source_size
 from objstore.service.encryption import DataKeys, require_signature, shown_part, stored_part
 from objstore.service.ingest import Ingest
 from objstore.service.linked_copies import LinkedCopies
-from objstore.service.ports import BodyDigests, BodySource, Call, Ids
+from objstore.service.ports import BodySource, Call, Ids
 from objstore.service.quota import judge_room_for_part
 from objstore.service.versions import written_id
 from objstore.service.writes.objects import judge_early
@@ -260,7 +259,7 @@ class MultipartService:
                 etag=taken.etag,
                 last_modified=call.now,
                 body=taken.body,
-                checksum=_part_checksum(taken.digests, algorithm),
+                checksum=None if algorithm is None else taken.digests.full_object(algorithm),
                 crc64nvme=taken.digests.values[ChecksumAlgorithm.CRC64NVME],
                 salt=taken.salt,
             )
@@ -274,12 +273,6 @@ class MultipartService:
             )
             await self._writes.commit(call, command)
         return part
-
-
-def _part_checksum(digests: BodyDigests, algorithm: ChecksumAlgorithm | None) -> Checksum | None:
-    if algorithm is None:
-        return None
-    return Checksum(algorithm, ChecksumType.FULL_OBJECT, digests.values[algorithm])
 
 
 def _judge_part_checksum(upload: Upload, claimed: ChecksumAlgorithm | None) -> None:
@@ -299,11 +292,7 @@ def _judge_part_checksum(upload: Upload, claimed: ChecksumAlgorithm | None) -> N
 def _copy_span(request: UploadPartCopyInput, size: int) -> tuple[int, int]:
     """Return (start, length) of the source range. Unlike in a GET, it is not clipped to the object (s3 rule 4.10.1)."""
     if request.source_range is None:
-        if size > COPY_SOURCE_BYTES_MAX:
-            raise BadRequestError(
-                "The specified copy source is larger than the maximum allowable size for a copy "
-                f"source: {COPY_SOURCE_BYTES_MAX}"
-            )
+        check_source_size(size)
         return 0, size
     check_source_range(request.source_range, size)
     first, last = request.source_range
