@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
+import math
 import secrets
+from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -24,7 +26,6 @@ from objstore.iam.errors import (
     Throttling,
 )
 from objstore.iam.ldap_queries import DirectoryUser, LdapQueries, LdapServers, folded, is_user_name
-from objstore.iam.ldap_throttle import SignInThrottle
 from objstore.iam.ldap_view import LDAP_ACCOUNT, LDAP_ID_PREFIX
 from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import Kind, LdapIdentity
@@ -43,9 +44,41 @@ _WAIT_S: Final = 30
 _REFRESH_BATCH: Final = 50
 _ATTEMPTS: Final = 8
 _ID_LETTERS: Final = 17
+_FAILURE_LIMITS: Final = {"pair": (5, 30.0), "name": (20, 15.0), "address": (100, 1.0)}
+"""The failures that are allowed at once, and the seconds after which one is forgiven. One address cannot lock out a user."""
+_COUNTERS_MAX: Final = 50_000
 _WRONG: Final = "Incorrect LDAP user name or password."
 _UNAVAILABLE: Final = "The LDAP directory is unavailable. An administrator can find the cause with `objstore-node ldap test`."
 _log = structlog.get_logger("objstore.ldap")
+
+
+class _SignInThrottle:
+    """The limit on failed sign-ins. It applies before the bind, so a client over the limit learns nothing about a password.
+
+    It keeps leaky buckets in the memory of one process: by user name, by client address, and by both.
+    """
+
+    def __init__(self) -> None:
+        self._empty_at_s: OrderedDict[tuple[str, ...], float] = OrderedDict()
+
+    def wait_s(self, name: str, address: str, now_s: float) -> int:
+        """Return how long a client must wait before its next attempt."""
+        waits = [0.0]
+        for key in _throttle_keys(name, address):
+            count, every_s = _FAILURE_LIMITS[key[0]]
+            waits.append(self._empty_at_s.get(key, now_s) - now_s - (count - 1) * every_s)
+        return math.ceil(max(waits))
+
+    def failed(self, name: str, address: str, now_s: float) -> None:
+        for key in _throttle_keys(name, address):
+            empty_at_s = max(now_s, self._empty_at_s.pop(key, now_s))
+            self._empty_at_s[key] = empty_at_s + _FAILURE_LIMITS[key[0]][1]
+        while len(self._empty_at_s) > _COUNTERS_MAX:
+            self._empty_at_s.popitem(last=False)
+
+
+def _throttle_keys(name: str, address: str) -> tuple[tuple[str, ...], ...]:
+    return ("pair", name, address), ("name", name), ("address", address)
 
 
 class LdapUsers:
@@ -56,7 +89,7 @@ class LdapUsers:
         self.servers = LdapServers(settings, clock)
         self._directory = directory
         self._clock = clock
-        self._throttle = SignInThrottle()
+        self._throttle = _SignInThrottle()
         # One more thread than requests can use, which is for the refresh.
         self._threads = ThreadPool(_CONNECTIONS_MAX + 1, thread_name_prefix="ldap")
         self._connections = asyncio.Semaphore(_CONNECTIONS_MAX)
