@@ -56,11 +56,8 @@ class RoleActions:
         return {}
 
     async def update_role_description(self, call: IamCall) -> Answer:
-        return {
-            "Role": entity_element(
-                call, Kind.ROLE, await self._shown(call, await self._update(call))
-            )
-        }
+        role = await self._update(call)
+        return {"Role": entity_element(call, Kind.ROLE, await self._shown(call, role))}
 
     async def _update(self, call: IamCall) -> Entity:
         held = await find_role(self._directory, call)

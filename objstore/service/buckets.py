@@ -217,11 +217,10 @@ class BucketService:
         self, call: Call, request: PutBucketVersioningInput
     ) -> EmptyOutput:
         """Enable or suspend versioning. The change applies to every write that begins after the response."""
-        if request.versioning is not Versioning.ENABLED and has_object_lock(call.bucket):
+        suspends = request.versioning is not Versioning.ENABLED
+        if suspends and has_object_lock(call.bucket):
             raise InvalidBucketState
-        if request.versioning is not Versioning.ENABLED and "replication" in dict(
-            call.bucket.configurations
-        ):
+        if suspends and call.bucket.has_configuration("replication"):
             raise InvalidBucketState(
                 "Delete the bucket's replication configuration before you suspend versioning."
             )

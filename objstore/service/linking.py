@@ -131,11 +131,8 @@ class Linker:
         may_copy: bool = False,
     ) -> AsyncIterator[Duplicate | None]:
         """Yield links to the extents. If that is impossible, yield None, or with `may_copy` copies of their bytes."""
-        data, is_reduced, new_id = (
-            self._data,
-            storage_class == REDUCED,
-            partial(self._ids.data, now),
-        )
+        data, is_reduced = self._data, storage_class == REDUCED
+        new_id = partial(self._ids.data, now)
         lives, linked = data.lives(), None
         if await self.is_enabled():
             linked = await link_extents(data, extents, new_id, is_reduced=is_reduced, part=part)

@@ -219,12 +219,8 @@ class RestoreWriter:
     async def _copy_parts(
         self, to: Destination, source: ObjectVersion, body: PartsBody, attributes: ObjectAttributes
     ) -> None:
-        catalog, bucket, key, upload_id = (
-            self._catalog,
-            to.bucket,
-            to.key,
-            _upload_id(to.run, to.key),
-        )
+        catalog, bucket, key = self._catalog, to.bucket, to.key
+        upload_id = _upload_id(to.run, key)
         parts = await catalog.list_parts(bucket, key, body.upload_id, after=0, limit=PARTS_MAX)
         checksum = source.checksum if all(part.checksum for part in parts) else None
         upload = new_upload(
@@ -299,10 +295,8 @@ class RestoreWriter:
         else:
             size = body.extent.size
             pieces = self._ingest.data.read(body.extent, 0, size)
-        source, data_id = (
-            StoredSource(pieces, size, self._hash_pool),
-            self._ids.data(self._clock.now()),
-        )
+        source = StoredSource(pieces, size, self._hash_pool)
+        data_id = self._ids.data(self._clock.now())
         async with (
             aclosing(pieces),
             self._ingest.taken(
