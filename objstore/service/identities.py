@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import TYPE_CHECKING
 
 from objstore.iam.records import account_id_of, account_named
 from objstore.model.errors import InvalidAccessKeyId, InvalidToken
@@ -16,7 +16,11 @@ from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity
 from objstore.policy.caller import Caller, account_caller
 
-__all__ = ["ANONYMOUS", "NOBODY", "ROOT", "Identities", "KeyHolders", "SessionHolders", "UserEntry"]
+if TYPE_CHECKING:
+    from objstore.iam.directory import Directory
+    from objstore.iam.sessions import Sessions
+
+__all__ = ["ANONYMOUS", "NOBODY", "ROOT", "Identities", "UserEntry"]
 
 ROOT = "root"
 """The name of the root account, which has full access to all accounts."""
@@ -38,40 +42,12 @@ class UserEntry:
     is_root: bool = False
 
 
-class KeyHolders(Protocol):
-    """A lookup of secrets and callers for IAM access keys, which can change at run time (`objstore.iam.directory`)."""
-
-    def secret_of(self, access_key: str) -> str | None:
-        """Return the secret of an active key, or None."""
-        ...
-
-    def caller_of(self, access_key: str) -> Caller | None:
-        """Return the key's owner with its permissions, or None for an unknown key."""
-        ...
-
-    def account_name(self, account: str) -> str:
-        """Return the name of an account that was created at run time, or an empty string."""
-        ...
-
-
-class SessionHolders(Protocol):
-    """A lookup of secrets and callers for temporary credentials (`objstore.iam.sessions`)."""
-
-    def secret_of(self, access_key: str) -> str | None:
-        """Return the secret of a temporary key, or None for any other."""
-        ...
-
-    def caller_of(self, access_key: str, token: str, now: Instant) -> Caller:
-        """Return the caller of a session. Raises `InvalidToken`, `ExpiredToken` or `InvalidAccessKeyId`."""
-        ...
-
-
 class Identities:
     """In-memory lookup by access key. Keys that are fixed at startup take precedence."""
 
-    def __init__(self, users: Iterable[UserEntry], others: KeyHolders | None = None) -> None:
+    def __init__(self, users: Iterable[UserEntry], others: Directory | None = None) -> None:
         self._others = others
-        self.sessions: SessionHolders | None = None
+        self.sessions: Sessions | None = None
         """Set if the server issues temporary credentials."""
         self._secrets: dict[str, str] = {}
         self._callers: dict[str, Caller] = {}
