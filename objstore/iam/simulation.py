@@ -20,13 +20,13 @@ from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.policy.caller import Caller
 from objstore.policy.decision import Source, decide
+from objstore.policy.document import BUCKET_ARN
 from objstore.policy.statement import AuthorizationRequest
 from objstore.s3.access import rights_of, rights_on
 from objstore.s3.acl import takes_acls
 
 __all__ = ["FindVersion", "SimulationActions"]
 
-_BUCKET_ARN: Final = "arn:aws:s3:::"
 _ARN_COLONS: Final = 5
 _ACCOUNT_ID: Final = re.compile(r"arn:aws:iam::([0-9]{12}):")
 _OF_WRITER: Final = "the object belongs to the account that wrote it"
@@ -113,8 +113,8 @@ class SimulationActions:
         resource: str,
         context: dict[str, tuple[str, ...]],
     ) -> Answer:
-        name, _, key = resource.removeprefix(_BUCKET_ARN).partition("/")
-        bucket = await self._find_bucket(name) if resource.startswith(_BUCKET_ARN) else None
+        name, _, key = resource.removeprefix(BUCKET_ARN).partition("/")
+        bucket = await self._find_bucket(name) if resource.startswith(BUCKET_ARN) else None
         facts = {**context, **caller.facts}
         question = AuthorizationRequest(caller.principal, action.lower(), resource, facts.get)
         rights = rights_of(caller, bucket)

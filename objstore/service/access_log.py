@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -33,7 +33,7 @@ from objstore.s3.configurations.access_logging import ACCESS_LOGGING, AccessLogg
 from objstore.s3.configurations.kind import Configuration
 from objstore.service.configurations import ConfigurationService
 from objstore.service.delivery import LOGGING_SERVICE, Delivery, DeliveryAuthorizer, Route, cause_of
-from objstore.service.ports import Call
+from objstore.service.ports import Call, SetConfiguration
 from objstore.service.registry import BucketRegistry, configuration_prefix
 from objstore.tasks import background
 
@@ -47,7 +47,6 @@ _DELIVERY_TIMEOUT_S: Final = 30.0
 _SHUTDOWN_S: Final = 4.0
 """Less than the time that a worker gets to exit."""
 
-_SetConfiguration = Callable[[Call, Configuration], Awaitable[Any]]
 _log = structlog.get_logger("objstore.access-log")
 
 
@@ -76,7 +75,7 @@ class AccessLogTargets:
         self._configurations = configurations
         self._authorizer = authorizer
 
-    def checking(self, handler: _SetConfiguration) -> _SetConfiguration:
+    def checking(self, handler: SetConfiguration) -> SetConfiguration:
         """Wrap the generic Put of bucket configurations so that it accepts only a permitted target."""
 
         async def put(call: Call, request: Configuration) -> Any:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import quote
@@ -21,11 +20,9 @@ from objstore.s3.configurations.lifecycle import LIFECYCLE, MINIMUM_SIZE_HEADER
 from objstore.s3.dates import http_date
 from objstore.s3.reply import HeaderPairs
 from objstore.service.configurations import ConfigurationService
-from objstore.service.ports import Call
+from objstore.service.ports import Call, SetConfiguration
 
 __all__ = ["LifecycleService"]
-
-_SetConfiguration = Callable[[Call, Configuration], Awaitable[Any]]
 
 _READS: Final = frozenset({"GetObject", "HeadObject"})
 _WRITES: Final = frozenset({"PutObject", "PostObject", "CopyObject", "CompleteMultipartUpload"})
@@ -60,7 +57,7 @@ class LifecycleService:
             lifecycle, day_ms=self._day_ms, transition_bytes_min=self._transition_bytes_min
         )
 
-    def completing(self, handler: _SetConfiguration) -> _SetConfiguration:
+    def completing(self, handler: SetConfiguration) -> SetConfiguration:
         """Wrap the generic Put of bucket configurations so that it stores `with_settings`."""
 
         async def put(call: Call, request: Configuration) -> Any:

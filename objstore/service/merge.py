@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
 from contextlib import suppress
 from io import BytesIO
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -34,7 +34,7 @@ from objstore.s3.outputs import DeleteObjectOutput, PutObjectOutput
 from objstore.service.copying import StoredSource
 from objstore.service.encryption import DataKeys
 from objstore.service.ingest import Ingest
-from objstore.service.ports import BodyDigests, BodySource, Call, Ids
+from objstore.service.ports import BodyDigests, BodySource, Call, Handler, Ids
 from objstore.service.quota import judge_room
 from objstore.service.reading import one_piece
 from objstore.service.replica_check import require_same_version
@@ -43,8 +43,6 @@ from objstore.service.writes.objects import Merge, ObjectWriter
 from objstore.service.writes.path import WritePath
 
 __all__ = ["MergeService"]
-
-_Handler: TypeAlias = Callable[[Call, Any], Awaitable[Any]]
 
 _MERGED: Final = MergeOutcome()
 _SUPERSEDED: Final = MergeOutcome(message="The destination has a later null version.")
@@ -97,7 +95,7 @@ class MergeService:
         self._writer = ObjectWriter(writes, ingest, ids, keys)
         self._hash_pool = hash_pool
 
-    def with_merges(self, handlers: dict[str, _Handler]) -> dict[str, _Handler]:
+    def with_merges(self, handlers: dict[str, Handler]) -> dict[str, Handler]:
         """Return the handlers, with requests that have merge headers diverted to this service."""
         return handlers | {
             "put_object": _diverted(handlers["put_object"], self._merge_object),
@@ -254,7 +252,7 @@ class MergeService:
         await self._writes.commit(call, command)
 
 
-def _diverted(plain: _Handler, merge: Callable[..., Awaitable[Any]]) -> _Handler:
+def _diverted(plain: Handler, merge: Callable[..., Awaitable[Any]]) -> Handler:
     def handle(call: Call, request: PutObjectInput | DeleteObjectInput) -> Awaitable[Any]:
         provenance = request.provenance
         return plain(call, request) if provenance is None else merge(call, request, provenance)

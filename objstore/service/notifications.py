@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import structlog
 
@@ -21,12 +20,11 @@ from objstore.s3.events import EventEncoder, encode_test_event
 from objstore.service.change_feed import ChangeFeed
 from objstore.service.configurations import ConfigurationService
 from objstore.service.grants import notification_denial
-from objstore.service.ports import Call
+from objstore.service.ports import Call, SetConfiguration
 from objstore.service.targets import TargetRegistry
 
 __all__ = ["EventStream", "NotificationService"]
 
-_SetConfiguration: TypeAlias = Callable[[Call, Configuration], Awaitable[Any]]
 _WAIT_S: Final = 1.0
 _GAP: Final = b'{"Records":null,"Err":"events were lost because this client read too slowly"}\n'
 
@@ -70,7 +68,7 @@ class NotificationService:
         page = await self._feed.read(call.bucket, "", limit=1, wait_s=0)
         return EventStream(self._feed, call.bucket, rule, page.token)
 
-    def validating(self, handler: _SetConfiguration) -> _SetConfiguration:
+    def validating(self, handler: SetConfiguration) -> SetConfiguration:
         """Wrap the generic Put of bucket configurations so that it validates new destinations first."""
 
         async def put(call: Call, request: Configuration) -> Any:

@@ -5,8 +5,8 @@ These checks only give clients S3's errors before a body is read. The catalog en
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from typing import Any, TypeAlias
+from collections.abc import Awaitable
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -34,14 +34,12 @@ from objstore.s3.inputs import (
 from objstore.s3.object_lock import BYPASS_HEADER, UNTIL_HEADER, date_text
 from objstore.s3.outputs import EmptyOutput
 from objstore.service.configurations import ConfigurationService
-from objstore.service.ports import Call, Ids, Permission
+from objstore.service.ports import Call, Handler, Ids, Permission
 from objstore.service.registry import BucketRegistry
 from objstore.service.tagging import visible_for_tags
 from objstore.service.writes.path import WritePath
 
 __all__ = ["ObjectLockService", "with_readable_lock"]
-
-_Handler: TypeAlias = Callable[[Call, Any], Awaitable[Any]]
 
 
 class ObjectLockService:
@@ -122,9 +120,9 @@ class ObjectLockService:
 
     # --- other operations
 
-    def with_checks(self, handlers: dict[str, _Handler]) -> dict[str, _Handler]:
+    def with_checks(self, handlers: dict[str, Handler]) -> dict[str, Handler]:
         """Return the handlers, with the object lock checks in front of those that need them."""
-        checks: dict[str, _Handler] = {
+        checks: dict[str, Handler] = {
             "post_object": lambda call, request: _check_new(call, request.put.new),
             "copy_object": lambda call, request: _check_new(call, request.destination.new),
             "create_multipart_upload": lambda call, request: _check_new(
@@ -191,7 +189,7 @@ def with_readable_lock(
     return replace(version, lock=lock)
 
 
-def _checked(check: _Handler, handler: _Handler) -> _Handler:
+def _checked(check: Handler, handler: Handler) -> Handler:
     async def checked(call: Call, request: Any) -> Any:
         await check(call, request)
         return await handler(call, request)

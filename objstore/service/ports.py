@@ -5,8 +5,8 @@ They are defined here, with their consumer. `objstore.api`, `objstore.replicatio
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
-from typing import Final, Protocol
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from typing import Any, Final, Protocol, TypeAlias
 
 import msgspec
 
@@ -28,6 +28,7 @@ from objstore.model.objects import BucketRecord, Extent, Identity, ObjectVersion
 from objstore.policy.author import Author
 from objstore.s3.auth_context import AuthorizationContext
 from objstore.s3.configurations import LOGGED
+from objstore.s3.configurations.kind import Configuration
 
 __all__ = [
     "BodyDigests",
@@ -36,9 +37,11 @@ __all__ = [
     "Call",
     "DataSource",
     "DataStore",
+    "Handler",
     "Ids",
     "ImpliedRequest",
     "Permission",
+    "SetConfiguration",
 ]
 
 Buffer = bytes | bytearray | memoryview
@@ -307,3 +310,9 @@ class Call(msgspec.Struct, frozen=True):
                 cause = _CAUSES.get(self.operation)
                 return Actor(self.identity.access_key, self.source_ip, self.request_id, at, cause)
         return None
+
+
+Handler: TypeAlias = Callable[[Call, Any], Awaitable[Any]]
+"""The handler of an S3 operation."""
+SetConfiguration: TypeAlias = Callable[[Call, Configuration], Awaitable[Any]]
+"""The generic Put and Delete of bucket configurations."""

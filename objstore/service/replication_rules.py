@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec.structs import astuple, replace
 
@@ -29,13 +29,12 @@ from objstore.s3.configurations.kind import Configuration
 from objstore.service.configuration_items import key_in_use
 from objstore.service.configurations import ConfigurationService
 from objstore.service.grants import grant_of, reads_everything, replication_denial
-from objstore.service.ports import Call
+from objstore.service.ports import Call, SetConfiguration
 from objstore.service.registry import BucketRegistry
 from objstore.service.targets import TargetRegistry
 
 __all__ = ["ReplicationRules"]
 
-_SetConfiguration: TypeAlias = Callable[[Call, Configuration], Awaitable[Any]]
 _NO_RULES: Final = SavedReplication("", ())
 _TRIES_MAX: Final = 16
 _FORMER_GRANTS_MAX: Final = 16
@@ -58,7 +57,7 @@ class ReplicationRules:
     async def read(self, bucket: BucketRecord) -> SavedReplication:
         return await self._configurations.read(bucket, REPLICATION) or _NO_RULES
 
-    def saving(self, handler: _SetConfiguration) -> _SetConfiguration:
+    def saving(self, handler: SetConfiguration) -> SetConfiguration:
         """Wrap the generic Put and Delete of bucket configurations."""
 
         async def put(call: Call, request: Configuration) -> Any:

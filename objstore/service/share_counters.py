@@ -6,7 +6,6 @@ most 200 links at a time. A process that exits loses the counts that it has not 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Any, Final
 
@@ -19,15 +18,13 @@ from objstore.model.instant import Instant
 from objstore.model.names import CanonicalId
 from objstore.model.versioned import RecordCodec
 from objstore.s3.inputs import GetObjectInput
-from objstore.service.ports import Call
+from objstore.service.ports import Call, Handler
 
 __all__ = ["Fetched", "ShareCounters"]
 
 _PREFIX: Final = "shares/fetched/"
 _SAVED_MAX: Final = 200
 """The maximum number of links whose counts one `save` writes."""
-
-_Handler = Callable[[Call, Any], Awaitable[Any]]
 
 
 class Fetched(msgspec.Struct, frozen=True, array_like=True):
@@ -52,7 +49,7 @@ class ShareCounters:
         self._new: dict[str, Fetched] = {}
         """The unsaved counts, by control-store key."""
 
-    def counting(self, handler: _Handler) -> _Handler:
+    def counting(self, handler: Handler) -> Handler:
         """Wrap GetObject to count downloads. Media players request many ranges, so only those from byte 0 count."""
 
         async def counted(call: Call, asked: GetObjectInput) -> Any:
