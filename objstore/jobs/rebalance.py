@@ -38,6 +38,7 @@ from objstore.jobs.rebalance_progress import (
     read_throttle,
 )
 from objstore.jobs.repair import MoveGuard
+from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.metadata.state_machine.commands import (
@@ -65,7 +66,7 @@ from objstore.replication.store import DataStore
 from objstore.rpc.method import SizedMethod
 from objstore.service.ports import Ids
 
-__all__ = ["MovableCatalog", "Rebalancer", "Urgency"]
+__all__ = ["MovableCatalog", "NodeCatalog", "Rebalancer", "Urgency"]
 
 _LATE_WRITES: Final = "jobs/late-writes"
 _IDLE_S: Final = 5.0
@@ -95,6 +96,10 @@ class MovableCatalog(ReferenceWalk, Protocol):
     """The catalog operations that the rebalancer uses to find extents and update their records."""
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult: ...
+
+
+class NodeCatalog(Catalog, MovableCatalog, Protocol):
+    """The catalog of a main process. Jobs can walk it."""
 
 
 class Rebalancer(HealingJob):

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Protocol
 
 from objstore.cluster.control.store import ControlStore
 from objstore.config.settings import StorageSettings
 from objstore.drives.directories import DataDirectory
-from objstore.jobs.rebalance import MovableCatalog
+from objstore.jobs.rebalance import NodeCatalog
 from objstore.jobs.repair import Repairer
-from objstore.metadata.catalog import Catalog
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.unreplicated.writer import CatalogWriter
 from objstore.model.instant import Clock
@@ -23,10 +21,6 @@ from objstore.service.registry import BucketRegistry
 __all__ = ["ScrubParts"]
 
 
-class _WalkableCatalog(Catalog, MovableCatalog, Protocol):
-    """A catalog that can also find a part without the key of its upload."""
-
-
 @dataclass(frozen=True, kw_only=True)
 class ScrubParts:
     """Supplied by the composition root."""
@@ -35,7 +29,7 @@ class ScrubParts:
     clock: Clock
     control: ControlStore
     registry: BucketRegistry
-    catalog: _WalkableCatalog
+    catalog: NodeCatalog
     drives: Drives
     """The drives of all nodes."""
     locations: ShardLocations

@@ -7,14 +7,13 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar, Protocol
+from typing import TYPE_CHECKING, ClassVar
 
 from objstore.cluster.feature_level import FeatureGate
 from objstore.config.settings import Settings
 from objstore.drives.directories import DataDirectories
 from objstore.jobs.job import Job
-from objstore.jobs.rebalance import MovableCatalog
-from objstore.metadata.catalog import Catalog
+from objstore.jobs.rebalance import NodeCatalog
 from objstore.metadata.replicas.statistics import NO_REPLICAS, ReplicaStatistics
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.replication.scheme import describe
@@ -31,10 +30,6 @@ if TYPE_CHECKING:
     from objstore.server.workers.messages import NodePlace
 
 __all__ = ["Backend", "in_service", "with_inline_limit"]
-
-
-class NodeCatalog(Catalog, MovableCatalog, Protocol):
-    """The catalog of a main process. Jobs can walk it."""
 
 
 @dataclass(kw_only=True)

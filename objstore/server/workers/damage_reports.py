@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
@@ -11,14 +10,12 @@ import msgspec
 
 from objstore.model.errors import ObjstoreError, error_from_parts
 from objstore.model.objects import Extent
+from objstore.replication.locations import DamageReport
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 
-__all__ = ["DamageReports", "TakeReport", "register_damage_reports"]
-
-TakeReport = Callable[[Extent, int, int, ObjstoreError], None]
-"""Takes note of a damaged shard: extent, block, shard, and what was found."""
+__all__ = ["DamageReports", "register_damage_reports"]
 
 REPORTS_MAX: Final = 1_000
 
@@ -55,7 +52,7 @@ class DamageReports:
                 await DAMAGE.call(self._main, damage)
 
 
-def register_damage_reports(router: Router, report: TakeReport) -> None:
+def register_damage_reports(router: Router, report: DamageReport) -> None:
     async def take(damage: Damage) -> None:
         report(damage.extent, damage.block, damage.shard, error_from_parts(*damage.error))
 

@@ -5,11 +5,12 @@ Health and metrics therefore describe the whole node.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, MutableMapping
+from collections.abc import MutableMapping
 from typing import Any, Final
 
 import msgspec
 
+from objstore.api.app import Asgi
 from objstore.api.body import Receive
 from objstore.api.respond import Send
 from objstore.console import API_PATH
@@ -19,8 +20,6 @@ from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 
 __all__ = ["NodeEndpoints", "register_endpoints"]
-
-Asgi = Callable[[MutableMapping[str, Any], Receive, Send], Awaitable[None]]
 
 API_CALL_S: Final = 300.0
 """A search through many millions of names takes a while."""
