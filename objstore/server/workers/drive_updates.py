@@ -103,9 +103,8 @@ class FollowedDirectories:
             await asyncio.sleep(until_tick(REPORT_EVERY_S))
 
     def close(self) -> None:
-        for drive in self.drives.values():
-            if isinstance(drive, PosixDrive):
-                drive.close()
+        for drive in self.in_service():
+            drive.close()
 
     async def _open(self, site: PublishedDirectory) -> None:
         try:

@@ -12,7 +12,6 @@ import socket
 import sys
 from collections.abc import Callable
 from contextlib import AsyncExitStack, closing
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -55,14 +54,6 @@ EXIT_OWNER_GONE: Final = 4
 _log = structlog.get_logger("objstore.worker-process")
 
 
-@dataclass(frozen=True, slots=True)
-class _Worker:
-    app: NodeApp
-    readiness: Readiness
-    metrics: Metrics
-    stores: WorkerStores
-
-
 def run(cluster_id: str, name: str, *numbers: str) -> None:
     """Serve until the main process drains this worker. The numbers are its process ID and the inherited descriptors."""
     main_pid, link, shared_page, *channel = map(int, numbers)
@@ -94,19 +85,19 @@ async def _run(
         await process.start(partial(_exit_with, link))
         if assignment.place is not None:
             process = await _with_cluster_time(process, page)
-        worker = await _open(
-            process, assignment, WorkerContext(link, page, cluster_id, name), router
-        )
+        context = WorkerContext(link, page, cluster_id, name)
+        app, stores = await _open(process, assignment, context, router)
         listen = settings.listen
         tls = (
             load_tls(listen.tls_cert, listen.tls_key)
             if listen.tls_cert and listen.tls_key
             else None
         )
-        listener = Listener(worker.app, listen, tls=tls)
+        listener = Listener(app, listen, tls=tls)
         listener.use_clock(process.clock)
         stack.enter_context(closing(channel)).start(listener)
-        _register(router, worker, listener, lambda: reload_certificate(tls, settings), drained)
+        _register(router, process, listener, lambda: reload_certificate(tls, settings), drained)
+        router.register(SET_DIRECTORIES, stores.directories.take)
         settle_objects()
         process.readiness.become_ready()
         await SERVING.call(link, None)
@@ -135,8 +126,7 @@ async def _exit_with(main_process: FramedConnection) -> None:
 
 async def _open(
     process: Process, assignment: Assignment, context: WorkerContext, router: Router
-) -> _Worker:
-    _, clock, metrics, readiness, _ = process
+) -> tuple[NodeApp, WorkerStores]:
     if assignment.place is None:
         stores = await open_worker_stores(process, assignment, context)
     else:
@@ -145,7 +135,7 @@ async def _open(
         stores = await open_cluster_stores(process, assignment, assignment.place, context)
     reports = DamageReports(context.main)
     await process.start(reports.send)
-    ids = await new_ids(stores.settings.storage.dirs, clock)
+    ids = await new_ids(stores.settings.storage.dirs, process.clock)
     path = await open_request_path(
         process,
         stores,
@@ -159,25 +149,24 @@ async def _open(
     propagate_through_main(router, path, context.main)
     gateway.quotas.under_way = AnnouncedWrites(context.main, context.name)
     await process.start(JobRunner([ShareCounterJob(gateway.fetches)]).run)
-    app = gateway.application(stores.settings, NodeEndpoints(context.main))
-    return _Worker(app, readiness, metrics, stores)
+    return gateway.application(stores.settings, NodeEndpoints(context.main)), stores
 
 
 def _register(
     router: Router,
-    worker: _Worker,
+    process: Process,
     listener: Listener,
     reload: Callable[[], None],
     drained: asyncio.Event,
 ) -> None:
     async def counts(_request: None) -> ProcessCounts:
-        return worker.metrics.counts()
+        return process.metrics.counts()
 
     async def reload_files(_request: None) -> None:
         reload()
 
     async def drain(deadline_s: float) -> int:
-        worker.readiness.begin_drain()
+        process.readiness.begin_drain()
         aborted = await listener.drain(deadline_s)
         drained.set()
         return aborted
@@ -185,4 +174,3 @@ def _register(
     router.register(COUNTS, counts)
     router.register(RELOAD, reload_files)
     router.register(DRAIN, drain)
-    router.register(SET_DIRECTORIES, worker.stores.directories.take)
