@@ -63,7 +63,7 @@ def store_operations(
     )
     failed_events = FailedEvents(backend.catalog, path.parts.ids)
     yield from TargetsApi(
-        path.gateway.targets,
+        path.gateway.services.targets,
         path.gateway.registry,
         failed_events,
         path.parts.clock,

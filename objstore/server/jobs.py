@@ -159,7 +159,7 @@ def _change_log_job(
         path.parts.ids,
         path.parts.clock,
         trusted_now,
-        path.gateway.feed.end_if_over,
+        path.gateway.services.feed.end_if_over,
         age_s=int(storage.change_log_age_s),
         bytes_max=storage.change_log_bytes,
         pauses=pauses,
@@ -178,7 +178,7 @@ def _change_log_job(
         FeatureGate(backend.control),
     )
     notifications = NotificationConsumer(
-        services.configurations, path.gateway.targets, backend.job_catalog
+        services.configurations, services.targets, backend.job_catalog
     )
     return ChangeLogJob(parts, [notifications, BucketReplicationConsumer(sending)])
 

@@ -159,7 +159,7 @@ async def open_node(
             len(backend.directories.offline),
             runner.jobs,
             backend.replica_statistics,
-            path.gateway.targets,
+            path.gateway.services.targets,
             runner.run_only,
             clock,
         )
@@ -387,7 +387,7 @@ def _make_console(  # noqa: PLR0913, PLR0917 - the sources of the admin API
 
     operations = list(store_operations(backend, path, readiness, activity, history, guard))
     operations += [*ScrubView(scrub).operations(), resume_operation(pauses)]
-    apps = mount_console(path.parts, path.gateway, app, operations)
+    apps = mount_console(path.gateway, app, operations)
     wrap = path.gateway.instruments.wrap
     return apps._replace(console=wrap(apps.console, "console"), api=wrap(apps.api, "admin"))
 

@@ -133,7 +133,7 @@ async def open_request_path(
     )
     gateway = process.stack.enter_context(open_gateway(parts))
     process.readiness.on_drain(gateway.pipeline.drain)
-    process.readiness.on_drain(gateway.feed.begin_drain)
+    process.readiness.on_drain(gateway.services.feed.begin_drain)
     if isinstance(stores.control, MirroredStore):
         gateway.pipeline.require_current = stores.control.require_current
     gateway.pipeline.lease = stores.lease
@@ -143,7 +143,7 @@ async def open_request_path(
     await gateway.directory.loaded()
     if stores.settings.cluster.join and not stores.settings.kms.auto_encryption:
         await _follow_auto_encryption(process, gateway)
-    gateway.feed.is_read_only = process.mode is not Mode.SERVER
+    gateway.services.feed.is_read_only = process.mode is not Mode.SERVER
     if process.mode is Mode.SERVER:
         await process.stack.enter_async_context(_attach_access_log(gateway).delivering())
     return RequestPath(data, parts, gateway, control)

@@ -89,8 +89,9 @@ _BUILT: Final = [
 
 
 def mount_console(
-    parts: GatewayParts, gateway: Gateway, app: NodeApp, store_operations: Sequence[Operation]
+    gateway: Gateway, app: NodeApp, store_operations: Sequence[Operation]
 ) -> ConsoleApps:
+    parts = gateway.parts
     settings = parts.settings
 
     async def as_caller(caller: Caller, scope: Scope, receive: Receive, send: Send) -> None:
@@ -189,13 +190,13 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     yield LifecyclePreviews(
         registry, parts.catalog, services.lifecycle, services.bucket_replication
     ).operation()
-    yield from ChangeFeedApi(registry, parts.catalog, gateway.feed).operations()
+    yield from ChangeFeedApi(registry, parts.catalog, services.feed).operations()
     yield from ReportsApi(registry, services.access_logs, services.inventories).operations()
     yield from BucketReplicationApi(
-        registry, parts.catalog, services.replication_rules, gateway.targets
+        registry, parts.catalog, services.replication_rules, services.targets
     ).operations()
     source = Source(parts.catalog, ObjectReader(parts.catalog, parts.data), services.data_keys)
-    destinations = partial(Destinations, gateway.targets, source, parts.clock, parts.host_id)
+    destinations = partial(Destinations, services.targets, source, parts.clock, parts.host_id)
     yield ReplicationVerifyApi(
         registry, parts.catalog, services.configurations, destinations, parts.clock
     ).operation()

@@ -42,7 +42,6 @@ from objstore.observability.metrics import Metrics
 from objstore.replication.store import DataStore
 from objstore.s3.configurations.website import WEBSITE
 from objstore.s3.cors import default_configuration
-from objstore.s3.hosts import HostNames
 from objstore.s3.signature import Authenticator, RegionPolicy, SigningKeyCache
 from objstore.server.gateway.instruments import Instruments, open_instruments
 from objstore.server.gateway.node_status import read_status
@@ -51,7 +50,6 @@ from objstore.server.gateway.request_log import RequestLog
 from objstore.server.gateway.services import Services
 from objstore.server.http.memory_limit import limit_uploads
 from objstore.service.account_quota import AccountQuotas
-from objstore.service.change_feed import ChangeFeed
 from objstore.service.command_pipeline import CommandPipeline
 from objstore.service.gated_catalog import GatedCatalog
 from objstore.service.identities import ROOT, Identities, UserEntry
@@ -101,19 +99,12 @@ class Gateway(Struct, frozen=True):
     """The handlers of IAM and STS actions, by service and action name."""
     queries: QueryApi
     """The ASGI application that serves those actions."""
-    names: HostNames
-    """The domains for virtual-hosted bucket addressing."""
     catalog: Catalog
     """The `CommandPipeline` over `GatewayParts.catalog`. Only `WritePath` may submit a client's change of an object to it."""
     keys: KeyService
     parts: GatewayParts
     instruments: Instruments
-    feed: ChangeFeed
     ldap: LdapAccess
-
-    @property
-    def targets(self) -> TargetRegistry:
-        return self.services.targets
 
     def application(self, settings: Settings, pages: Asgi) -> NodeApp:
         """Return the node's ASGI application. `pages` serves the endpoints that are not S3, such as health and metrics."""
@@ -122,7 +113,7 @@ class Gateway(Struct, frozen=True):
         minio = MinioRouter(
             s3, self.registry, partial(self._minio_admin, pages, self.parts.clock.monotonic_s())
         )
-        app = NodeApp(s3, pages, self.names, wrap(self.queries, "iam"), minio)
+        app = NodeApp(s3, pages, self.edge.names, wrap(self.queries, "iam"), minio)
         app.iceberg = LazyApp(self._iceberg)
         if domains := settings.listen.website_domains:
             read = partial(self.services.configurations.read, kind=WEBSITE)
@@ -172,7 +163,7 @@ class Gateway(Struct, frozen=True):
             status,
             lambda: int(parts.clock.monotonic_s() - started_s),
             self.keys,
-            self.targets,
+            self.services.targets,
             self.services.replication_rules,
             parts.clock,
             parts.host_id,
@@ -244,12 +235,10 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             quotas,
             actions,
             queries,
-            edge.names,
             catalog,
             keys,
             parts,
             instruments,
-            services.feed,
             ldap,
         )
 
