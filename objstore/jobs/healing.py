@@ -267,7 +267,8 @@ class HealingJob(Job):
                 except ObjstoreError as raised:
                     walk.retry_later([piece], state.walk)
                     error = raised
-        if step_s and (self._throttle_percent < THROTTLE_DEFAULT or await self._is_busy()):
+        is_limited = self._throttle_percent < THROTTLE_DEFAULT
+        if step_s and (is_limited or await self._nodes.throttle.is_busy()):
             await self._rest(step_s)
         return error
 
@@ -286,7 +287,7 @@ class HealingJob(Job):
     async def _take_round(self, window: deque[Found]) -> list[Found]:
         """Take as many extents as the nodes healed in the time of a round."""
         # The first round is short, because the load is not known before it has been sampled twice.
-        if await self._is_busy() or not self._cost_per_s:
+        if await self._nodes.throttle.is_busy() or not self._cost_per_s:
             budget, count_min = min(self._cost_per_s * _BUSY_ROUND_S, _BUSY_COST_MAX), 1
         else:
             budget, count_min = self._cost_per_s * _IDLE_ROUND_S, _IDLE_EXTENTS_MIN
@@ -341,9 +342,6 @@ class HealingJob(Job):
         if self._nodes.node_of is None or not (sources := self._sources(goal, extent)):
             return None
         return self._nodes.node_of(sources[extent.data_id[-1] % len(sources)])
-
-    async def _is_busy(self) -> bool:
-        return await self._nodes.throttle.is_busy()
 
     async def _rest(self, step_s: float) -> None:
         percent = self._throttle_percent or THROTTLE_DEFAULT

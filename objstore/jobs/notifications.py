@@ -26,7 +26,6 @@ class NotificationConsumer(ChangeConsumer, ChangeHandler):
     """Applies a bucket's current rules to its changes. Each pair of bucket and target has its own cursor."""
 
     kind = "notify"
-    batch_size = 500
 
     def __init__(
         self, configurations: ConfigurationService, targets: TargetRegistry, catalog: Catalog

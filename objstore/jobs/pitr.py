@@ -118,18 +118,14 @@ class RestoreJob(Job):
 
     def __init__(self, parts: RestoreParts) -> None:
         super().__init__()
-        self._parts = parts
+        self.parts = parts
         self._records = RestoreRecords(parts.control)
         self._revision = 0
         self._running = 0
         self._keys = dict.fromkeys(("changed", "skipped", "failed"), 0)
 
-    @property
-    def parts(self) -> RestoreParts:
-        return self._parts
-
     async def work(self) -> JobState:
-        self._revision = await self._parts.control.revision()
+        self._revision = await self.parts.control.revision()
         runs = [run for run, _ in await self._records.running(self.subject)]
         self._running = len(runs)
         errors = []
@@ -144,7 +140,7 @@ class RestoreJob(Job):
 
     async def wait_for_work(self) -> None:
         try:
-            async for _ in self._parts.control.watch(RUNNING, after_revision=self._revision):
+            async for _ in self.parts.control.watch(RUNNING, after_revision=self._revision):
                 return
         except HistoryForgotten:
             await self.pause(STEP_S)
@@ -172,7 +168,7 @@ class RestoreJob(Job):
         )
 
     async def _step(self, run: RestoreRun) -> None:
-        parts, cursor = self._parts, run.cursor
+        parts, cursor = self.parts, run.cursor
         bucket = await parts.registry.find(run.bucket)
         if bucket is None or bucket.bucket_id != run.bucket_id:
             await self._records.archive(run, None)
@@ -199,7 +195,7 @@ class RestoreJob(Job):
 
     async def _advance(self, run: RestoreRun, bucket: BucketRecord) -> None:
         """Process keys for one step. The requester's permissions are read again for each step."""
-        parts = self._parts
+        parts = self.parts
         deadline_s = parts.clock.monotonic_s() + STEP_S
         if run.plan is None:
             run.plan, run.progress = Plan(), Progress()
@@ -231,12 +227,12 @@ class RestoreJob(Job):
     async def _end_pass(self, run: RestoreRun, plan: Plan, bucket: BucketRecord) -> None:
         if run.snapshot and plan.has_failed_copy:  # The parts of a deleted snapshot look damaged.
             view = view_of(bucket, run.snapshot)
-            await self._parts.catalog.list_current(
+            await self.parts.catalog.list_current(
                 view, prefix=b"", delimiter=b"", after=b"", limit=1
             )
         if plan.phase is Phase.CHECK:
-            plan.is_serial = await self._parts.capacity.require_quota(bucket, plan.demand)
-            await self._parts.capacity.require_space(plan.demand)
+            plan.is_serial = await self.parts.capacity.require_quota(bucket, plan.demand)
+            await self.parts.capacity.require_space(plan.demand)
             plan.phase, plan.position = Phase.COPY, b""
         elif plan.phase is Phase.COPY and plan.deletions:
             plan.phase, plan.position = Phase.DELETE, b""
@@ -256,7 +252,7 @@ class RestoreJob(Job):
         permissions: RestorePermissions,
         checkpoint: Callable[[], Awaitable[None]],
     ) -> KeyRestorer:
-        parts = self._parts
+        parts = self.parts
         may_remove = (
             run.is_exact or run.allows_data_loss or await parts.windows.keeps(bucket, run.started)
         )
@@ -276,7 +272,7 @@ class RestoreJob(Job):
         )
 
     def _permissions(self, run: RestoreRun, bucket: BucketRecord) -> RestorePermissions:
-        parts = self._parts
+        parts = self.parts
         try:
             found = RestorePermissions(
                 parts.identities, parts.data_keys, run.requester, bucket, parts.clock.now()
@@ -289,7 +285,7 @@ class RestoreJob(Job):
 
     async def _require_coverage(self, run: RestoreRun, bucket: BucketRecord) -> None:
         """Call this after reading a page: a version that expired before the read would look like a key that did not exist."""
-        if run.is_exact and not await self._parts.windows.is_complete(bucket, run.at):
+        if run.is_exact and not await self.parts.windows.is_complete(bucket, run.at):
             raise _Ended(RestoreState.FAILED, _UNCOVERED)
 
     async def _process(
@@ -310,7 +306,7 @@ class RestoreJob(Job):
                 break
             plan.position = history.key
             if isinstance(outcome, _Copy):
-                self._parts.capacity.add(plan.demand, **outcome._asdict())
+                self.parts.capacity.add(plan.demand, **outcome._asdict())
             elif plan.phase is Phase.COPY and _is_deleted_last(history):
                 plan.deletions += 1
             elif plan.phase is Phase.COPY:

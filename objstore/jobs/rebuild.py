@@ -22,7 +22,7 @@ from objstore.jobs.partition_walk import ReferenceWalk
 from objstore.model.errors import DriveUnavailable, ObjstoreError, UnreadableData
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent
-from objstore.replication.locations import ShardLocations, located
+from objstore.replication.locations import located
 from objstore.replication.parallel import in_parallel
 from objstore.replication.repair import BLOCKS_AT_ONCE
 from objstore.replication.store import DataStore
@@ -73,10 +73,6 @@ class Rebuilder(HealingJob):
         """Blocks checked or rebuilt since the start."""
         self.interval_s = _IDLE_S
 
-    @property
-    def _locations(self) -> ShardLocations:
-        return self._data.locations
-
     async def work(self) -> JobState:
         """Rebuild all marked slots. An offline one does not block the others."""
         goal = await self._goal()
@@ -126,7 +122,7 @@ class Rebuilder(HealingJob):
             raise DriveUnavailable("this node does not know the new drive yet")
 
     async def _assess(self, goal: Goal, extent: Extent) -> Urgency:
-        await self._locations.catch_up(extent.ring_version)
+        await self._data.locations.catch_up(extent.ring_version)
         blocks = self._blocks(goal, extent).values()
         if not blocks:
             return Urgency.NONE
@@ -138,7 +134,7 @@ class Rebuilder(HealingJob):
 
     def _blocks(self, goal: Goal, extent: Extent) -> dict[int, list[DriveId | None]]:
         """Return the blocks that have a shard on a new drive, with the drives of all their shards."""
-        blocks = ((n, located(self._locations, extent, n)) for n in range(extent.blocks_count))
+        blocks = ((n, located(self._data.locations, extent, n)) for n in range(extent.blocks_count))
         return {n: places for n, places in blocks if not goal.drives.keys().isdisjoint(places)}
 
     def _intact(self, goal: Goal, places: Sequence[DriveId | None]) -> list[DriveId]:
@@ -147,7 +143,7 @@ class Rebuilder(HealingJob):
     async def _heal(self, goal: Goal, task: Task) -> Failure | None:
         extent = task.reference.extent
         try:
-            await self._locations.catch_up(extent.ring_version)
+            await self._data.locations.catch_up(extent.ring_version)
         except ObjstoreError as error:
             return Failure(str(error))
         fill = partial(self._fill, goal, extent)
