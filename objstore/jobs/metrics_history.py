@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from operator import sub
 from typing import Final
 
 import msgspec
@@ -136,13 +137,7 @@ class History(Job):
             sum_filesystems(self._metrics.value(f"objstore_drive_{name}_bytes"), self._drive_counts)
             for name in ("size", "free")
         )
-        done = Totals(
-            requests=totals.requests - before.requests,
-            errors=totals.errors - before.errors,
-            seconds=totals.seconds - before.seconds,
-            bytes_in=totals.bytes_in - before.bytes_in,
-            bytes_out=totals.bytes_out - before.bytes_out,
-        )
+        done = Totals(*map(sub, totals, before))
         return Point(self._clock.now(), done, sizes - free, free)
 
 

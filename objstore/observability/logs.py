@@ -24,12 +24,6 @@ from objstore.observability.nonblocking_output import NonBlockingOutput
 
 __all__ = ["configure_logs", "hide_secrets", "startup_errors_logged"]
 
-_LEVELS = {
-    "debug": logging.DEBUG,
-    "info": logging.INFO,
-    "warning": logging.WARNING,
-    "error": logging.ERROR,
-}
 _SECRET_WORDS = (
     "secret",
     "password",
@@ -48,14 +42,14 @@ _ALIKE_S = 60.0
 def configure_logs(settings: LogSettings, stream: IO[str] | None = None) -> None:
     """Set the process's logging up; called once at start, before anything is logged."""
     target = stream or sys.stderr
-    is_json = settings.log_format == "json"
+    level = logging.getLevelNamesMapping()[settings.log_level.upper()]
     render: list[Any] = [
         structlog.processors.add_log_level,
         *([] if settings.log_level == "debug" else [_Flood()]),
         structlog.processors.TimeStamper(fmt="iso", utc=True),
         hide_secrets,
     ]
-    if is_json:
+    if settings.log_format == "json":
         render += [
             _json_tracebacks(),
             structlog.processors.JSONRenderer(default=str),
@@ -69,11 +63,11 @@ def configure_logs(settings: LogSettings, stream: IO[str] | None = None) -> None
         ]
     structlog.configure(
         processors=render,
-        wrapper_class=structlog.make_filtering_bound_logger(_LEVELS[settings.log_level]),
+        wrapper_class=structlog.make_filtering_bound_logger(level),
         logger_factory=structlog.WriteLoggerFactory(NonBlockingOutput(target)),  # type: ignore[arg-type]  # it writes and flushes
         cache_logger_on_first_use=True,
     )
-    _route_standard_logging(_LEVELS[settings.log_level])
+    _route_standard_logging(level)
 
 
 @contextmanager
