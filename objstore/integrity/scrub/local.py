@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -13,13 +13,11 @@ from typing import Any, Final, TypeVar
 import apsw
 
 from objstore.consensus import ReplicaId
-from objstore.drives.directories import DataDirectory
 from objstore.integrity.scrub import calls, files, rows
-from objstore.metadata.replicas.host import ReplicaHost
+from objstore.integrity.scrub.parts import ScrubParts
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS, WRONG_INLINE_ID
-from objstore.metadata.unreplicated.writer import CatalogWriter
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.model.names import DriveId
 from objstore.observability.metrics import Totals
@@ -64,16 +62,10 @@ class ClientLoad:
 class LocalScrub:
     """The handlers of `calls`. A catalog has a `host` if it is replicated, and otherwise a `writer`."""
 
-    def __init__(
-        self,
-        sites: Sequence[DataDirectory],
-        host: ReplicaHost | None,
-        writer: CatalogWriter | None,
-        load: ClientLoad,
-    ) -> None:
-        self._sites = sites
-        self._host = host
-        self._writer = writer
+    def __init__(self, parts: ScrubParts, load: ClientLoad) -> None:
+        self._sites = parts.sites
+        self._host = parts.host
+        self._writer = parts.writer
         self.handlers: dict[str, Callable[[Any], Awaitable[Any]]] = {
             calls.IS_BUSY.name: load.is_busy,
             calls.SURVEY.name: self._survey,

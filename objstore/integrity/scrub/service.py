@@ -142,10 +142,7 @@ class Scrub:
     def _local(self) -> LocalScrub:
         from objstore.integrity.scrub.local import ClientLoad, LocalScrub  # noqa: PLC0415 - see the module docstring
 
-        parts = self.parts
-        return LocalScrub(
-            parts.sites, parts.host, parts.writer, ClientLoad(self._totals, parts.is_streaming)
-        )
+        return LocalScrub(self.parts, ClientLoad(self._totals, self.parts.is_streaming))
 
     async def _totals(self) -> Totals:
         if self.parts.gather is not None:
