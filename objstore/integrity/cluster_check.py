@@ -179,9 +179,8 @@ class ClusterCheck:
         if ring is None:
             return "", ""
         local = await self._read_replicas(partition)
-        remote, _ = await _REPLICA.broadcast(
-            self._peers.others, partition
-        )  # Replicas on nodes that do not respond count as missing.
+        # Replicas on nodes that do not respond count as missing.
+        remote, _ = await _REPLICA.broadcast(self._peers.others, partition)
         readings = {
             drive: {partition: reading}
             for told in (local, *remote.values())

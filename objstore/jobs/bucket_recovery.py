@@ -52,9 +52,8 @@ class BucketRecovery(Job):
             if now_s - since_s >= ABANDONED_S:
                 try:
                     await self._steps[item]()
-                except (
-                    ObjstoreError
-                ) as error:  # One unreachable bucket must not hold up the others.
+                except ObjstoreError as error:
+                    # One unreachable bucket must not hold up the others.
                     failure = error
         if failure is not None:
             raise failure

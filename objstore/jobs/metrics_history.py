@@ -112,9 +112,8 @@ class History(Job):
 
     async def note(self) -> None:
         """Record the traffic since the last run, and save the history at the end of each hour."""
-        with suppress(
-            ObjstoreError
-        ):  # Use the previous counts while the control store is unavailable.
+        # Use the previous counts while the control store is unavailable.
+        with suppress(ObjstoreError):
             self._drive_counts = await read_drive_counts(self._control)
         point = self._point()
         self.minutes.append(point)

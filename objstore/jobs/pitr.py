@@ -237,9 +237,8 @@ class RestoreJob(Job):
         elif plan.phase is Phase.COPY and plan.deletions:
             plan.phase, plan.position = Phase.DELETE, b""
         else:
-            if (
-                run.snapshot
-            ):  # A new key is no longer listed once a client or an earlier attempt has deleted it.
+            if run.snapshot:
+                # A new key is no longer listed once a client or an earlier attempt has deleted it.
                 run.progress.deleted += max(plan.deletions, 0)
             else:
                 run.progress.skipped += max(plan.deletions, 0)

@@ -54,10 +54,8 @@ async def dismiss(parts: ScrubParts, nodes: Nodes, bucket: str, key: bytes, vers
     survey, count = await nodes.survey(), 0
     for name, finding in await Findings(parts.control).page():
         subject = finding.subject
-        if (finding.bucket, object_key_of(subject.key)) != (
-            bucket,
-            key,
-        ) or version_id not in {"", subject.version_id}:
+        is_same_key = finding.bucket == bucket and object_key_of(subject.key) == key
+        if not is_same_key or version_id not in {"", subject.version_id}:
             continue
         dismissed = replace(finding, found=DISMISSED)
         if await is_superseded(parts, nodes, survey, dismissed):

@@ -179,9 +179,8 @@ class _Scrubber(Job):
                 await self._scrub.wake.wait()
 
     async def status(self) -> JobStatus | None:
-        await (
-            self._scrub.count_unrecoverable()
-        )  # A rebuild that has just ended may have added to the list.
+        # A rebuild that has just ended may have added to the list.
+        await self._scrub.count_unrecoverable()
         state = self._scrub.state
         record = state.current or state.last
         if record is None:

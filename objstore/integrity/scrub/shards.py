@@ -167,9 +167,8 @@ class ShardScrub:
         try:
             return await current_extent(self._parts, partition, bucket, subject)
         except CorruptRecord:
-            return (
-                scanned  # Another row of the key is damaged, which also blocks deletes and moves.
-            )
+            # Another row of the key is damaged, which also blocks deletes and moves.
+            return scanned
 
     def _item(self, subject: Subject, extent: Extent) -> RepairItem:
         return RepairItem(

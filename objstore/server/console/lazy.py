@@ -39,9 +39,8 @@ class LazyConsole:
             if apps is None:
                 if self.make is None:
                     raise RuntimeError("the node is not open")
-                load(
-                    "starlette.routing"
-                )  # The health endpoints may be importing it in another thread.
+                # The health endpoints may be importing it in another thread.
+                load("starlette.routing")
                 apps = self._apps = self.make()
             return apps
 

@@ -77,10 +77,7 @@ __all__ = ["mount_console"]
 
 _COOKIE_KEY: Final = "web console: sessions"
 _STUB_HANDLERS: Final = frozenset(
-    {
-        *("get_unset_setting", "delete_unset_setting"),
-        "refuse_without_object_lock",
-    }
+    {"get_unset_setting", "delete_unset_setting", "refuse_without_object_lock"}
 )
 """Handlers of unsupported bucket configurations, which always report them as unset."""
 _BUILT: Final = [
