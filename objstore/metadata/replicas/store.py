@@ -38,6 +38,7 @@ from objstore.metadata.replicas.events import (
     InspectLogs,
     Proposal,
     Report,
+    Resume,
     SnapshotRead,
 )
 from objstore.metadata.replicas.log import LogEnd, log_ends
@@ -74,7 +75,7 @@ IDLE_S: Final = 0.02
 Leaders then send their commit index, and followers apply the committed log entries that they have collected.
 """
 FULL_RETRY_S: Final = 0.5
-_SENT_ONCE: Final = (Bootstrap, Force, SnapshotRead)
+_SENT_ONCE: Final = (Bootstrap, Force, Resume, SnapshotRead)
 
 _Future = asyncio.Future[CommandResult]
 
