@@ -99,6 +99,9 @@ def test_writes_are_rejected_without_a_majority_and_resume_with_it(tmp_path):
     failures = []
 
     async def scenario():
+        # Otherwise the replica that is lost first could still be empty, and would not count at the last start.
+        async with store_over(tmp_path):
+            pass
         async with store_over(tmp_path, on_fatal=failures.append) as store:
             store.lose("a")
             await store.put("bucket", b"1")
