@@ -13,6 +13,7 @@ from objstore.metadata.nodes.replication_status import (
     surviving,
 )
 from tests.kit.catalogues.node_group import make_small, open_nodes
+from tests.kit.waiting import until
 
 VOTERS = ("a", "b", "c")
 
@@ -78,12 +79,15 @@ def test_replication_status_is_collected_from_all_leader_nodes(tmp_path, monkeyp
             first, second, _ = group.nodes
             replication_status = first.node.replication_status
             assert await replication_status.can_do_without(first.replica, retry_timeout_s=300.0)
-            assert await replication_status.surviving() == replication_status.partitions_count
-            assert (
-                0
-                < await replication_status.surviving(is_local=True)
-                < replication_status.partitions_count
-            )
+            total = replication_status.partitions_count
+
+            async def local_counts():
+                boards = [one.node.replication_status for one in group.nodes]
+                return [await board.surviving(is_local=True) for board in boards]
+
+            # Leaders can still move, and a node that was slow to start may lead nothing.
+            await until(replication_status.surviving, accept=lambda count: count == total)
+            await until(local_counts, accept=lambda counts: max(counts) < sum(counts) == total)
             second.cut()
             assert not await first.node.replication_status.can_do_without(
                 first.replica, retry_timeout_s=0.0
