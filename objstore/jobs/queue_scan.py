@@ -23,7 +23,7 @@ class QueueScan(Generic[_Position]):
 
     The blocked entries grow for as long as a drive is offline, so retrying all of them is costly. A full scan runs only when the
     set of reachable drives changes, when the last blocked entry succeeds (a drive had hung or was full), or after a rest period.
-    Other scans try only the last blocked entry and new entries.
+    Other scans try only the last blocked entry and the entries behind those already tried.
     """
 
     def __init__(self, before: Callable[[_Position], _Position]) -> None:

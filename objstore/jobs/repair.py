@@ -109,7 +109,7 @@ class Repairer(Job):
         self.heal_throttle = HealThrottle()
         self._data: DataStore | None = None
         self._damaged: dict[tuple[DataId, int, int], Extent] = {}
-        self._rounds: QueueScan[RepairPosition] = QueueScan(lambda at: (at[0], at[1], at[2] - 1))
+        self._rounds: QueueScan[RepairPosition] = QueueScan(lambda at: (at[0], at[1] - 1))
         self._wake = asyncio.Event()
 
     def serve(self, data: DataStore) -> None:

@@ -216,7 +216,7 @@ class Catalog(Protocol):
     async def repairs(
         self, *, limit: int, after: Mapping[PartitionId, RepairPosition] = ...
     ) -> Sequence[tuple[PartitionId, RepairItem]]:
-        """Return the oldest repair queue entries, each with its partition.
+        """Return repair queue entries, each with its partition. Those of one partition are in the order of their data IDs.
 
         `after` maps a partition to the position of the last entry already read.
         """

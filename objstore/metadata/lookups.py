@@ -69,7 +69,7 @@ __all__ = ["SqlCatalog", "submit_to_each", "sum_usages"]
 P = TypeVar("P")
 
 _START: Final[Mapping[PartitionId, Any]] = MappingProxyType({})
-_FIRST_REPAIR: Final[RepairPosition] = (Instant(-1), DataId(b""), -1)
+_FIRST_REPAIR: Final[RepairPosition] = (DataId(b""), -1)
 SCANS_PER_TURN: Final = 8
 """The number of database scans that a listing runs before it yields to the event loop."""
 

@@ -389,7 +389,7 @@ class CatalogReader:
     def repairs(
         self, partition: PartitionId, after: RepairPosition, limit: int
     ) -> list[RepairItem]:
-        """Return the repair queue entries after a position, oldest first."""
+        """Return the repair queue entries after a position, in the order of their data IDs."""
         rows: list[Any] = self._execute(sql.READ_REPAIRS, (partition, *after, limit)).fetchall()
         return [RepairItem._make((*row[:5], EXTENT_CODEC.decode(row[5]))) for row in rows]
 

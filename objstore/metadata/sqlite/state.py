@@ -32,6 +32,7 @@ from objstore.metadata.state_machine.records import (
     COMPLETED_CODEC,
     EXTENT_CODEC,
     LOG_CODEC,
+    PART_CODEC,
     SETTINGS_CODEC,
     UPLOAD_CODEC,
     ChangeRow,
@@ -50,7 +51,7 @@ from objstore.model.errors import CorruptRecord, InvariantError, check
 from objstore.model.instant import Instant
 from objstore.model.limits import KEY_BYTES_MAX, PARTS_MAX
 from objstore.model.names import BucketId, DataId, ObjectKey, PartitionId, UploadId, VersionId
-from objstore.model.objects import Extent, Upload
+from objstore.model.objects import Extent, ExtentBody, Upload
 from objstore.model.snapshots import SnapshotEntry, SnapshotRow
 from objstore.sqlite.format import extend, format_of
 
@@ -522,8 +523,24 @@ class SqlState:
             self._execute(sql.GARBAGE_OF_PARTS, (self.partition, self._sequence - 1, since, *span))
             self._sequence += self._connection.changes()
             self._execute(sql.INLINE_OF_PARTS, span)
+            if self._execute(sql.HAS_REPAIRS, (self.partition,)).get:
+                self._remove_repairs_of_parts(span)
             self._execute(sql.REMOVE_PARTS, span)
-            self._execute(sql.REMOVE_REPAIR_OF_PARTS, (self.partition, upload_id, first, last))
+
+    def _remove_repairs_of_parts(self, span: tuple[int, UploadId, int, int]) -> None:
+        """Remove parts from the repair queue by their data IDs.
+
+        If a record is damaged, search the queue instead, which leaves the same rows as on a replica with an intact record.
+        """
+        rows: list[Any] = self._execute(sql.RECORDS_OF_PARTS, span).fetchall()
+        try:
+            bodies = [PART_CODEC.decode(record).body for (record,) in rows]
+        except CorruptRecord:
+            self._execute(sql.REMOVE_REPAIR_OF_PARTS, (self.partition, *span[1:]))
+            return
+        for body in bodies:
+            if type(body) is ExtentBody and has_lost_shards(body.extent):
+                self.remove_repair(body.extent.data_id, body.extent.part)
 
     def finished(self, bucket: BucketPartition, upload_id: UploadId) -> Finished | None:
         record = self._execute(sql.SELECT_FINISHED, (bucket.number, upload_id)).get

@@ -205,6 +205,10 @@ INLINE_OF_PARTS: Final = (
     "(SELECT inline_id FROM parts WHERE shard=? AND upload_id=? AND number BETWEEN ? AND ? "
     "AND inline_id IS NOT NULL)"
 )
+RECORDS_OF_PARTS: Final = (
+    "SELECT record FROM parts WHERE shard=? AND upload_id=? AND number BETWEEN ? AND ? "
+    "AND inline_id IS NULL"
+)
 REMOVE_PARTS: Final = "DELETE FROM parts WHERE shard=? AND upload_id=? AND number BETWEEN ? AND ?"
 SELECT_FINISHED: Final = "SELECT record FROM finished WHERE shard=? AND upload_id=?"
 ADD_FINISHED: Final = "INSERT INTO finished VALUES (?,?,?,?,?)"
@@ -219,6 +223,8 @@ ADD_GARBAGE: Final = "INSERT INTO gc VALUES (?,?,?,0,?)"
 REMOVE_GARBAGE: Final = "DELETE FROM gc WHERE partition=? AND sequence=?"
 PUT_REPAIR: Final = "INSERT OR REPLACE INTO repair VALUES (?,?,?,?,?,?,?,?,?)"
 REMOVE_REPAIR: Final = "DELETE FROM repair WHERE partition=? AND data_id=? AND part=?"
+HAS_REPAIRS: Final = "SELECT 1 FROM repair WHERE partition=? LIMIT 1"
+# The next two scan the partition's queue. They are only for damaged records, whose data IDs are unknown.
 REMOVE_REPAIR_OF_VERSION: Final = (
     "DELETE FROM repair WHERE partition=? AND bucket_id=? AND key=? "
     "AND version_id=? AND upload_id IS NULL"
@@ -281,7 +287,7 @@ READ_GARBAGE: Final = (
 )
 READ_REPAIRS: Final = (
     "SELECT since, bucket_id, key, version_id, upload_id, record FROM repair "
-    "WHERE partition=? AND (since, data_id, part)>(?,?,?) ORDER BY since, data_id, part LIMIT ?"
+    "WHERE partition=? AND (data_id, part)>(?,?) ORDER BY data_id, part LIMIT ?"
 )
 
 # --- listings of several bucket partitions in one query

@@ -169,11 +169,11 @@ class RepairItem(NamedTuple):
 
     @property
     def position(self) -> RepairPosition:
-        return self.since, self.extent.data_id, self.extent.part
+        return self.extent.data_id, self.extent.part
 
 
-RepairPosition: TypeAlias = tuple[Instant, DataId, int]
-"""The sort key of the repair queue: (time at which the entry was queued, data ID, part number)."""
+RepairPosition: TypeAlias = tuple[DataId, int]
+"""The primary key of a partition's repair queue: data ID and part number. A data ID begins with its time, so old data is first."""
 
 
 VERSION_CODEC: Final = RecordCodec(ObjectVersion, version=FORMAT)
