@@ -171,6 +171,7 @@ class DocumentedCluster(MixedCluster):
 
     def _localize(self, text: str, number: int) -> str:
         paths = {
+            "/etc/objstore/": f"{self._etc(number)}/",
             "/etc/": f"{self._etc(number)}/",
             "/mnt/a": str(self.directory(number)),
             "/mnt/backup": str(self.folder / "backup"),
