@@ -22,8 +22,11 @@ from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, extract_rele
 from tests.kit.waiting import wait_until
 from tests.needs import require
 
+RELEASES_IN_CI = (RELEASES[0], RELEASES[-1])
+"""Only the oldest release lacks the data services, so only its upgrade shows the feature gate at work."""
 BUCKET = "upgrade"
 SERVICES = "services"
+VERSIONS = {"fadf873": "0.1.0", "d37f80e8": "0.1.0", "a852f77c": "0.2.0"}
 OPTIONS = {0: (), 1: ("--workers", "2"), 2: ()}
 SIZES = {"inline": 1_000, "extent": 300_000, "multipart": 200_000}
 PART_BYTES_MIN = 5 * 2**20
@@ -198,9 +201,9 @@ def check_views(cluster):
         wait_until(lambda node=node: has_all_drives(node), f"node {node} to see all drives online")
 
 
-def check_versions(cluster, node, code):
+def check_versions(cluster, node, code, commit):
     """`cluster status` shows the version of each node, and warns while they differ."""
-    running = [__version__ if one == CURRENT else "0.1.0" for one in cluster.code.values()]
+    running = [__version__ if one == CURRENT else VERSIONS[commit] for one in cluster.code.values()]
     text = cluster.cluster_command(node, "status", code=code).stdout
     shown = re.findall(r"(?m)^\w+ +127\.0\.0\.1:(\d+) .*? (\d+\.\d+\.\d+) ", text)
     assert [version for _, version in sorted(shown)] == running, text
@@ -317,12 +320,18 @@ def check_release_refuses_to_start(cluster, release):
 
 
 @pytest.mark.system(long=True)
-@pytest.mark.parametrize("commit", RELEASES)
+@pytest.mark.parametrize(
+    "commit",
+    [
+        pytest.param(commit, marks=() if commit in RELEASES_IN_CI else pytest.mark.extended)
+        for commit in RELEASES
+    ],
+)
 def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, tmp_path):
     """Every mix of versions serves S3, IAM, admin views and cluster commands, and no acknowledged write is lost.
 
     From fadf873, object lock, lifecycle rules and encryption become available with the last node, and their use prevents a
-    rollback. From d37f80e8, they work in the mixed cluster, and a node can return to the release.
+    rollback. From later releases, they work in the mixed cluster, and a node can return to the release.
     """
     require("etcd")
     require("release")
@@ -352,7 +361,7 @@ def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, tmp_path):
                 with workload.slowed():
                     check_commands(cluster, node, release)
                     check_commands(cluster, (node + 1) % len(cluster.nodes), CURRENT)
-                    check_versions(cluster, node, CURRENT)
+                    check_versions(cluster, node, CURRENT, commit)
                 if is_level_1 and node != cluster.nodes[-1]:
                     check_data_services_refused(cluster, workload.clients[node])
                 elif is_level_1 or node == 1:
@@ -361,7 +370,7 @@ def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, tmp_path):
                 with workload.without(0):
                     cluster.restart(0, release)
                 check_views(cluster)
-                check_versions(cluster, 0, release)
+                check_versions(cluster, 0, release, commit)
             workload.wait_for_progress()
 
         check_nothing_lost(cluster, workload.clients.values(), workload.acknowledged | large)

@@ -21,7 +21,7 @@ from tests.tiers import system_rows
 
 RETIRED_LOG_EVENTS = {"job_handed_out"}
 """Events that may disappear. No job reads the assignment that `job_handed_out` reports."""
-CHANGED_DEFAULTS = {"fadf873": ["/workers/default was 1 and is now 0"], "d37f80e8": []}
+CHANGED_DEFAULTS = {"fadf873": ["/workers/default was 1 and is now 0"]}
 
 
 @pytest.fixture(params=RELEASES)
@@ -58,7 +58,7 @@ def test_released_settings_are_accepted(commit, released):
     """Deployments depend on each setting's TOML key, environment variable, flag and default."""
     current = surface.settings()
     changes = list(differences(released["settings"], current))
-    assert changes == CHANGED_DEFAULTS[commit]
+    assert changes == CHANGED_DEFAULTS.get(commit, [])
     variables = {*surface.environment_variables(), *(row.get("env") for row in current.values())}
     assert set(released["environment_variables"]) - variables == set()
 

@@ -2,11 +2,11 @@
 
 Run it from the repository root, with the release's package first on the import path:
 
-    release=$(mktemp -d) && git archive d37f80e8 objstore | tar -x -C "$release"
-    PYTHONPATH=$release .venv/bin/python tests/samples/write_formats.py tests/samples/d37f80e8
+    release=$(mktemp -d) && git archive a852f77c objstore | tar -x -C "$release"
+    PYTHONPATH=$release .venv/bin/python tests/samples/write_formats.py tests/samples/a852f77c
 
 Never regenerate the samples of a release to make a test pass. Give a new release its own directory. The module names in
-this file are those of d37f80e8.
+this file are those of a852f77c.
 """
 
 import ast
@@ -34,8 +34,9 @@ NOT_OUR_FORMATS = (
     "objstore.console.openid",
     "objstore.api.minio.",
     "objstore.encryption.vault_client",
-    "objstore.service.iam.issuer_keys",
-    "objstore.service.iam.web_identity",
+    "objstore.iam.issuer_keys",
+    "objstore.iam.web_identity",
+    "objstore.importer.iam_admin",
 )
 """Modules that decode the formats of etcd, MinIO, Vault and OIDC providers."""
 WORKER_ASSIGNMENT = "Assignment"
@@ -43,6 +44,7 @@ WORKER_ASSIGNMENT = "Assignment"
 CATALOG_CALLS = (
     *("find", "find_parts", "find_upload", "list_current", "list_parts"),
     *("list_uploads", "list_versions", "usage", "versioning", "changes"),
+    *("list_changed", "snapshots", "partition_states"),
 )
 CONTROL_KEY = re.compile(
     r"level|runs|steward|(?!application|binary|etcd|objstore|openid|text)[-a-z]+/.*"

@@ -168,7 +168,8 @@ def state_of(cluster, node):
 
 
 def pack(folder, archive_path):
-    """Archive a stopped deployment without logs, ballast files and the space that etcd preallocates."""
+    """Archive a stopped deployment without logs, ballast files and the space that etcd preallocates. Hard links are kept."""
+    names = {}
     with tarfile.open(archive_path, "w:xz", preset=9) as archive:
         for path in sorted(folder.rglob("*")):
             if not path.is_file() or path.name.endswith(("-room", "-shm", ".log", ".tmp")):
@@ -179,6 +180,8 @@ def pack(folder, archive_path):
             member = tarfile.TarInfo(str(path.relative_to(folder)))
             member.size, member.mode = len(data), path.stat().st_mode & 0o777
             member.mtime = int(WRITTEN_AT.timestamp())
+            if (first := names.setdefault(path.stat().st_ino, member.name)) != member.name:
+                member.type, member.linkname, member.size = tarfile.LNKTYPE, first, 0
             archive.addfile(member, io.BytesIO(data))
 
 
@@ -188,6 +191,9 @@ def unpack(archive_path, folder):
         for member in archive:
             path = folder / member.name
             path.parent.mkdir(parents=True, exist_ok=True)
+            if member.islnk():
+                path.hardlink_to(folder / member.linkname)
+                continue
             path.write_bytes(archive.extractfile(member).read())
             path.chmod(member.mode)
 
