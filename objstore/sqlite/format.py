@@ -4,8 +4,8 @@
   next startup continues with the next step.
 * Before the first step, a durable copy of the file is made beside it (`catalog.sqlite.format-1`). The copy stays until a later
   startup finds the file up to date. To downgrade, stop the server and put the copy in place of the file.
-* An extension is a later format that only adds tables. It is not applied at startup, so that the previous release can still open
-  the file. `extend` applies it within the transaction that first needs its tables, and keeps no copy.
+* An extension is a later format that rewrites no rows. It is not applied at startup, so that the previous release can still open
+  the file. `extend` applies it within the transaction that first needs it, and keeps no copy.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class FileFormat(Struct, frozen=True):
     steps: Mapping[int, Step] = field(default_factory=dict)
     """Maps each older format version to the function that migrates a database from that version to the next."""
     extensions: Mapping[int, Callable[[], str]] = field(default_factory=dict)
-    """Maps each optional format version, which only adds tables, to a function that returns the SQL to create them.
+    """Maps each optional format version, which only adds tables or triggers, to a function that returns the SQL to create them.
 
     These versions are higher than the field `version`. A database is upgraded to one only when its tables are first needed.
     """

@@ -8,6 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from objstore.metadata.sqlite import statements as sql
+from objstore.metadata.sqlite.packed_records import RecordPacker
 from objstore.metadata.sqlite.row_buffer import RowBuffer
 from objstore.metadata.sqlite.schema import METADATA, ddl
 from objstore.metadata.state_machine.records import VersionRow
@@ -89,7 +90,7 @@ def test_a_buffer_leaves_the_rows_of_statements_at_once(before, script):
     twin = AtOnce()
     with closing(apsw.Connection(":memory:")) as connection:
         connection.execute(ddl(METADATA.sorted_tables))
-        buffer = RowBuffer(connection)
+        buffer = RowBuffer(connection, RecordPacker(connection))
         for place in before:
             play(buffer, twin, ("put", place, 1))
         buffer.write()
@@ -106,7 +107,7 @@ def test_what_is_forgotten_is_neither_written_nor_read():
     """After a rollback the rows of before are the truth."""
     with closing(apsw.Connection(":memory:")) as connection:
         connection.execute(ddl(METADATA.sorted_tables))
-        buffer = RowBuffer(connection)
+        buffer = RowBuffer(connection, RecordPacker(connection))
         buffer.put_current(1, row_of(b"a", 1))
         buffer.add_inline(1, b"x")
         buffer.clear()
@@ -121,7 +122,7 @@ def test_a_batch_is_few_statements():
         connection.execute(ddl(METADATA.sorted_tables))
         seen = []
         connection.set_exec_trace(lambda _cursor, text, _values: seen.append(text) or True)
-        buffer = RowBuffer(connection)
+        buffer = RowBuffer(connection, RecordPacker(connection))
         keys = [b"%03d" % number for number in range(100)]
         buffer.read_ahead(1, keys)
         assert len(seen) == 100 // 64 + 36 // 16 + 1

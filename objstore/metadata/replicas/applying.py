@@ -20,6 +20,7 @@ from objstore.metadata.replicas.partition import (
     read_entry,
 )
 from objstore.metadata.sqlite.applier import COMMAND_FAULTS, Answer, Applier
+from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.metadata.state_machine.commands import Command
 from objstore.model.errors import Corrupt, DriveUnavailable, InvariantError, check
@@ -51,10 +52,17 @@ class DamagedError(Exception):
 class EntryApplier:
     """Applies committed log entries to the tables of one catalog file, and collects command results and state hashes."""
 
-    def __init__(self, connection: apsw.Connection, log: ReplicaLog, inline_ids: InlineIds) -> None:
+    def __init__(
+        self,
+        connection: apsw.Connection,
+        log: ReplicaLog,
+        inline_ids: InlineIds,
+        permit: PackingPermit | None = None,
+    ) -> None:
         self._connection = connection
         self._log = log
         self._inline_ids = inline_ids
+        self._permit = permit
         self.results: list[tuple[object, Answer]] = []
         """The result of each applied command that was submitted to this replica, with the ticket that identifies its caller."""
         self.hashes: list[tuple[PartitionReplica, int, bytes]] = []
@@ -67,7 +75,11 @@ class EntryApplier:
         entries = replica.behind
         try:
             applier = replica.applier = replica.applier or Applier(
-                self._connection, replica.partition, self._inline_ids, is_replicated=True
+                self._connection,
+                replica.partition,
+                self._inline_ids,
+                is_replicated=True,
+                permit=self._permit,
             )
             applier.read_ahead(commands_in(entries))
             for entry in entries:

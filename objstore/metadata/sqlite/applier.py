@@ -13,6 +13,7 @@ from typing import Final, TypeAlias
 import apsw
 import xxhash
 
+from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.metadata.sqlite.results import OpResults
 from objstore.metadata.sqlite.state import InlineIds, SqlState
 from objstore.metadata.state_machine.apply import apply
@@ -55,8 +56,11 @@ class Applier:
         inline_ids: InlineIds,
         *,
         is_replicated: bool = False,
+        permit: PackingPermit | None = None,
     ) -> None:
-        self.state = SqlState(connection, partition, inline_ids, is_replicated=is_replicated)
+        self.state = SqlState(
+            connection, partition, inline_ids, is_replicated=is_replicated, permit=permit
+        )
         self.is_cluster_entry = False
         """Whether a cluster wrote the current log entry. If so, its results must be the same on nodes that run another release.
         """

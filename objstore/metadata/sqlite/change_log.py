@@ -8,6 +8,7 @@ import apsw
 import xxhash
 
 from objstore.metadata.sqlite.file import CHANGES_FORMAT
+from objstore.metadata.sqlite.packed_records import unpacked
 from objstore.metadata.state_machine.records import CHANGE_CODEC, LOG_CODEC
 from objstore.metadata.state_machine.state import ChangeLog
 from objstore.model.changes import FROM_END, LogPage, LogState
@@ -25,7 +26,8 @@ _NEWEST: Final = (
 )
 _OLDEST: Final = "SELECT at FROM changes WHERE shard=? ORDER BY number LIMIT 1"
 _RECORDS: Final = (
-    "SELECT record FROM changes WHERE shard=? AND number BETWEEN ? AND ? ORDER BY number"
+    f"SELECT {unpacked('changes')} FROM changes "  # noqa: S608 - constants
+    "WHERE shard=? AND number BETWEEN ? AND ? ORDER BY number"
 )
 _LOGS: Final = (
     "SELECT s.number, s.bucket_id, s.partition FROM change_logs l "

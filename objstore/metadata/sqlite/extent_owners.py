@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 import apsw
 
 from objstore.metadata.sqlite.file import open_catalog_reader
+from objstore.metadata.sqlite.packed_records import unpacked
 from objstore.metadata.state_machine.records import PART_CODEC, VERSION_CODEC
 from objstore.model.errors import Corrupt
 from objstore.model.names import BucketId, DataId, PartitionId
@@ -22,7 +23,7 @@ _ROWS: Final = (
 )
 _PARTS: Final = f"SELECT t.upload_id, t.record {_ROWS.format('parts')}"
 _VERSIONS: Final = tuple(
-    f"SELECT s.bucket_id, t.record {_ROWS.format(table)} ORDER BY s.bucket_id, t.key"
+    f"SELECT s.bucket_id, {unpacked(table, 't')} {_ROWS.format(table)} ORDER BY s.bucket_id, t.key"
     for table in ("objects", "versions")
 )
 _UPLOADS: Final = "SELECT s.bucket_id, t.key, t.upload_id FROM uploads t JOIN shards s ON s.number=t.shard WHERE s.partition=?"

@@ -19,6 +19,7 @@ __all__ = [
     "CHANGES_FORMAT",
     "FORMAT",
     "FORMAT_VERSION",
+    "PACKED_FORMAT",
     "SETTINGS_FORMAT",
     "SNAPSHOTS_FORMAT",
     "TOMBSTONES_FORMAT",
@@ -44,7 +45,9 @@ TOMBSTONES_FORMAT: Final = 4
 """The catalog format that adds tombstones for bucket replication. A file is upgraded when it stores its first tombstone."""
 SNAPSHOTS_FORMAT: Final = 5
 """The catalog format that adds bucket snapshots. A file is upgraded to it when the file stores its first bucket snapshot."""
-FORMAT_VERSION: Final = SNAPSHOTS_FORMAT
+PACKED_FORMAT: Final = 6
+"""The catalog format that adds packed records. A file is upgraded to it when the file stores its first long record."""
+FORMAT_VERSION: Final = PACKED_FORMAT
 """The newest supported format version. A file with a higher one is rejected."""
 
 
@@ -76,6 +79,7 @@ def open_catalog_writer(path: Path, *, vfs: str | None = None) -> apsw.Connectio
     )
     try:
         connection.pragma("cache_spill", -WRITER_SPILL_KIB)
+        connection.pragma("recursive_triggers", "ON")  # A replaced row must release its pieces.
         migrate(connection, path, FORMAT)
     except BaseException:
         connection.close()

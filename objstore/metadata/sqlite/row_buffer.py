@@ -19,6 +19,7 @@ import apsw
 import xxhash
 
 from objstore.metadata.sqlite import statements as sql
+from objstore.metadata.sqlite.packed_records import RecordPacker
 from objstore.metadata.state_machine.records import ChangeRow, VersionRow
 
 __all__ = ["RowBuffer"]
@@ -32,10 +33,11 @@ _T = TypeVar("_T")
 class RowBuffer:
     """Buffers the rows that one transaction reads and changes in one partition."""
 
-    __slots__ = ("_added", "_changed", "_changes", "_execute", "_known", "_removed")
+    __slots__ = ("_added", "_changed", "_changes", "_execute", "_known", "_packer", "_removed")
 
-    def __init__(self, connection: apsw.Connection) -> None:
+    def __init__(self, connection: apsw.Connection, packer: RecordPacker) -> None:
         self._execute = connection.execute
+        self._packer = packer
         self._known: dict[_RowKey, VersionRow | None] = {}
         self._changed: dict[_RowKey, VersionRow | None] = {}
         self._added: dict[int, bytes] = {}
@@ -100,7 +102,7 @@ class RowBuffer:
         self._changes.append((bucket, *row))
 
     def write_changes(self) -> None:
-        self._run(sql.ADD_CHANGE_ROWS, (), self._changes)
+        self._run(sql.ADD_CHANGE_ROWS, (), self._packer.pack("changes", self._changes))
         self._changes.clear()
 
     # --- flushing
@@ -129,7 +131,7 @@ class RowBuffer:
                 rows.append((bucket, *row))
         for bucket, keys in removed.items():
             self._run(sql.REMOVE_CURRENT_ROWS, (bucket,), keys)
-        self._run(sql.PUT_CURRENT_ROWS, (), rows)
+        self._run(sql.PUT_CURRENT_ROWS, (), self._packer.pack("objects", rows))
 
     def _run(
         self, texts: Mapping[int, str], first: tuple[int, ...], rows: Sequence[tuple[Any, ...]]

@@ -15,6 +15,7 @@ import apsw
 import msgspec
 import xxhash
 
+from objstore.metadata.sqlite.packed_records import unpacked
 from objstore.metadata.sqlite.snapshot_rows import SNAPSHOT_TABLES
 from objstore.metadata.state_machine.records import (
     PART_CODEC,
@@ -196,10 +197,11 @@ class RowVerifier:
         if table.name not in self._text:
             return  # An older file format lacks this table, which must give the same result as an empty table.
         names, text = table.compared, self._text[table.name]
+        values_of = {"record": unpacked(table.name)}
         columns = ", ".join(
             f"CASE typeof([{name}]) WHEN 'text' THEN CAST([{name}] AS BLOB) WHEN 'null' THEN NULL ELSE -1 END"
             if name in text
-            else f"iif(typeof([{name}])='text', -1, [{name}])"
+            else f"iif(typeof([{name}])='text', -1, {values_of.get(name, f'[{name}]')})"
             for name in names
         )
         query = f"SELECT {columns} FROM {table.name} WHERE {table.primary_key[0]}=?{condition}"  # noqa: S608 - constants

@@ -32,10 +32,12 @@ from objstore.metadata.sqlite.file import (
     BASE_FORMAT,
     CHANGES_FORMAT,
     FORMAT_VERSION,
+    PACKED_FORMAT,
     SETTINGS_FORMAT,
     SNAPSHOTS_FORMAT,
     TOMBSTONES_FORMAT,
 )
+from objstore.metadata.sqlite.packed_records import triggers
 
 __all__ = ["METADATA", "ddl", "generated_files"]
 
@@ -200,6 +202,7 @@ REPAIR: Final = _clustered(
     PrimaryKeyConstraint("partition", "data_id", "part"),
 )
 
+# Despite its names, this table holds the pieces of packed records (`packed_records.py`).
 LOG: Final = _clustered(
     "log",
     _integer("partition"),
@@ -374,6 +377,7 @@ def generated_files() -> dict[Path, str]:
             folder / f"catalog-{version}.sql": ddl(
                 table for table in METADATA.sorted_tables if _format(table) == version
             )
+            + (triggers() if version == PACKED_FORMAT else "")
             for version in range(BASE_FORMAT, FORMAT_VERSION + 1)
         },
         folder / "replicas.sql": ddl(REPLICA_METADATA.sorted_tables, if_not_exists=True),

@@ -13,6 +13,7 @@ from typing import Any, Final, Generic, TypeVar
 import apsw
 
 from objstore.metadata.sqlite.final_damage import decode_unless_lost
+from objstore.metadata.sqlite.packed_records import RecordPacker, unpacked
 from objstore.model.snapshots import SnapshotEntry, SnapshotRow
 from objstore.model.versioned import RecordCodec
 
@@ -28,7 +29,7 @@ class SnapshotTable(Generic[R]):
         self.name = name
         self.codec: RecordCodec[R] = RecordCodec(kind, version=3)
         self._kind: type[R] = kind
-        self._select = f"SELECT {', '.join(kind._fields)}, record FROM {name}"
+        self._select = f"SELECT {', '.join(kind._fields)}, {unpacked(name)} FROM {name}"
         self._put = (
             f"INSERT OR REPLACE INTO {name} VALUES ({','.join('?' * (len(kind._fields) + 2))})"
         )
@@ -46,8 +47,10 @@ class SnapshotTable(Generic[R]):
             for row in rows
         ]
 
-    def put(self, connection: apsw.Connection, bucket: int, row: R) -> None:
-        connection.execute(self._put, (bucket, *row, self.codec.encode(row)))
+    def put(self, connection: apsw.Connection, packer: RecordPacker, bucket: int, row: R) -> None:
+        connection.execute(
+            self._put, packer.pack_one(self.name, bucket, *row, self.codec.encode(row))
+        )
 
     def remove(self, connection: apsw.Connection, bucket: int, *key: bytes | int) -> None:
         connection.execute(self._remove, (bucket, *key))

@@ -25,6 +25,7 @@ from objstore.metadata.sqlite.file import (
     SNAPSHOTS_FORMAT,
     TOMBSTONES_FORMAT,
 )
+from objstore.metadata.sqlite.packed_records import PackingPermit, RecordPacker
 from objstore.metadata.sqlite.row_buffer import RowBuffer
 from objstore.metadata.sqlite.snapshot_rows import ENTRIES, SNAPSHOTS
 from objstore.metadata.state_machine.objects import has_lost_shards
@@ -85,12 +86,15 @@ class SqlState:
         inline_ids: InlineIds,
         *,
         is_replicated: bool = False,
+        permit: PackingPermit | None = None,
     ) -> None:
         self._is_replicated = is_replicated
         self._execute = connection.execute
         self._connection = connection
         self._inline_ids = inline_ids
-        self._rows = RowBuffer(connection)
+        self._packer = RecordPacker(connection, permit)
+        self._pack = self._packer.pack_one
+        self._rows = RowBuffer(connection, self._packer)
         self.partition = partition
         self.change_count = 0
         self.epoch = 0
@@ -134,17 +138,8 @@ class SqlState:
                 ),
             )
         self._dirty.clear()
-        self._execute(
-            sql.PUT_PARTITION,
-            (
-                self.partition,
-                self.epoch,
-                self.applied,
-                self._sequence,
-                self.fence,
-                self.state_hash,
-            ),
-        )
+        position = (self.epoch, self.applied, self._sequence, self.fence, self.state_hash)
+        self._execute(sql.PUT_PARTITION, (self.partition, *position))
 
     def next_sequence(self) -> int:
         self.change_count += 1
@@ -187,11 +182,9 @@ class SqlState:
         return bucket
 
     def _settings(self, number: int) -> BucketSettings | None:
-        record = (
-            self._execute(sql.SELECT_SETTINGS, (number,)).get
-            if self._has_format(SETTINGS_FORMAT)
-            else None
-        )
+        if not self._has_format(SETTINGS_FORMAT):
+            return None
+        record = self._execute(sql.SELECT_SETTINGS, (number,)).get
         return None if record is None else SETTINGS_CODEC.decode(record)
 
     def _has_format(self, version: int) -> bool:
@@ -286,14 +279,13 @@ class SqlState:
     ) -> Sequence[TombstoneRow]:
         if not self._has_format(TOMBSTONES_FORMAT):
             return ()
-        return [
-            *map(TombstoneRow._make, self._execute(sql.DUE_TOMBSTONES, (bucket.number, now, limit)))
-        ]
+        rows = self._execute(sql.DUE_TOMBSTONES, (bucket.number, now, limit))
+        return [*map(TombstoneRow._make, rows)]
 
     def put_tombstone(self, bucket: BucketPartition, row: TombstoneRow) -> None:
         self.change_count += 1
         self._extend(TOMBSTONES_FORMAT)
-        self._execute(sql.PUT_TOMBSTONE, (bucket.number, *row))
+        self._execute(sql.PUT_TOMBSTONE, self._pack("tombstones", bucket.number, *row))
 
     def remove_tombstone(
         self, bucket: BucketPartition, key: ObjectKey, version_id: VersionId
@@ -311,7 +303,7 @@ class SqlState:
     def put_snapshot(self, bucket: BucketPartition, row: SnapshotRow) -> None:
         self.change_count += 1
         self._extend(SNAPSHOTS_FORMAT)
-        SNAPSHOTS.put(self._connection, bucket.number, row)
+        SNAPSHOTS.put(self._connection, self._packer, bucket.number, row)
 
     def remove_snapshot(self, bucket: BucketPartition, snapshot_id: int) -> None:
         self.change_count += 1
@@ -337,7 +329,7 @@ class SqlState:
 
     def put_entry(self, bucket: BucketPartition, entry: SnapshotEntry) -> None:
         self.change_count += 1
-        ENTRIES.put(self._connection, bucket.number, entry)
+        ENTRIES.put(self._connection, self._packer, bucket.number, entry)
 
     def remove_entry(self, bucket: BucketPartition, entry: SnapshotEntry) -> None:
         self.change_count += 1
@@ -423,7 +415,7 @@ class SqlState:
 
     def put_noncurrent(self, bucket: BucketPartition, row: VersionRow) -> None:
         self.change_count += 1
-        self._execute(sql.PUT_NONCURRENT, (bucket.number, *row))
+        self._execute(sql.PUT_NONCURRENT, self._pack("versions", bucket.number, *row))
 
     def remove_current(self, bucket: BucketPartition, key: ObjectKey) -> None:
         self.change_count += 1
@@ -465,20 +457,17 @@ class SqlState:
         return rows
 
     def part_rows(self, bucket: BucketPartition, upload_id: UploadId) -> Sequence[PartRow]:
-        return [
-            PartRow._make(row)
-            for row in self._execute(sql.SELECT_PARTS, (bucket.number, upload_id))
-        ]
+        return [*map(PartRow._make, self._execute(sql.SELECT_PARTS, (bucket.number, upload_id)))]
 
     def add_upload(self, bucket: BucketPartition, upload: Upload) -> None:
         self.change_count += 1
-        record = UPLOAD_CODEC.encode(upload)
-        self._execute(sql.ADD_UPLOAD, (bucket.number, upload.key, upload.upload_id, record))
+        row = (bucket.number, upload.key, upload.upload_id, UPLOAD_CODEC.encode(upload))
+        self._execute(sql.ADD_UPLOAD, self._pack("uploads", *row))
 
     def save_upload(self, bucket: BucketPartition, upload: Upload) -> None:
         self.change_count += 1
-        record = UPLOAD_CODEC.encode(upload)
-        self._execute(sql.SAVE_UPLOAD, (record, bucket.number, upload.key, upload.upload_id))
+        row = (bucket.number, upload.key, upload.upload_id, UPLOAD_CODEC.encode(upload))
+        self._execute(sql.SAVE_UPLOAD, self._pack("uploads", *row))
 
     def touch_uploads(self, bucket: BucketPartition, key: ObjectKey) -> None:
         self.change_count += 1
@@ -550,8 +539,8 @@ class SqlState:
         self, bucket: BucketPartition, upload_id: UploadId, finished: Finished, at: Instant
     ) -> None:
         self.change_count += 1
-        record = COMPLETED_CODEC.encode(finished)
-        self._execute(sql.ADD_FINISHED, (bucket.number, upload_id, self.partition, at, record))
+        row = (bucket.number, upload_id, self.partition, at, COMPLETED_CODEC.encode(finished))
+        self._execute(sql.ADD_FINISHED, self._pack("finished", *row))
 
     def forget_finished(self, before: Instant) -> None:
         self._execute(sql.FORGET_FINISHED, (self.partition, before, FORGET_ROWS_MAX))

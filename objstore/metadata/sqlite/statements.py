@@ -10,10 +10,15 @@ from __future__ import annotations
 from functools import cache
 from typing import Final
 
-_VERSION: Final = (
+from objstore.metadata.sqlite.packed_records import unpacked
+
+_RECORD: Final = unpacked("objects")
+"""The plain record of a row, in any table that has packed records and the column `key`."""
+_VERSION_FIELDS: Final = (
     "key, sequence, version_id, is_delete_marker, last_modified, size, etag, storage_class, "
-    "checksum_algorithm, checksum_type, owner, inline_id, record"
+    "checksum_algorithm, checksum_type, owner, inline_id"
 )
+_VERSION: Final = f"{_VERSION_FIELDS}, {_RECORD}"
 VERSION_TEXT: Final = (
     "version_id",
     "etag",
@@ -132,14 +137,15 @@ REMOVE_INLINE_ROWS: Final = {
 def with_text_as_bytes(query: str) -> str:
     """Rewrite a query for object versions to return text columns as bytes, so that damaged text causes no decoding error."""
     columns = (
-        f"CAST({name} AS BLOB)" if name in VERSION_TEXT else name for name in _VERSION.split(", ")
+        f"CAST({name} AS BLOB)" if name in VERSION_TEXT else name
+        for name in _VERSION_FIELDS.split(", ")
     )
-    return query.replace(_VERSION, ", ".join(columns))
+    return query.replace(_VERSION_FIELDS, ", ".join(columns))
 
 
 # --- tombstones, in files of `TOMBSTONES_FORMAT`
 
-_TOMBSTONES: Final = "SELECT key, version_id, check_at, record FROM tombstones WHERE shard=?"
+_TOMBSTONES: Final = f"SELECT key, version_id, check_at, {_RECORD} FROM tombstones WHERE shard=?"
 SELECT_TOMBSTONE: Final = f"{_TOMBSTONES} AND key=? AND version_id=?"
 DUE_TOMBSTONES: Final = f"{_TOMBSTONES} AND check_at<=? ORDER BY check_at, key, version_id LIMIT ?"
 READ_TOMBSTONE_NAMES: Final = (
@@ -162,14 +168,14 @@ FIRST_CHANGE: Final = (
     "ORDER BY number LIMIT 1"
 )
 SELECT_CHANGE: Final = (
-    "SELECT number, at, total_bytes, record FROM changes WHERE shard=? AND number=?"
+    f"SELECT number, at, total_bytes, {unpacked('changes')} FROM changes WHERE shard=? AND number=?"
 )
 REMOVE_CHANGES: Final = "DELETE FROM changes WHERE shard=? AND number<=?"
 
 # --- uploads, parts
 
 SELECT_UPLOAD: Final = (
-    "SELECT record, is_touched FROM uploads WHERE shard=? AND key=? AND upload_id=?"
+    f"SELECT {_RECORD}, is_touched FROM uploads WHERE shard=? AND key=? AND upload_id=?"
 )
 HAS_UPLOAD: Final = "SELECT 1 FROM uploads WHERE shard=? AND key=? AND upload_id=?"
 COMPLETED_OF_SIZE: Final = (
@@ -181,7 +187,7 @@ SCAN_UPLOADS: Final = (
     "ORDER BY key, upload_id LIMIT ?"
 )
 ADD_UPLOAD: Final = "INSERT INTO uploads VALUES (?,?,?,0,?)"
-SAVE_UPLOAD: Final = "UPDATE uploads SET record=? WHERE shard=? AND key=? AND upload_id=?"
+SAVE_UPLOAD: Final = "UPDATE uploads SET record=?4 WHERE shard=?1 AND key=?2 AND upload_id=?3"
 TOUCH_UPLOADS: Final = "UPDATE uploads SET is_touched=1 WHERE shard=? AND key=? AND is_touched=0"
 REMOVE_UPLOAD: Final = "DELETE FROM uploads WHERE shard=? AND key=? AND upload_id=?"
 SELECT_BUCKET_UPLOADS: Final = (
@@ -210,7 +216,9 @@ RECORDS_OF_PARTS: Final = (
     "AND inline_id IS NULL"
 )
 REMOVE_PARTS: Final = "DELETE FROM parts WHERE shard=? AND upload_id=? AND number BETWEEN ? AND ?"
-SELECT_FINISHED: Final = "SELECT record FROM finished WHERE shard=? AND upload_id=?"
+SELECT_FINISHED: Final = (
+    f"SELECT {unpacked('finished')} FROM finished WHERE shard=? AND upload_id=?"
+)
 ADD_FINISHED: Final = "INSERT INTO finished VALUES (?,?,?,?,?)"
 FORGET_FINISHED: Final = (
     "DELETE FROM finished WHERE (shard, upload_id) IN "
@@ -242,7 +250,7 @@ SELECT_RESULTS: Final = 'SELECT "index", at, record FROM results WHERE partition
 
 # --- reads; each joins the bucket partition, so that a single statement gives a consistent snapshot
 
-_FOUND: Final = "s.is_open, s.versioning, o.sequence, o.version_id, o.record"
+_FOUND: Final = f"s.is_open, s.versioning, o.sequence, o.version_id, {unpacked('objects', 'o')}"
 _CURRENT_JOIN: Final = "FROM shards s LEFT JOIN objects o ON o.shard=s.number AND o.key=?"
 _OF_BUCKET: Final = "WHERE s.bucket_id=? AND s.partition=?"
 FIND_CURRENT: Final = (
@@ -251,7 +259,7 @@ FIND_CURRENT: Final = (
 )
 FIND_CURRENT_HEAD: Final = f"SELECT {_FOUND}, NULL, NULL, NULL {_CURRENT_JOIN} {_OF_BUCKET}"
 FIND_NEWEST: Final = (
-    "SELECT record FROM versions WHERE shard="
+    f"SELECT {_RECORD} FROM versions WHERE shard="
     "(SELECT number FROM shards WHERE bucket_id=? AND partition=?) AND key=? "
     "ORDER BY sequence DESC LIMIT 1"
 )
@@ -272,7 +280,7 @@ SEQUENCE_OF: Final = (
     "SELECT sequence FROM objects WHERE shard=?1 AND key=?2 AND version_id=?3 UNION ALL "
     "SELECT sequence FROM versions WHERE shard=?1 AND key=?2 AND version_id=?3"
 )
-READ_UPLOAD: Final = "SELECT record FROM uploads WHERE shard=? AND key=? AND upload_id=?"
+READ_UPLOAD: Final = f"SELECT {_RECORD} FROM uploads WHERE shard=? AND key=? AND upload_id=?"
 _READ_PART: Final = (
     "SELECT p.record, p.inline_id, i.digest, i.data FROM parts p "
     "LEFT JOIN inline i ON i.id=p.inline_id WHERE p.shard=? AND p.upload_id=? "
@@ -300,7 +308,7 @@ LIST_COLUMNS: Final = (
     "key, last_modified, etag, size, storage_class, checksum_algorithm, checksum_type, owner"
 )
 VERSION_COLUMNS: Final = f"{LIST_COLUMNS}, version_id, is_delete_marker, sequence"
-RECORD_COLUMNS: Final = VERSION_COLUMNS.replace("size", "record")
+RECORD_COLUMNS: Final = VERSION_COLUMNS.replace("size", _RECORD)
 
 
 def _merged(count: int, columns: str, tables: str, where: str, order: str) -> str:
@@ -332,12 +340,12 @@ def list_versions_of_key(count: int, columns: str = VERSION_COLUMNS) -> str:
 @cache
 def list_uploads(count: int) -> str:
     where = "(key, upload_id)>(?1,?2) AND key<?3"
-    return _merged(count, "key, record, upload_id", "uploads", where, "key, upload_id")
+    return _merged(count, f"key, {_RECORD}, upload_id", "uploads", where, "key, upload_id")
 
 
 # --- the scan of all references to shard data (`objstore.metadata.sqlite.reference_walk`)
 
-_WALK_RECORD: Final = "CASE WHEN inline_id IS NULL THEN record END"
+_WALK_RECORD: Final = f"CASE WHEN inline_id IS NULL THEN {_RECORD} END"
 WALK_NEXT_BUCKET: Final = (
     "SELECT number, bucket_id FROM shards WHERE partition=? AND bucket_id>=? "
     "ORDER BY bucket_id LIMIT 1"
@@ -355,7 +363,7 @@ WALK_VERSIONS_BETWEEN: Final = (
     "ORDER BY key, sequence DESC LIMIT ?"
 )
 WALK_PARTS_OF_BUCKET: Final = (
-    f"SELECT upload_id, number, {_WALK_RECORD} FROM parts "
+    "SELECT upload_id, number, CASE WHEN inline_id IS NULL THEN record END FROM parts "
     "WHERE shard=(SELECT number FROM shards WHERE bucket_id=? AND partition=?) "
     "AND (upload_id, number)>(?,?) ORDER BY upload_id, number LIMIT ?"
 )

@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 import apsw
 
 from objstore.metadata.sqlite.extent_owners import Owner
+from objstore.metadata.sqlite.packed_records import unpacked
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.instant import Instant
 from objstore.model.restore_window import object_key_of, parse_retired_id
@@ -37,7 +38,7 @@ _CURRENT: Final = _STATE.format("objects")
 _NONCURRENT: Final = _STATE.format("versions") + " AND version_id=?3"
 _SUCCESSOR: Final = _STATE.format("versions") + " AND sequence>?3 ORDER BY sequence LIMIT 1"
 _REFERS: Final = " UNION ALL ".join(
-    f"SELECT 1 FROM {table} WHERE {_OF_KEY} AND version_id=?3 AND instr(record, ?4)"  # noqa: S608 - constants
+    f"SELECT 1 FROM {table} WHERE {_OF_KEY} AND version_id=?3 AND instr({unpacked(table)}, ?4)"  # noqa: S608 - constants
     for table in ("objects", "versions")
 )
 
