@@ -1,7 +1,8 @@
 """Generator of sample stores that use feature level 3: bucket snapshots, linked shards, an Iceberg warehouse and LDAP mappings.
 
-They also contain everything that `write_full_stores.py` writes, rows with long metadata and a deleted object in the trash. The cluster
-has objects in its repair queue. The generator needs `slapd`. Run it as `write_service_stores.py` describes, with the commit a852f77c.
+They also contain everything that `write_full_stores.py` writes, rows with long metadata and a deleted object in the trash.
+The cluster has objects in its repair queue. The generator needs `slapd`. Run it as `write_service_stores.py` describes, with
+the commit a852f77c.
 
 Each archive holds the data directories, a backup of the running store, and `expected.json`. Its keys protect nothing else.
 `tests/compatibility/test_snapshot_stores.py` opens the stores and restores the backups with the current code.
