@@ -27,7 +27,7 @@ from objstore import machine
 from objstore.model.limits import MIB
 from objstore.sqlite.file import descriptors_of
 
-__all__ = ["FreePages"]
+__all__ = ["FreePages", "free_leaves"]
 
 RECLAIM_BYTES_MIN: Final = MIB
 """The minimum reclaimable space, in bytes, that triggers a scan of SQLite's freelist to return its pages to the filesystem."""
@@ -90,7 +90,7 @@ class FreePages:
         self._unreclaimable_bytes = min(self._unreclaimable_bytes, self.reclaimable_bytes)
         if self.reclaimable_bytes - self._unreclaimable_bytes < RECLAIM_BYTES_MIN:
             return True
-        for trunk, leaves in self._freelist(header):
+        for trunk, leaves in _freelist(self._read, header, self._page_bytes):
             if trunk == header.first_trunk or trunk in self._seen:
                 continue
             if not self._release(leaves):
@@ -115,20 +115,6 @@ class FreePages:
         seen = self._connection.pragma("page_count"), self._connection.pragma("freelist_count")
         return header if seen == (header.pages_count, header.free_count) else None
 
-    def _freelist(self, header: _Header) -> Iterator[tuple[int, Sequence[int]]]:
-        """Yield each trunk page of SQLite's freelist with its leaf pages. Stop at a trunk page that looks corrupt."""
-        trunk, left = header.first_trunk, header.free_count
-        while 1 < trunk <= header.pages_count and left > 0:
-            page = self._read((trunk - 1) * self._page_bytes, self._page_bytes)
-            following, count = struct.unpack_from(">II", page)
-            if count >= min(left, self._page_bytes // 4 - 1):
-                return
-            leaves = struct.unpack_from(f">{count}I", page, 8)
-            if leaves and not 1 < min(leaves) <= max(leaves) <= header.pages_count:
-                return
-            yield trunk, leaves
-            trunk, left = following, left - count - 1
-
     def _release(self, pages: Sequence[int]) -> bool:
         """Punch holes for these pages. Return False if the filesystem does not support that."""
         for first, end in _runs(sorted(pages)):
@@ -142,6 +128,34 @@ class FreePages:
         if len(data) != size_bytes:
             raise OSError("a database is shorter than its header says")
         return data
+
+
+def free_leaves(descriptor: int, page_bytes: int) -> Iterator[int]:
+    """Yield the numbers of the pages without content in a database file that has passed the integrity check and has no WAL."""
+
+    def read(offset: int, size_bytes: int) -> bytes:
+        return os.pread(descriptor, size_bytes, offset)
+
+    header = _Header(*struct.unpack_from(">III", read(0, HEADER_BYTES), 28))
+    for _, leaves in _freelist(read, header, page_bytes):
+        yield from leaves
+
+
+def _freelist(
+    read: Callable[[int, int], bytes], header: _Header, page_bytes: int
+) -> Iterator[tuple[int, Sequence[int]]]:
+    """Yield each trunk page of SQLite's freelist with its leaf pages. Stop at a trunk page that looks corrupt."""
+    trunk, left = header.first_trunk, header.free_count
+    while 1 < trunk <= header.pages_count and left > 0:
+        page = read((trunk - 1) * page_bytes, page_bytes)
+        following, count = struct.unpack_from(">II", page)
+        if count >= min(left, page_bytes // 4 - 1):
+            return
+        leaves = struct.unpack_from(f">{count}I", page, 8)
+        if leaves and not 1 < min(leaves) <= max(leaves) <= header.pages_count:
+            return
+        yield trunk, leaves
+        trunk, left = following, left - count - 1
 
 
 def _runs(numbers: Sequence[int]) -> Iterator[tuple[int, int]]:

@@ -157,7 +157,8 @@ def test_a_lost_row_makes_the_backup_incomplete(store, tmp_path):
 def test_restore_finds_damage_that_happened_to_the_backup(store, tmp_path):
     """The manifest cannot list what a bad backup disk changed later."""
     folder = create_backup([store], tmp_path / "backups").folder
-    flip(folder / "1" / "catalog.sqlite", b"small-object")
+    (pack,) = folder.glob("1/catalog/*.pack")
+    pack.write_bytes(pack.read_bytes().replace(b"small-object", b"small-objecu"))
     code, errors = run(restore, folder, "--to", tmp_path / "restored")
     assert (code, "  data/small\n" in errors) == (1, True), errors
 
@@ -332,4 +333,4 @@ def test_a_cluster_node_is_refused_with_the_alternatives(store, tmp_path, was_st
 def test_the_copied_size_includes_the_databases(store, tmp_path):
     """A store of small objects has all its data in the catalog."""
     made = create_backup([store], tmp_path / "backups")
-    assert made.copied_bytes >= sum(p.stat().st_size for p in made.folder.glob("1/*.sqlite"))
+    assert made.copied_bytes >= sum(p.stat().st_size for p in made.folder.glob("1/catalog/*"))

@@ -156,13 +156,13 @@ def test_an_incomplete_copy_of_a_backup_is_reported(server, tmp_path):
     restored = restore_backup(folder, [tmp_path / "restored"])
     assert restored.unreadable == ["data/key"]
     assert "1 of 1 shard files are missing" in restored.warnings[0]
-    os.truncate(folder / "1" / "catalog.sqlite", 5000)
+    os.truncate(next(folder.glob("1/catalog/*.pack")), 5000)
     assert (
-        "catalog.sqlite in the backup is damaged"
+        "catalog in the backup is damaged"
         in (restore_backup(folder, [tmp_path / "second"]).warnings[1])
     )
-    (folder / "1" / "catalog.sqlite").unlink()
-    with pytest.raises(StartupError, match=r"has no readable catalog\.sqlite"):
+    (folder / "1" / "catalog" / "map").unlink()
+    with pytest.raises(StartupError, match=r"has no readable catalog/map"):
         restore_backup(folder, [tmp_path / "third"])
     assert not (tmp_path / "third").exists()
 
@@ -171,8 +171,8 @@ def test_restored_files_get_their_own_mode(server, tmp_path):
     """A write-protected backup must give a store that can be written, with keys that only its owner reads."""
     folder = create_backup(server.directories, tmp_path / "backups").folder
     names = ["catalog.sqlite", "control.sqlite", "store-key"]
-    for name in names:
-        (folder / "1" / name).chmod(0o444)
+    for path in filter(os.path.isfile, folder.rglob("*")):
+        path.chmod(0o444)
     restore_backup(folder, [tmp_path / "restored"])
     modes = {stat.S_IMODE((tmp_path / "restored" / name).stat().st_mode) for name in names}
     assert modes == {0o600}

@@ -20,6 +20,7 @@ from typing import Final, Protocol
 
 from objstore.config.root_keys import root_key_files
 from objstore.drives.cluster_drives import ClusterDrives
+from objstore.integrity.backup.catalog_chunks import pack_rows
 from objstore.integrity.backup.cluster_catalog import CatalogCopy
 from objstore.integrity.backup.cluster_control import ControlExport, write_control
 from objstore.integrity.backup.cluster_data import BlockSaver, Failures, single_copy
@@ -123,7 +124,8 @@ def _take(
         problems=warnings,
         is_cluster=True,
     )
-    database_bytes = sum(path.stat().st_size for path in target.glob("*.sqlite"))
+    database_bytes = pack_rows(target, download.saver.earlier)
+    database_bytes += sum(path.stat().st_size for path in target.glob("*.sqlite"))
     return Backup(part, manifest, download.saver.copied_bytes + database_bytes, warnings)
 
 

@@ -50,7 +50,7 @@ class CatalogCopy:
         return int(self._connection.pragma("page_count") * self._connection.pragma("page_size"))
 
     def close(self) -> None:
-        """Close the file. It is valid only after `finish`."""
+        """Close the file. It is valid only after `finish` or `commit`."""
         self._connection.close()
 
     def begin(self, partition: PartitionId) -> None:
@@ -63,6 +63,11 @@ class CatalogCopy:
             if piece.table not in _OMITTED:
                 verify(piece)
                 self._stage.add(partition, _COPY, piece)
+
+    def add_unverified(self, partition: PartitionId, slices: Iterable[Slice]) -> None:
+        """Add slices whose rows may be damaged, so that a later check can name their objects."""
+        for piece in slices:
+            self._stage.add(partition, _COPY, piece)
 
     def install(self, partition: PartitionId) -> None:
         """Replace the rows of a partition with the finished snapshot."""
@@ -114,6 +119,9 @@ class CatalogCopy:
                 f"UPDATE {table} SET record=relocated(?, record) WHERE inline_id IS NULL",  # noqa: S608 - constants
                 (table,),
             )
+        self.commit()
+
+    def commit(self) -> None:
         self._execute("COMMIT")
 
     def _reconcile(self, bucket: BucketRecord) -> bool:

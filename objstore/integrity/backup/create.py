@@ -17,6 +17,7 @@ from objstore.cluster.drive_records import slot_of
 from objstore.config.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.store_key import inspect_store_key
+from objstore.integrity.backup.catalog_chunks import pack_pages
 from objstore.integrity.backup.file_errors import writing
 from objstore.integrity.backup.folder import (
     KEY_LOST,
@@ -181,10 +182,10 @@ def _take(sources: _Sources, progress: Progress, part: Path, made: Instant) -> B
         {drive.slot: target for drive, target in targets.items()},
         earlier,
         layout.data,
-        copied_bytes=sum(path.stat().st_size for path in part.glob("*/*")),
     )
     losses = databases.losses + _save_shards(layout, targets, databases, saver, progress)
     damaged += [f"{DAMAGED_SHARD}{name}" for name in sorted(s.name for s in saver.degraded)]
+    copied_bytes = saver.copied_bytes + _pack_catalogs(targets, earlier, databases)
     manifest = BackupManifest(
         store=store,
         made=made,
@@ -195,7 +196,25 @@ def _take(sources: _Sources, progress: Progress, part: Path, made: Instant) -> B
         superseded=tuple(losses.superseded),
         problems=(*warnings, *damaged),
     )
-    return Backup(part, manifest, saver.copied_bytes, tuple(warnings), tuple(damaged))
+    return Backup(part, manifest, copied_bytes, tuple(warnings), tuple(damaged))
+
+
+def _pack_catalogs(
+    targets: Mapping[SavedDrive, Path],
+    earlier: Sequence[Mapping[DriveId, Path]],
+    databases: DatabaseCheck,
+) -> int:
+    """Replace the copies of the catalog with packs. Return the bytes written for them and for the drives' other files."""
+    written_bytes = 0
+    for drive, target in targets.items():
+        if (target / CATALOG_FILE_NAME).exists():
+            written_bytes += pack_pages(
+                target,
+                (drives[drive.slot] for drives in earlier if drive.slot in drives),
+                is_intact=(drive.drive_id, CATALOG_FILE_NAME) not in databases.damaged,
+            )
+        written_bytes += sum(path.stat().st_size for path in target.iterdir() if path.is_file())
+    return written_bytes
 
 
 def _copy_keys(directory: Path, target: Path) -> None:

@@ -1,7 +1,7 @@
 """The backup manifest: lists the contents of a backup. It is written last, so it marks the backup as complete.
 
     FOLDER/2027-01-05T02-00-00Z/objstore-backup.json
-                                1/, 2/, ...           the contents of each data directory: databases, root keys, shards
+                                1/, 2/, ...           the contents of each data directory: catalog, control store, keys, shards
 
 The directories of a backup have no drive identity file, so a server cannot be started on them by mistake. The manifest holds
 their identities.
@@ -33,7 +33,8 @@ __all__ = [
 ]
 
 MANIFEST_NAME: Final = "objstore-backup.json"
-FORMAT_VERSION: Final = 1
+FORMAT_VERSION: Final = 2
+"""Version 1 has each catalog as a SQLite file, and version 2 as packs."""
 DAMAGED_SHARD: Final = "a damaged shard was left out: "
 """Starts the entry of `problems` for a shard whose object can still be read."""
 

@@ -11,12 +11,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+import apsw
 import msgspec
 
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.config.root_keys import STORE_KEY_FILE
 from objstore.config.text import printable
 from objstore.drives.store_key import RESET_FILE, inspect_store_key
+from objstore.integrity.backup.catalog_chunks import unpack_catalog
 from objstore.integrity.backup.file_errors import writing
 from objstore.integrity.backup.linked_shards import forget_origins, link_to_sibling, remember_origin
 from objstore.integrity.backup.manifest import (
@@ -25,14 +27,16 @@ from objstore.integrity.backup.manifest import (
     SavedDrive,
     read_manifest,
 )
+from objstore.integrity.backup.packs import MAP_NAME, PACKS_NAME
 from objstore.integrity.backup.pause import pause_restored_store
 from objstore.integrity.backup.shards import copy_shard, is_full
 from objstore.integrity.copy_check import missing_objects
-from objstore.integrity.database_check import check_databases
+from objstore.integrity.database_check import DatabaseCheck, check_databases
 from objstore.integrity.store_reader import StoreLayout, read_layout
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError
+from objstore.model.names import DriveId
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.storage.format import parse_name
@@ -74,17 +78,26 @@ def restore_backup(
     try:
         for directory in directories:
             directory.mkdir(mode=0o750, exist_ok=True)
+        faults = {
+            drive.drive_id: unpack_catalog(
+                folder / drive.folder, directory, has_rows=manifest.is_cluster
+            )
+            for drive, directory in places.items()
+            if (folder / drive.folder / PACKS_NAME).exists()
+        }
         for drive, directory in places.items():
             for _ in _fill(folder / drive.folder, directory, damaged):
                 shards += 1
                 progress(shards, manifest.shards)
-        restored = _verified(Restored(manifest, shards, damaged, [], [], []), folder, places)
+        restored = _verified(
+            Restored(manifest, shards, damaged, [], [], []), folder, places, faults
+        )
         pause_restored_store(places.values())
         os.sync()
         # Surviving nodes of a cluster must never take the restored store for their own.
         store = os.urandom(16).hex() if as_new or manifest.is_cluster else manifest.store
         _found(restored.manifest, places, store)
-    except (DriveUnavailable, OSError) as error:
+    except (DriveUnavailable, OSError, apsw.Error) as error:
         if is_full(error):
             raise StartupError(
                 "not enough free space to restore the backup",
@@ -132,7 +145,8 @@ def _absent(layout: StoreLayout, manifest: BackupManifest) -> list[str]:
 
 
 def _require_catalog(folder: Path, manifest: BackupManifest) -> None:
-    for name in (CATALOG_FILE_NAME, CONTROL_FILE_NAME):
+    catalog = CATALOG_FILE_NAME if manifest.format_version == 1 else f"{PACKS_NAME}/{MAP_NAME}"
+    for name in (catalog, CONTROL_FILE_NAME):
         if not any(os.access(folder / drive.folder / name, os.R_OK) for drive in manifest.drives):
             raise StartupError(
                 f"{folder} has no readable {name}",
@@ -156,8 +170,16 @@ def _require_empty(directories: Sequence[Path]) -> None:
             )
 
 
-def _verified(restored: Restored, folder: Path, places: Mapping[SavedDrive, Path]) -> Restored:
-    """Verify the restored databases, compare the restored shards with them, and add the faults to the result."""
+def _verified(
+    restored: Restored,
+    folder: Path,
+    places: Mapping[SavedDrive, Path],
+    faults: Mapping[DriveId, str],
+) -> Restored:
+    """Verify the restored databases, compare the restored shards with them, and add the faults to the result.
+
+    `faults` has the result of `unpack_catalog` for each catalog that was saved in packs.
+    """
     manifest, directories = restored.manifest, list(places.values())
     layout = read_layout(directories)
     if layout is None:
@@ -182,12 +204,9 @@ def _verified(restored: Restored, folder: Path, places: Mapping[SavedDrive, Path
         )
     drives = {drive.drive_id: directory for drive, directory in places.items()}
     databases = check_databases(layout, drives)
-    folders = {drive.drive_id: folder / drive.folder for drive in places}
-    damaged = [
-        f"{folders[drive] / name} in the backup is damaged ({cause})"
-        for (drive, name), cause in databases.damaged.items()
-    ]
-    if databases.has_loss:
+    damaged = _damaged_files(folder, manifest, databases, faults)
+    # A fault of the packs can be in a column without a checksum, which only a majority of intact replicas would correct.
+    if databases.has_loss or 2 * sum(map(bool, faults.values())) >= max(1, len(faults)):
         warnings, damaged = warnings + damaged, []
     if databases.has_unknown_loss:
         warnings.append(
@@ -211,8 +230,23 @@ def _verified(restored: Restored, folder: Path, places: Mapping[SavedDrive, Path
     )
 
 
+def _damaged_files(
+    folder: Path, manifest: BackupManifest, databases: DatabaseCheck, faults: Mapping[DriveId, str]
+) -> list[str]:
+    causes = {
+        (drive, PACKS_NAME if name == CATALOG_FILE_NAME and drive in faults else name): cause
+        for (drive, name), cause in databases.damaged.items()
+    }
+    causes |= {(drive, PACKS_NAME): cause for drive, cause in faults.items() if cause}
+    folders = {drive.drive_id: folder / drive.folder for drive in manifest.drives}
+    return [
+        f"{folders[drive] / name} in the backup is damaged ({cause})"
+        for (drive, name), cause in causes.items()
+    ]
+
+
 def _fill(source: Path, directory: Path, damaged: list[str]) -> Iterator[None]:
-    """Copy databases, keys and shards; yields after each shard."""
+    """Copy the plain files and the shards; yields after each shard."""
     for path in source.iterdir():
         if path.is_file():
             # The backup's own mode may be read-only, or open to everyone on a filesystem without modes.

@@ -26,6 +26,7 @@ import apsw
 
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.consensus import decode_membership
+from objstore.machine import ThreadPool
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.names import DriveId
@@ -106,10 +107,10 @@ def copy_databases(drives: Mapping[DriveId, tuple[Path, Path]]) -> list[str]:
             lambda control: control.execute(_REVISION).get,
         )
         _hold_together(catalogs, list(controls.values()))
-        for name, sources in ((CONTROL_FILE_NAME, controls), (CATALOG_FILE_NAME, catalogs)):
-            for drive, source in sources.items():
-                _copy(source, drives[drive][1] / name)
-                source.execute("COMMIT")  # an open snapshot keeps the server's WAL growing
+        with ThreadPool(len(drives)) as threads:
+            for name, sources in ((CONTROL_FILE_NAME, controls), (CATALOG_FILE_NAME, catalogs)):
+                paths = [drives[drive][1] / name for drive in sources]
+                list(threads.map(_copy, sources.values(), paths))
     return skipped
 
 
@@ -177,12 +178,15 @@ def is_one_moment(found: Mapping[DriveId, Mapping[int, Replica]]) -> bool:
 
 
 def _copy(source: apsw.Connection, path: Path) -> None:
+    """Copy a snapshot and end it. The server's WAL grows until then, so all other work on the copy comes later."""
     os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, stat.S_IRUSR | stat.S_IWUSR))
     with closing(apsw.Connection(str(path))) as target:
         try:
+            target.pragma("synchronous", "OFF")  # The whole backup is synced before its manifest.
             with target.backup("main", source, "main") as backup:
                 while not backup.done:
                     backup.step(_PAGES)
+            source.execute("COMMIT")
             # Produce a single file, without a WAL that could get separated from it.
             target.pragma("journal_mode", "DELETE")
         except apsw.FullError:

@@ -1,0 +1,77 @@
+"""The space that a backup adds follows what has changed, also if all objects are in the catalog."""
+
+from __future__ import annotations
+
+import random
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+
+import pytest
+
+from objstore.cli.cluster.backup_source import find_cluster
+from objstore.integrity.backup.cluster import create_cluster_backup
+from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.restore import restore_backup
+from objstore.metadata.sqlite.reader import CatalogReader
+from objstore.testing import S3Server
+from tests.kit.fakes.cluster_front import ClusterFront
+from tests.kit.waiting import wait_until
+
+pytestmark = pytest.mark.system
+
+
+def catalog_bytes(to):
+    """Return the size of the saved catalogs. A file with several names counts once."""
+    files = {path.stat().st_ino: path.stat().st_size for path in to.glob("*/*/catalog/*")}
+    return sum(files.values())
+
+
+def have_applied_the_same(directories):
+    found = []
+    for path in (path for directory in directories for path in directory.glob("catalog.sqlite")):
+        with closing(CatalogReader(path)) as reader:
+            found.append(reader.applied())
+    return all(applied == found[0] for applied in found)
+
+
+@pytest.mark.parametrize(("count", "is_cluster"), [(1, False), (3, False), (2, True)])
+def test_a_backup_adds_what_changed_and_leaves_out_what_was_deleted(tmp_path, count, is_cluster):
+    directories, to = [tmp_path / str(number) for number in range(count)], tmp_path / "backups"
+    rng = random.Random(count)
+    bodies = {f"{number:03}": rng.randbytes(rng.choice([64, 16_000])) for number in range(400)}
+    with ExitStack() as stack:
+        client = stack.enter_context(S3Server(directories, buckets=["data"], syncs=False)).client()
+        front = is_cluster and stack.enter_context(ClusterFront(directories, tmp_path / "key"))
+
+        def put(key):
+            client.put_object(Bucket="data", Key=key, Body=bodies[key])
+
+        def back_up(keep=0):
+            wait_until(lambda: have_applied_the_same(directories))
+            before = catalog_bytes(to)
+            if front:
+                made = create_cluster_backup(find_cluster(front.given, {}, None), to, keep=keep)
+            else:
+                made = create_backup(directories, to, keep=keep)
+            assert made.manifest.is_complete
+            return made.folder, catalog_bytes(to) - before
+
+        list(stack.enter_context(ThreadPoolExecutor(4)).map(put, bodies))
+        _, first = back_up()
+        assert back_up()[1] < 0.05 * first
+        for key in ("0", "100", "300"):
+            bodies[key] = rng.randbytes(100)
+            put(key)
+        assert back_up()[1] < 0.1 * first
+        doomed = [key for number, key in enumerate(bodies) if number % 20]
+        client.delete_objects(Bucket="data", Delete={"Objects": [{"Key": k} for k in doomed]})
+        folder, _ = back_up(keep=1)
+        assert catalog_bytes(to) < 0.3 * first
+    places = [tmp_path / f"restored-{number}" for number in range(1 if is_cluster else count)]
+    restored = restore_backup(folder, places)
+    assert (restored.warnings, restored.replica_warnings) == ([], [])
+    with S3Server(places, syncs=False) as server:
+        client = server.client()
+        keys = [one["Key"] for one in client.list_objects_v2(Bucket="data")["Contents"]]
+        found = {key: client.get_object(Bucket="data", Key=key)["Body"].read() for key in keys}
+    assert found == {key: body for key, body in bodies.items() if key not in doomed}
