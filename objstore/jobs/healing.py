@@ -281,7 +281,7 @@ class HealingJob(Job):
                 state.left_over = max(state.left_over, int(urgency))
                 if state.is_counting:
                     state.count(piece.partition, reference.extent.size)
-        if piece.references:
+        if piece.references or piece.end is not None:
             await asyncio.sleep(0)  # Local reads do not suspend, so let requests run.
 
     async def _take_round(self, window: deque[Found]) -> list[Found]:

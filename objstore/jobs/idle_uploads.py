@@ -21,7 +21,8 @@ from objstore.service.registry import BucketRegistry
 
 __all__ = ["IdleUploadJob"]
 
-_BUCKETS_PER_PAUSE: Final = 256
+_CHECKS_PER_PAUSE: Final = 256
+"""Each bucket and each upload counts as one check."""
 _INTERVAL_S_MAX: Final = 60.0
 
 _log = structlog.get_logger("objstore.worker")
@@ -44,22 +45,19 @@ class IdleUploadJob(Job):
         self.interval_s = max(1.0, min(_INTERVAL_S_MAX, idle_s / 2))
         self._done = 0
         self._error = ""
+        self._checks = 0
+        self._busy_since_s = 0.0
 
     async def work(self) -> JobState:
         """Check every bucket once. A bucket or an upload that fails does not keep the others from being checked."""
         errors: list[str] = []
-        monotonic_s = self._context.clock.monotonic_s
-        busy_s, count = 0.0, 0
+        self._checks, self._busy_since_s = 0, self._context.clock.monotonic_s()
         async for bucket in self._registry.scan():
-            started_s = monotonic_s()
             try:
                 await self._check(bucket, errors)
             except ObjstoreError as error:
                 _note(errors, bucket, error)
-            busy_s, count = busy_s + monotonic_s() - started_s, count + 1
-            if count == _BUCKETS_PER_PAUSE:
-                await self.throttle(busy_s)
-                busy_s, count = 0.0, 0
+            await self._count_check()
         self._error = errors[0] if errors else ""
         return JobState.IDLE
 
@@ -74,6 +72,14 @@ class IdleUploadJob(Job):
                     await self._abort(bucket, upload, idle_since)
                 except ObjstoreError as error:
                     _note(errors, bucket, error)
+            await self._count_check()
+
+    async def _count_check(self) -> None:
+        self._checks += 1
+        if self._checks % _CHECKS_PER_PAUSE == 0:
+            monotonic_s = self._context.clock.monotonic_s
+            await self.throttle(monotonic_s() - self._busy_since_s)
+            self._busy_since_s = monotonic_s()
 
     async def _abort(self, bucket: BucketRecord, upload: Upload, idle_since: Instant) -> None:
         command = AbortIdleUpload(

@@ -200,7 +200,7 @@ class Rebalancer(HealingJob):
             for extent in (reference.extent for reference in piece.references):
                 if extent.ring_version < version and await self._urgency(extent):
                     return True
-            if piece.references:
+            if piece.references or piece.end is not None:
                 await self.throttle(monotonic() - started_s)
         self._checked_at = now
         if age_s >= self._late_writes_s:
