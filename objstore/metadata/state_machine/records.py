@@ -173,7 +173,7 @@ class RepairItem(NamedTuple):
 
 
 RepairPosition: TypeAlias = tuple[DataId, int]
-"""The primary key of a partition's repair queue: data ID and part number. A data ID begins with its time, so old data is first."""
+"""The primary key of a partition's repair queue: data ID and part number. A data ID begins with its time."""
 
 
 VERSION_CODEC: Final = RecordCodec(ObjectVersion, version=FORMAT)

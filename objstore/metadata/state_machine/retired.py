@@ -15,6 +15,7 @@ freed when the last snapshot entry that refers to it is removed.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -26,7 +27,7 @@ from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.errors import BucketNotEmpty, CorruptRecord
 from objstore.model.instant import MS_PER_SECOND, Instant
-from objstore.model.names import NULL_VERSION, CanonicalId, DataId, ObjectKey, VersionId
+from objstore.model.names import NULL_VERSION, CanonicalId, DataId, ObjectKey, VersionId, stamp_of
 from objstore.model.objects import ObjectVersion
 from objstore.model.restore_window import (
     KEPT,
@@ -210,15 +211,39 @@ def retired_owner(
         named is not None and is_owner(named)
     ):
         return None
-    keys = (space + object_key_of(key) for space in (RETIRED, KEPT))
-    rows = (row for each in keys for row in _retired_rows(state, bucket, each))
+    keys = [ObjectKey(space + object_key_of(key)) for space in (RETIRED, KEPT)]
+    # A key can have any number of retired versions. The owner is usually among the first that were retired after its write.
+    for each in keys:
+        first = _last_retired_before(state, bucket, each, stamp_of(data_ids[0]))
+        likely = islice(_retired_rows(state, bucket, each, first), _SCAN_ROWS)
+        if (found := next(filter(is_owner, likely), None)) is not None:
+            return found
+    rows = (row for each in keys for row in _retired_rows(state, bucket, each, _BEFORE_ALL))
     return next(filter(is_owner, rows), None)
 
 
-def _retired_rows(state: CatalogState, bucket: BucketPartition, key: bytes) -> Iterator[VersionRow]:
-    if state.newest_noncurrent(bucket, ObjectKey(key)) is None:
+def _last_retired_before(
+    state: CatalogState, bucket: BucketPartition, key: ObjectKey, at: Instant
+) -> int:
+    """Bisect the rows under a reserved key for the sequence number after which they were retired at `at` or later.
+
+    The result is an estimate, because the clocks of the gateways can differ.
+    """
+    newest = state.newest_noncurrent(bucket, key)
+    low, high = 0, 0 if newest is None else newest.sequence
+    while high - low > _SCAN_ROWS // 2:
+        middle = (low + high) // 2
+        rows = state.scan_noncurrent(bucket, (key, middle), 1)
+        # Comparing the text tolerates a damaged ID. Times have 13 digits until the year 2286.
+        low, high = (middle, high) if rows and rows[0].version_id < str(at) else (low, middle)
+    return low
+
+
+def _retired_rows(
+    state: CatalogState, bucket: BucketPartition, key: ObjectKey, sequence: int
+) -> Iterator[VersionRow]:
+    if state.newest_noncurrent(bucket, key) is None:
         return
-    sequence = _BEFORE_ALL
     while rows := state.scan_noncurrent(bucket, (key, sequence), _SCAN_ROWS):
         yield from (row for row in rows if row.key == key)
         if rows[-1].key != key:
