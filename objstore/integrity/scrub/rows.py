@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from itertools import chain
 from typing import Any, Final
 
 import apsw
@@ -71,7 +72,7 @@ class _Replica(RowVerifier):
     def scopes(self, start: RowPosition, only: bytes) -> Iterator[tuple[RowPosition, Scope]]:
         """Yield the tables from a position on, each with the position from which to read it."""
         owners = self.buckets(start.bucket_id, only)
-        for bucket_id, owner in owners if only else [*owners, (_NO_BUCKET, self.partition)]:
+        for bucket_id, owner in owners if only else chain(owners, [(_NO_BUCKET, self.partition)]):
             is_bucket = bucket_id != _NO_BUCKET
             for number, table in enumerate(TABLES):
                 position = RowPosition(bucket_id, number)

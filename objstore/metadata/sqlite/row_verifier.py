@@ -7,7 +7,7 @@ text undecodable.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -58,8 +58,9 @@ _TEXT_COLUMNS: Final = (
 )
 _BUCKETS: Final = (
     "SELECT CAST(bucket_id AS BLOB), number FROM shards "
-    "WHERE partition=?1 AND bucket_id>=?2 AND ?3 IN (x'', bucket_id) ORDER BY bucket_id"
+    "WHERE partition=?1 AND bucket_id BETWEEN ?2 AND ?3 ORDER BY bucket_id"
 )
+_ABOVE_ALL_IDS: Final = b"\xff" * 17
 _APPLIED: Final = "SELECT CAST(applied AS INTEGER) FROM partitions WHERE partition=?"
 _INLINE: Final = "SELECT CAST(digest AS BLOB), CAST(data AS BLOB) FROM inline WHERE id=?"
 _BY_VERSION_ID: Final = "SELECT sequence FROM versions INDEXED BY versions_by_id WHERE shard=? AND key=? AND version_id=?"
@@ -167,12 +168,13 @@ class RowVerifier:
             self._text.setdefault(row[0], set()).update([row[1]] if row[2] else [])
         self.applied: int = self.execute(_APPLIED, (partition,)).get or 0
 
-    def buckets(self, first: bytes = b"", only: bytes = b"") -> list[tuple[bytes, int]]:
-        """Return (bucket ID, row ID) for this partition's buckets with an ID of at least `first`, in ID order.
+    def buckets(self, first: bytes = b"", only: bytes = b"") -> Iterable[tuple[bytes, int]]:
+        """Yield (bucket ID, row ID) for this partition's buckets with an ID of at least `first`, in ID order.
 
-        If `only` is set, return just the bucket with that ID.
+        If `only` is set, yield just the bucket with that ID. Rows are read on demand, so a caller can stop early.
         """
-        found: list[Any] = self.execute(_BUCKETS, (self.partition, first, only)).fetchall()
+        span = max(first, only), only or _ABOVE_ALL_IDS
+        found: Iterable[Any] = self.execute(_BUCKETS, (self.partition, *span))
         return found
 
     def scan(self, scope: Scope, after: tuple[Any, ...] = ()) -> Iterator[ScannedRow]:
