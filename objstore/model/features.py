@@ -18,6 +18,7 @@ from msgspec import Struct, structs
 
 __all__ = [
     "BASE_LEVEL",
+    "BATCHED_PURGES",
     "ENCRYPTION",
     "ETCD_ZONES",
     "FEATURES",
@@ -137,7 +138,12 @@ SNAPSHOTS: Final = Feature(
     ),
 )
 
+BATCHED_PURGES: Final = Feature(
+    "bucket deletion in batches", 4, ("CloseShardForPurge", "PurgeShard", "PurgeTombstones")
+)
+
 FEATURES: Final = (
+    BATCHED_PURGES,
     SNAPSHOTS,
     LINKED_DATA,
     Feature("LDAP users", 3, ("LdapIdentity", "LdapMapping")),

@@ -7,7 +7,7 @@ Creating or deleting a bucket changes both the registry and the bucket partition
 If a process dies while a bucket is marked, `recover`, the bucket recovery job or the next delete completes or rolls back the
 deletion. The drop is the commit point. It is rejected if a concurrent delete found the bucket not empty and reopened the bucket
 partition, and a dropped one accepts no writes. After the drop the name can only be removed, and only from this bucket, never from
-a later bucket of the same name.
+a later bucket of the same name. From feature level 4, the drop takes as many commands as the remaining rows need.
 
 A spread bucket has the same mark, but its partitions are fenced and dropped as `objstore.service.spread_deletion` describes.
 
@@ -29,27 +29,33 @@ from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata.catalog import Catalog
+from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.state_machine.commands import (
     ApplySettings,
     CloseShard,
+    CloseShardForPurge,
     DropShard,
     OpenShard,
+    PurgeShard,
+    PurgeTombstones,
     ReopenShard,
 )
 from objstore.model.bucket_settings import BucketSettings
+from objstore.model.changes import FROM_END
 from objstore.model.errors import (
     BucketNotEmpty,
     NoSuchBucket,
     ObjstoreError,
     OperationAborted,
 )
-from objstore.model.features import SPREAD_BUCKETS
+from objstore.model.features import BATCHED_PURGES, SPREAD_BUCKETS
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, BucketName, CanonicalId
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
 from objstore.service.bucket_versioning import BucketVersioning
 from objstore.service.ports import Ids
+from objstore.service.purges import purge
 from objstore.service.spread_deletion import SpreadDeletion
 
 __all__ = ["BUCKETS", "BUCKETS_AT_ONCE", "BucketRegistry", "configuration_prefix", "read_buckets"]
@@ -162,9 +168,22 @@ class BucketRegistry:
         self, record: BucketRecord, settings: BucketSettings, now: Instant
     ) -> None:
         """Submit `ApplySettings` to every partition of a bucket."""
+        if settings.replication is None or not settings.replication.has_deletes:
+            await self._purge_tombstones(record, settings.revision, now)
         await self._catalog.submit_all(
             record, ApplySettings, op_id=self._ids.op(), at=now, settings=settings
         )
+
+    async def _purge_tombstones(self, record: BucketRecord, revision: int, now: Instant) -> None:
+        """Remove tombstones in batches, because `ApplySettings` would remove all of them in one transaction."""
+        ends = dict.fromkeys(partitions_of(record.bucket_id, record.spread), FROM_END)
+        for log in await self._catalog.changes(record, ends, 0):
+            may_have_any = log.state.tracked_after is not None
+            if may_have_any and await self._features.is_available(BATCHED_PURGES):
+                command = PurgeTombstones(
+                    op_id=self._ids.op(), at=now, bucket_id=record.bucket_id, revision=revision
+                )
+                await purge(self._catalog, self._ids, log.partition, command)
 
     async def change(
         self, record: BucketRecord, change: Callable[[BucketRecord], BucketRecord]
@@ -242,12 +261,13 @@ class BucketRegistry:
         self, marked: BucketRecord, revision: int, now: Instant, *, is_late: bool = False
     ) -> None:
         drop = self._drop_partition if marked.spread == 1 else self._drop_spread_partitions
-        await drop(marked, revision, now, is_late=is_late)
+        in_batches = await self._features.is_available(BATCHED_PURGES)
+        await drop(marked, revision, now, is_late=is_late, in_batches=in_batches)
         await self._delete_configurations(marked)
         await self._unpublish(marked)
 
     async def _drop_spread_partitions(
-        self, marked: BucketRecord, revision: int, now: Instant, *, is_late: bool
+        self, marked: BucketRecord, revision: int, now: Instant, *, is_late: bool, in_batches: bool
     ) -> None:
         """Make attempts until one has an outcome. Of concurrent requests, only the one with the latest mark tries again."""
         steps = SpreadDeletion(self._catalog, self._ids, marked, now)
@@ -259,7 +279,7 @@ class BucketRegistry:
                     await self._unmark(marked, revision)
                 raise
             with suppress(OperationAborted):
-                await steps.commit(deletion)
+                await steps.commit(deletion, in_batches=in_batches)
                 return
             item = await self._control.get(BUCKETS + marked.name)
             if item is None or item.revision != revision:
@@ -268,11 +288,12 @@ class BucketRegistry:
         raise OperationAborted(bucket_name=marked.name)
 
     async def _drop_partition(
-        self, marked: BucketRecord, revision: int, now: Instant, *, is_late: bool
+        self, marked: BucketRecord, revision: int, now: Instant, *, is_late: bool, in_batches: bool
     ) -> None:
+        close = CloseShardForPurge if in_batches else CloseShard
         try:
             await self._catalog.submit_all(
-                marked, CloseShard, op_id=self._ids.op(), at=now, spares_uploads=is_late
+                marked, close, op_id=self._ids.op(), at=now, spares_uploads=is_late
             )
         except NoSuchBucket:
             pass  # a removal that came this far before has dropped it
@@ -281,7 +302,14 @@ class BucketRegistry:
                 await self._take_back(marked, revision, now)
             raise
         try:
-            await self._catalog.submit_all(marked, DropShard, op_id=self._ids.op(), at=now)
+            if in_batches:
+                (partition,) = partitions_of(marked.bucket_id, marked.spread)
+                command = PurgeShard(
+                    op_id=self._ids.op(), at=now, bucket_id=marked.bucket_id, deletion=None
+                )
+                await purge(self._catalog, self._ids, partition, command)
+            else:
+                await self._catalog.submit_all(marked, DropShard, op_id=self._ids.op(), at=now)
         except OperationAborted:
             await self._take_back(marked, revision, now)
             raise

@@ -3,7 +3,7 @@
 Each attempt has a random ID. The bucket's first partition decides its outcome:
 
     1. Fence the first partition, then all others. A fence is rejected unless the partition is empty.
-    2. Drop the first partition, if it still has this fence. This is the commit point.
+    2. Drop the first partition, if it still has this fence. This, or its first batch, is the commit point.
     3. Drop the others.
 
 Any process can cancel an attempt by removing its fence from the first partition. It may remove that fence from other partitions
@@ -26,6 +26,7 @@ from objstore.metadata.state_machine.commands import (
     Command,
     DropFencedShard,
     FenceShard,
+    PurgeShard,
     UnfenceShard,
 )
 from objstore.model.errors import BucketNotEmpty, NoSuchBucket, ObjstoreError, OperationAborted
@@ -33,6 +34,7 @@ from objstore.model.instant import Instant
 from objstore.model.names import PartitionId
 from objstore.model.objects import BucketRecord
 from objstore.service.ports import Ids
+from objstore.service.purges import purge
 
 __all__ = ["SpreadDeletion", "fence_holder"]
 
@@ -78,14 +80,15 @@ class SpreadDeletion:
             raise
         return deletion
 
-    async def commit(self, deletion: int) -> None:
+    async def commit(self, deletion: int, *, in_batches: bool = False) -> None:
         """Drop all partitions. Raises `OperationAborted` if the attempt was cancelled; other errors leave the outcome unknown."""
+        drop = PurgeShard if in_batches else DropFencedShard
         try:
-            await self._submit(self._first, DropFencedShard, deletion=deletion)
+            await self._submit(self._first, drop, deletion=deletion)
         except OperationAborted:
             await self._clean_up(deletion)
             raise
-        await _all(self._submit(p, DropFencedShard, deletion=None) for p in self._others)
+        await _all(self._submit(p, drop, deletion=None) for p in self._others)
 
     async def cancel(self, deletion: int, *partitions: PartitionId) -> None:
         """Cancel an attempt, and remove its fence from some partitions. Raises `NoSuchBucket` if the bucket is deleted."""
@@ -116,7 +119,10 @@ class SpreadDeletion:
             op_id=self._ids.op(), at=self._now, bucket_id=self._bucket.bucket_id, **fields
         )
         try:
-            await self._catalog.submit_to(partition, command)
+            if isinstance(command, PurgeShard):
+                await purge(self._catalog, self._ids, partition, command)
+            else:
+                await self._catalog.submit_to(partition, command)
         except (NoSuchBucket, BucketNotEmpty) as error:
             raise type(error)(**{**error.detail, "bucket_name": self._bucket.name}) from error
 

@@ -14,6 +14,7 @@ from objstore.metadata.state_machine.commands import (
     AnyCommand,
     Command,
     LifecycleApplied,
+    Purged,
     SnapshotDropped,
 )
 from objstore.metadata.state_machine.records import Outcome
@@ -134,8 +135,8 @@ def test_gated_fields_are_last_and_in_order_of_level():
 def test_released_fields_take_no_new_types_or_enum_values(commit):
     """The gate cannot see these, and an older node cannot decode them. Put the new value into a new field."""
     released = released_fields(commit)
-    # Only gated commands return LifecycleApplied and SnapshotDropped.
-    known = {*released, *get_args(AnyCommand), LifecycleApplied, SnapshotDropped}
+    # Only gated commands return LifecycleApplied, SnapshotDropped and Purged.
+    known = {*released, *get_args(AnyCommand), LifecycleApplied, SnapshotDropped, Purged}
     pending = [
         field.type
         for kind in stored_structs() & released.keys()

@@ -23,6 +23,7 @@ SERVER_COMMANDS = {
     # Bucket records
     *("OpenShard", "CloseShard", "ReopenShard", "DropShard", "FenceShard", "UnfenceShard"),
     *("DropFencedShard", "SetVersioning", "AdvanceVersioning", "ApplySettings"),
+    *("CloseShardForPurge", "PurgeShard", "PurgeTombstones"),
     # Snapshots, which change no current object
     *("BeginSnapshot", "CommitSnapshot", "DropSnapshot"),
     # Lifecycle: these name a version, and the partition decides from its own rules and locks.

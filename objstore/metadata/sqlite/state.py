@@ -545,6 +545,11 @@ class SqlState:
     def forget_finished(self, before: Instant) -> None:
         self._execute(sql.FORGET_FINISHED, (self.partition, before, FORGET_ROWS_MAX))
 
+    def remove_finished(self, bucket: BucketPartition, limit: int) -> int:
+        self.change_count += 1
+        self._execute(sql.REMOVE_FINISHED, (bucket.number, limit))
+        return self._connection.changes()
+
     # --- queues
 
     def add_garbage(self, extent: Extent, since: Instant) -> None:

@@ -220,6 +220,10 @@ SELECT_FINISHED: Final = (
     f"SELECT {unpacked('finished')} FROM finished WHERE shard=? AND upload_id=?"
 )
 ADD_FINISHED: Final = "INSERT INTO finished VALUES (?,?,?,?,?)"
+REMOVE_FINISHED: Final = (
+    "DELETE FROM finished WHERE shard=?1 AND upload_id IN "
+    "(SELECT upload_id FROM finished WHERE shard=?1 ORDER BY upload_id LIMIT ?2)"
+)
 FORGET_FINISHED: Final = (
     "DELETE FROM finished WHERE (shard, upload_id) IN "
     "(SELECT shard, upload_id FROM finished WHERE partition=? AND at<? ORDER BY at, upload_id LIMIT ?)"

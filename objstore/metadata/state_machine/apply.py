@@ -34,6 +34,7 @@ from objstore.metadata.state_machine.commands import (
     ApplySettings,
     BeginSnapshot,
     CloseShard,
+    CloseShardForPurge,
     Command,
     CommandResult,
     CommitSnapshot,
@@ -53,6 +54,8 @@ from objstore.metadata.state_machine.commands import (
     MoveShards,
     OpenShard,
     PostponeDue,
+    PurgeShard,
+    PurgeTombstones,
     PutPart,
     PutVersion,
     RaiseFence,
@@ -93,6 +96,7 @@ from objstore.metadata.state_machine.objects import (
     set_tags,
     update_attributes,
 )
+from objstore.metadata.state_machine.purge import purge_bucket, purge_tombstones
 from objstore.metadata.state_machine.replays import replayed_result
 from objstore.metadata.state_machine.rewrap import rewrap_key
 from objstore.metadata.state_machine.settings import apply_settings
@@ -118,6 +122,9 @@ __all__ = ["apply"]
 _ON_STATE: Final[dict[type[Command], Callable[[CatalogState, Any], CommandResult]]] = {
     OpenShard: open_bucket,
     CloseShard: close_bucket,
+    CloseShardForPurge: close_bucket,
+    PurgeShard: purge_bucket,
+    PurgeTombstones: purge_tombstones,
     ReopenShard: reopen_bucket,
     DropShard: drop_bucket,
     DropFencedShard: drop_fenced_bucket,

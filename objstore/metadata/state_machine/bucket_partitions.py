@@ -2,7 +2,8 @@
 
 A bucket in one partition is deleted by `CloseShard` and `DropShard`. A bucket that is spread over several partitions must be
 deleted in all of them or in none. `FenceShard` therefore first blocks writes in each partition, under an ID that identifies the
-DeleteBucket attempt (`objstore.service.spread_deletion`).
+DeleteBucket attempt (`objstore.service.spread_deletion`). From feature level 4, `objstore.metadata.state_machine.purge` takes
+the place of the commands that drop a bucket partition.
 """
 
 from __future__ import annotations
@@ -30,10 +31,12 @@ from objstore.model.errors import (
     NoSuchBucket,
     OperationAborted,
 )
+from objstore.model.instant import Instant
 from objstore.model.objects import Versioning
 
 __all__ = [
     "advance_versioning",
+    "check_fenced",
     "close_bucket",
     "drop_bucket",
     "drop_fenced_bucket",
@@ -60,9 +63,10 @@ def close_bucket(state: CatalogState, command: CloseShard) -> Done:
     if bucket is None:
         raise NoSuchBucket
     usage = bucket.usage
-    _check_empty(bucket, spares_uploads=command.spares_uploads)
+    # The uploads of a closed bucket partition are left from an interrupted purge.
+    _check_empty(bucket, spares_uploads=command.spares_uploads and bucket.is_open)
     release_all(state, bucket, command.at)
-    if usage.uploads:
+    if usage.uploads and type(command) is CloseShard:
         state.remove_uploads(bucket, command.at)
         usage.uploads = 0
         usage.part_bytes = 0
@@ -94,9 +98,15 @@ def drop_bucket(state: CatalogState, command: DropShard) -> Done:
     if bucket is not None:
         if bucket.is_open:
             raise OperationAborted("the shard is not closed")
-        drop_totals(state, bucket)
-        state.drop_bucket(bucket)
+        _drop(state, bucket, command.at)
     return DONE
+
+
+def _drop(state: CatalogState, bucket: BucketPartition, at: Instant) -> None:
+    if bucket.usage.uploads:
+        state.remove_uploads(bucket, at)
+    drop_totals(state, bucket)
+    state.drop_bucket(bucket)
 
 
 def set_versioning(state: CatalogState, bucket: BucketPartition, command: SetVersioning) -> Done:
@@ -132,13 +142,15 @@ def drop_fenced_bucket(state: CatalogState, command: DropFencedShard) -> Done:
     bucket = state.bucket(command.bucket_id)
     if bucket is None:
         return DONE
-    if not bucket.deletion or command.deletion not in {None, bucket.deletion}:
-        raise OperationAborted
-    if bucket.usage.uploads:
-        state.remove_uploads(bucket, command.at)
-    drop_totals(state, bucket)
-    state.drop_bucket(bucket)
+    check_fenced(bucket, command.deletion)
+    _drop(state, bucket, command.at)
     return DONE
+
+
+def check_fenced(bucket: BucketPartition, deletion: int | None) -> None:
+    """Raise `OperationAborted` unless a bucket partition is closed, or fenced by the attempt `deletion` (None for any)."""
+    if bucket.is_open and (not bucket.deletion or deletion not in {None, bucket.deletion}):
+        raise OperationAborted
 
 
 def versioning_rank(generation: int, versioning: Versioning) -> tuple[int, bool]:

@@ -22,7 +22,14 @@ from objstore.model.names import ObjectKey, VersionId
 from objstore.model.objects import ObjectVersion, Versioning
 from objstore.model.versioned import ENVELOPE_BYTES
 
-__all__ = ["TRIMMED_ROWS_MAX", "advance_log", "check_delivered", "follow_settings", "record_change"]
+__all__ = [
+    "TRIMMED_ROWS_MAX",
+    "advance_log",
+    "check_delivered",
+    "follow_settings",
+    "record_change",
+    "trim_log",
+]
 
 TRIMMED_ROWS_MAX: Final = 10_000
 """Maximum number of change log entries that one `AdvanceLog` command deletes. All replicas must use the same value."""
@@ -160,13 +167,17 @@ def advance_log(state: CatalogState, command: AdvanceLog) -> Done:
         old = cursors.get(name)
         if old and old.revision == new.revision and old.position <= new.position <= log.end:
             cursors[name] = new
-    through = _trim_point(state, bucket, log, command)
+    trim_log(state, bucket, log, _trim_point(state, bucket, log, command))
+    return Done()
+
+
+def trim_log(state: CatalogState, bucket: BucketPartition, log: ChangeLog, through: int) -> None:
+    """Delete the entries up to the number `through`, and save the log's state."""
     if through > log.state.trimmed:
         last = state.remove_changes(bucket, through)
         log.state.trimmed, log.state.trimmed_bytes = through, last.total_bytes
         log.state.trimmed_checksum = last.record[1:ENVELOPE_BYTES]
     state.save_log(bucket)
-    return Done()
 
 
 def _trim_point(

@@ -50,6 +50,7 @@ __all__ = [
     "ApplySettings",
     "BeginSnapshot",
     "CloseShard",
+    "CloseShardForPurge",
     "Command",
     "CommandResult",
     "CommitSnapshot",
@@ -75,6 +76,9 @@ __all__ = [
     "MoveShards",
     "OpenShard",
     "PostponeDue",
+    "PurgeShard",
+    "PurgeTombstones",
+    "Purged",
     "PutPart",
     "PutVersion",
     "RaiseFence",
@@ -121,6 +125,10 @@ class CloseShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """If True, the command raises `BucketNotEmpty` while multipart uploads are in progress. If False, it aborts those uploads."""
 
 
+class CloseShardForPurge(CloseShard, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Like `CloseShard`, but leave the open uploads to `PurgeShard`."""
+
+
 class ReopenShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Undo `CloseShard` after a DeleteBucket has failed, so that the bucket partition accepts requests again."""
 
@@ -159,6 +167,23 @@ class DropFencedShard(Command, frozen=True, array_like=True, tag=True, kw_only=T
 
     deletion: int | None
     """The partition is dropped only if the DeleteBucket attempt with this ID blocked it. None accepts any attempt."""
+
+
+class PurgeShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Close a bucket partition and remove one batch of its remaining rows. The last batch removes it. Returns `Purged`.
+
+    This replaces `DropShard` and `DropFencedShard`. Raises `OperationAborted` unless the bucket partition is closed or fenced.
+    """
+
+    deletion: int | None
+    """A fence counts only if it belongs to the DeleteBucket attempt with this ID. None accepts any attempt."""
+
+
+class PurgeTombstones(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Remove one batch of tombstones, before `ApplySettings` stores settings that keep none. Returns `Purged`."""
+
+    revision: int
+    """The revision of those settings. The command does nothing if the partition has this revision or a later one."""
 
 
 class AdvanceVersioning(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -595,8 +620,14 @@ class SnapshotDropped(msgspec.Struct, frozen=True, array_like=True, tag=True):
     is_gone: bool
 
 
+class Purged(msgspec.Struct, frozen=True, array_like=True, tag=True):
+    """The result of a command that removes one batch of rows. The caller repeats the command until `is_complete` is True."""
+
+    is_complete: bool
+
+
 CommandResult: TypeAlias = (
-    Done | Written | Deleted | CompletedUpload | LifecycleApplied | SnapshotDropped
+    Done | Written | Deleted | CompletedUpload | LifecycleApplied | SnapshotDropped | Purged
 )
 
 
@@ -627,6 +658,9 @@ FREEING: Final = (
     AbortIdleUpload,
     CommitSnapshot,
     DropSnapshot,
+    CloseShardForPurge,
+    PurgeShard,
+    PurgeTombstones,
 )
 """The commands that must be accepted on a full drive.
 
@@ -673,6 +707,9 @@ AnyCommand: TypeAlias = (
     | DropSnapshot
     | CopyVersion
     | RenameKey
+    | CloseShardForPurge
+    | PurgeShard
+    | PurgeTombstones
 )
 GROWING: Final = (
     *(PutVersion, MergeVersion, CopyVersion, RenameKey),

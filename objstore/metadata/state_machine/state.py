@@ -355,6 +355,10 @@ class CatalogState(Protocol):
         """Delete a limited batch of the stored results of uploads and renames that completed before the time `before`."""
         ...
 
+    def remove_finished(self, bucket: BucketPartition, limit: int) -> int:
+        """Delete up to `limit` stored results of a bucket partition, in the order of their IDs, and return their number."""
+        ...
+
     # --- queues
 
     def add_garbage(self, extent: Extent, since: Instant) -> None:

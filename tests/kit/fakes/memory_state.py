@@ -404,6 +404,13 @@ class MemoryState:
             if at < before:
                 del self.finished_uploads[name]
 
+    def remove_finished(self, shard: BucketPartition, limit: int) -> int:
+        self.change_count += 1
+        names = sorted(name for name in self.finished_uploads if name[0] == shard.number)[:limit]
+        for name in names:
+            del self.finished_uploads[name]
+        return len(names)
+
     def add_garbage(self, extent: Extent, since: Instant) -> None:
         """See `CatalogState`."""
         self.garbage[self.next_sequence()] = (since, extent)

@@ -78,7 +78,8 @@ async def recover(world, monkeypatch):
     await job.work()
 
 
-def test_deletions_that_race_with_writes_lose_nothing(run, monkeypatch):
+@pytest.mark.parametrize("in_batches", [False, True])
+def test_deletions_that_race_with_writes_lose_nothing(run, monkeypatch, in_batches):
     async def race(world, seed):
         draw, bucket, written = random.Random(seed), await new_bucket(world, seed), set()
 
@@ -106,6 +107,8 @@ def test_deletions_that_race_with_writes_lose_nothing(run, monkeypatch):
         return bool(written)
 
     async def story(world):
+        if in_batches:
+            await FeatureGate(world.plain_control).finalize()
         assert {await race(world, seed) for seed in range(30)} == {True, False}
 
     run(story)

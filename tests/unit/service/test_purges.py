@@ -1,0 +1,94 @@
+"""DeleteBucket and changes of the replication rules remove rows in batches, and a crash between batches leaves none behind."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from itertools import count
+
+import pytest
+from msgspec.structs import replace
+
+from objstore.cluster.feature_level import FeatureGate
+from objstore.metadata.state_machine import commands as c
+from objstore.model.bucket_settings import BucketSettings
+from objstore.model.changes import FeedSettings
+from objstore.model.errors import BucketNotEmpty, OperationAborted
+from tests.kit.catalogues.commands import CommandKit, bucket_record
+from tests.unit.service.test_spread_buckets import Crash, Process, recover
+
+KEYS = [b"key-%d" % number for number in range(7)]
+TABLES = ("shards", "uploads", "parts", "finished", "changes", "change_logs", "settings", "repair")
+
+
+@pytest.fixture(autouse=True)
+def small_batches(monkeypatch):
+    monkeypatch.setattr("objstore.metadata.state_machine.purge.PURGED_ROWS_MAX", 3)
+
+
+async def emptied_bucket(world, number, spread):
+    """Each key has an open upload, and a completed one whose object was deleted."""
+    await FeatureGate(world.plain_control).finalize()
+    bucket, process = bucket_record(number, spread=spread), Process(world)
+    kit = CommandKit(bucket.bucket_id)
+    assert await process.registry.publish(bucket, 1, BucketSettings(1, feed=FeedSettings(3600)))
+    for key in KEYS:
+        for is_completed in (True, False):
+            create = kit.create_upload(key)
+            put = kit.put_part(create.upload, 1, 10)
+            ending = [kit.complete(create.upload, [put.part]), kit.delete(key)]
+            for command in [create, put, *(ending if is_completed else ())]:
+                await process.write(bucket, command, key)
+    return bucket
+
+
+def rows(world, table):
+    return Process(world).reader._execute(f"SELECT count(*) FROM {table}").get  # noqa: S608 - a constant
+
+
+@pytest.mark.parametrize("spread", [1, 2])
+def test_deletion_that_crashes_after_any_command_is_completed(run, monkeypatch, spread):
+    async def story(world):
+        for commands in count(spread + (spread > 1)):
+            bucket, process = await emptied_bucket(world, commands, spread), Process(world)
+            queued, crashing = rows(world, "gc"), Process(world, commands=commands)
+            with suppress(Crash):
+                await crashing.registry.remove(bucket, 1)
+            await recover(world, monkeypatch)
+            assert await process.registry.find(bucket.name) is None
+            assert {table: rows(world, table) for table in TABLES} == dict.fromkeys(TABLES, 0)
+            assert rows(world, "gc") == queued + len(KEYS)
+            if crashing.commands >= 0:
+                break
+        assert commands > 2 * len(KEYS) // 3 + spread
+
+    run(story)
+
+
+@pytest.mark.parametrize("spread", [1, 2])
+def test_refused_deletion_purges_nothing(run, spread):
+    async def story(world):
+        bucket, process = await emptied_bucket(world, 1, spread), Process(world)
+        await process.put(bucket, KEYS[0])
+        before = [rows(world, table) for table in TABLES]
+        with pytest.raises(BucketNotEmpty):
+            await process.registry.remove(bucket, 1)
+        with pytest.raises(OperationAborted):
+            purge = CommandKit(bucket.bucket_id).make(c.PurgeShard, deletion=None)
+            await process.catalog.submit(bucket, KEYS[0], replace(purge, op_id=world.ids.op()))
+        assert [rows(world, table) for table in TABLES] == before
+
+    run(story)
+
+
+def test_bucket_that_is_reopened_between_batches_has_correct_usage(run):
+    async def story(world):
+        bucket, process = await emptied_bucket(world, 1, 1), Process(world)
+        kit = CommandKit(bucket.bucket_id)
+        purge = kit.make(c.PurgeShard, deletion=None)
+        for command in (kit.make(c.CloseShardForPurge), purge, kit.make(c.ReopenShard)):
+            await process.write(bucket, command, KEYS[0])
+        usage = await process.catalog.usage(bucket)
+        assert 0 < usage.uploads == rows(world, "uploads") < len(KEYS)
+        assert usage.part_bytes == 10 * usage.uploads
+
+    run(story)
