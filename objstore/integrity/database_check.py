@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -26,6 +26,7 @@ from objstore.metadata.sqlite.row_verifier import READ_ERRORS, verify_structure
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.versioned import verified_payload
 from objstore.sqlite.file import open_reader
+from objstore.sqlite.long_read import LongReadStopped, long_read
 
 __all__ = ["DatabaseCheck", "check_databases"]
 
@@ -46,6 +47,8 @@ class DatabaseCheck:
     """There is damage without an intact replica that `losses` does not account for."""
     applied: dict[DriveId, dict[PartitionId, int]] = field(default_factory=dict)
     """The replicas to read, for `catalog_walks`: a damaged one only if its partition has no intact one."""
+    unfinished: set[DriveId] = field(default_factory=set)
+    """The catalogs whose structure or usage counters were not verified, because a server wrote too much meanwhile."""
 
     @property
     def has_loss(self) -> bool:
@@ -71,11 +74,13 @@ def check_databases(layout: StoreLayout, directories: Mapping[DriveId, Path]) ->
     partitions: dict[PartitionId, dict[DriveId, _Replica]] = {}
     for drive, path in _files(directories, CATALOG_FILE_NAME).items():
         try:
-            replicas, cause = _read_catalog(path, layout)
+            replicas, cause, is_finished = _read_catalog(path, layout)
         except READ_ERRORS as error:
             cause = str(error)
         else:
             result.applied[drive] = {}
+            if not is_finished:
+                result.unfinished.add(drive)
             for partition, replica in replicas.items():
                 partitions.setdefault(partition, {})[drive] = replica
         if cause:
@@ -127,22 +132,26 @@ def _choose_replicas(
         result.has_unknown_loss |= None in owners
 
 
-def _read_catalog(path: Path, layout: StoreLayout) -> tuple[dict[PartitionId, _Replica], str]:
-    """Return the replicas in a catalog file, and the fault of its structure."""
+def _read_catalog(path: Path, layout: StoreLayout) -> tuple[dict[PartitionId, _Replica], str, bool]:
+    """Return the replicas in a catalog file, the fault of its structure, and whether every step ran to its end."""
     with closing(open_catalog_reader(path)) as connection:
         cursors: list[Any] = connection.execute(_CURSORS).fetchall()
         replicas = {PartitionId(int(number)): _Replica(int(index)) for number, index in cursors}
         has_log = connection.table_exists("main", "replicas")
         for partition, end in (log_ends(connection) if has_log else {}).items():
             replicas.setdefault(partition, _Replica()).logged = end.entry
-        structure = _integrity_fault(connection)
+        structure, is_finished = "", False
+        with suppress(LongReadStopped), long_read(connection):
+            structure, is_finished = _integrity_fault(connection), True
         for partition, replica in replicas.items():
             if structure:
                 replica.add(DamagedRow(structure))
-            connection.execute("BEGIN")
-            for finding in scan_partition(connection, partition):
-                if isinstance(finding, DamagedRow):
-                    replica.add(finding)
+            try:
+                for finding in scan_partition(connection, partition):
+                    if isinstance(finding, DamagedRow):
+                        replica.add(finding)
+            except LongReadStopped:
+                is_finished = False
             for damage in _log_faults(connection, partition, replica.applied) if has_log else ():
                 replica.add(damage)
             replica.superseded = {
@@ -150,9 +159,7 @@ def _read_catalog(path: Path, layout: StoreLayout) -> tuple[dict[PartitionId, _R
                 for owner in replica.owners
                 if owner and layout.damage.is_superseded(connection, owner)
             }
-            if connection.in_transaction:
-                connection.execute("ROLLBACK")
-    return replicas, structure
+    return replicas, structure, is_finished
 
 
 def _log_faults(

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -20,6 +20,8 @@ from objstore.storage import ShardId
 
 __all__ = ["DriveFindings", "ExtentCheck", "ShardPlace", "shard_places"]
 
+SHARDS_NAMED_MAX: Final = 1_000
+
 
 class DriveFindings(msgspec.Struct):
     """The state of the shards that one drive should hold."""
@@ -30,12 +32,30 @@ class DriveFindings(msgspec.Struct):
     """Why the drive could not be checked."""
     missing: list[str] = msgspec.field(default_factory=list)
     damaged: list[str] = msgspec.field(default_factory=list)
+    more_missing: int = 0
+    """Each list names the first 1,000 shards. The others are only counted."""
+    more_damaged: int = 0
+
+    @property
+    def missing_count(self) -> int:
+        return len(self.missing) + self.more_missing
+
+    @property
+    def damaged_count(self) -> int:
+        return len(self.damaged) + self.more_damaged
 
     def add(self, other: DriveFindings) -> None:
         self.shards += other.shards
         self.problem = self.problem or other.problem
-        self.missing += other.missing
-        self.damaged += other.damaged
+        self.more_missing += other.more_missing + _extend(self.missing, other.missing)
+        self.more_damaged += other.more_damaged + _extend(self.damaged, other.damaged)
+
+
+def _extend(names: list[str], more: list[str]) -> int:
+    """Append as many names as fit, and return the number of the others."""
+    fitting = more[: SHARDS_NAMED_MAX - len(names)]
+    names += fitting
+    return len(more) - len(fitting)
 
 
 class ShardPlace(NamedTuple):
@@ -101,6 +121,6 @@ class ExtentCheck:
         """Add the faults to the findings of their drives."""
         for drive, shard, error in self._faults:
             if isinstance(error, ShardMissing):
-                drive.missing.append(shard.name)
+                drive.add(DriveFindings(missing=[shard.name]))
             else:
-                drive.damaged.append(f"{shard.name}: {error}")
+                drive.add(DriveFindings(damaged=[f"{shard.name}: {error}"]))

@@ -1,7 +1,7 @@
 """The consistency check of a standalone store (`objstore-node check`): shards, catalog replicas, databases and store key.
 
 It only reads files, so it can run while the server is running. During writes a replica can lag, and a shard that was just deleted
-can be reported as missing. Run the check again to confirm.
+can be reported as missing. Run the check again to confirm. The result counts all faults, but names only the first ones.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
-from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Final
@@ -43,14 +42,18 @@ from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
-from objstore.storage import ShardId
 from objstore.storage.layout import read_identity
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM
 
-__all__ = ["CheckedDirectory", "StoreCheck", "check_store"]
+__all__ = ["OBJECTS_NAMED_MAX", "CheckedDirectory", "StoreCheck", "check_store"]
 
 _FINDINGS_SHOWN: Final = 20
+OBJECTS_NAMED_MAX: Final = 100_000
+_UNFINISHED: Final = (
+    "the structure of {} was not fully verified, because the server wrote too much meanwhile. "
+    "Run the check while there are fewer writes"
+)
 
 
 class CheckedDirectory(DriveFindings, kw_only=True):
@@ -69,20 +72,25 @@ class StoreCheck:
     """A description of each partition whose replicas are not identical."""
     unreadable: list[str] = field(default_factory=list)
     """Objects with too few intact shards to be read."""
+    more_unreadable: int = 0
+    """Unreadable objects and parts after the first 100,000, which are not named."""
     superseded: list[str] = field(default_factory=list)
     """Unreadable versions that the operator has dealt with. They are no problem."""
     key_problems: list[str] = field(default_factory=list)
     """Copies of the store key that are damaged or missing."""
     database_problems: list[str] = field(default_factory=list)
     """Damaged catalog and control store files, each with its first fault."""
-    unwritten: set[ShardId] = field(default_factory=set)
+    unfinished: list[str] = field(default_factory=list)
+    """The steps that did not run to their end."""
+    unwritten: int = 0
     """Shards that no drive has accepted yet. The repair queue has them."""
 
     @property
     def is_whole(self) -> bool:
         """Whether the check found no problem. A lagging replica is not a problem."""
         faults = (Agreement.JOINING, Agreement.DIFFERENT, Agreement.MISSING, Agreement.DAMAGED)
-        problems = self.unreadable or self.unwritten or self.key_problems or self.database_problems
+        losses = self.unreadable or self.more_unreadable or self.unwritten
+        problems = losses or self.key_problems or self.database_problems or self.unfinished
         return not (problems or any(self.partitions[kind] for kind in faults)) and not any(
             d.problem or d.missing or d.damaged for d in self.directories
         )
@@ -90,21 +98,24 @@ class StoreCheck:
     def lines(self) -> Iterator[str]:
         for checked in self.directories:
             text = checked.problem or (
-                f"{counted(checked.shards, 'shard')} verified, {len(checked.missing)} missing, {len(checked.damaged)} damaged"
+                f"{counted(checked.shards, 'shard')} verified, {checked.missing_count} missing, {checked.damaged_count} damaged"
             )
             yield f"{checked.directory}: {text}"
             yield from (f"  missing {name}" for name in checked.missing[:_FINDINGS_SHOWN])
             yield from (f"  damaged {name}" for name in checked.damaged[:_FINDINGS_SHOWN])
         if self.unwritten:
-            yield f"shards that are on no drive and wait for the repair job: {len(self.unwritten)}"
+            yield f"shards that are on no drive and wait for the repair job: {self.unwritten}"
         counts = ", ".join(f"{self.partitions[kind]} {kind.value}" for kind in Agreement)
         yield f"catalog partitions by replica state: {counts}"
         yield from (f"  {finding}" for finding in self.findings[:_FINDINGS_SHOWN])
         yield from self.database_problems
+        yield from self.unfinished
         yield from self.key_problems
         if self.unreadable:
             yield f"objects that cannot be read: {len(self.unreadable)}"
             yield from (f"  {name}" for name in self.unreadable)
+        if self.more_unreadable:
+            yield f"further objects or parts that cannot be read, and are not named: {self.more_unreadable}"
         if self.superseded:
             yield f"{SUPERSEDED_NOTE}: {len(self.superseded)}"
             yield from (f"  {name}" for name in self.superseded[:_FINDINGS_SHOWN])
@@ -154,16 +165,9 @@ def check_store(directories: Sequence[Path]) -> StoreCheck:
         result.partitions[agreement] += 1
         if agreement is not Agreement.SAME:
             result.findings.append(f"partition {partition}: {agreement.value} ({text})")
-    lost: list[tuple[DataId, ExtentCheck]] = []
-    losses = _check_objects(
-        result, layout, files, partial(_check_extent, layout.data, by_slot, result.unwritten, lost)
-    )
-    for data_id, check in lost:
-        if data_id not in losses.superseded_data:
-            check.report()
-    result.unwritten = {
-        shard for shard in result.unwritten if shard.data_id not in losses.superseded_data
-    }
+    extents = _ExtentVerifier(result, layout.data, by_slot)
+    losses = _check_objects(result, layout, files, extents.verify)
+    extents.report_lost(losses.superseded_data)
     result.unreadable, result.superseded = losses.unreadable, losses.superseded
     return result
 
@@ -180,6 +184,10 @@ def _check_objects(
     result.database_problems = [
         f"{directories[drive] / name} is damaged ({cause})"
         for (drive, name), cause in databases.damaged.items()
+    ]
+    result.unfinished = [
+        _UNFINISHED.format(directories[drive] / CATALOG_FILE_NAME)
+        for drive in sorted(databases.unfinished)
     ]
     losses = Losses() + databases.losses
     for drive, checked in files.items():
@@ -236,22 +244,39 @@ def _homes(
     return {partition: frozenset(ring.homes(partition)) for partition in numbers}
 
 
-def _check_extent(
-    rings: DataRings,
-    by_slot: Mapping[DriveId, tuple[CheckedDirectory, ShardDirectory]],
-    unwritten: set[ShardId],
-    lost: list[tuple[DataId, ExtentCheck]],
-    extent: Extent,
-) -> bool:
-    """Verify the shards in the given directories. An unreadable extent goes to `lost`, because it may be superseded."""
-    check = ExtentCheck(extent, rings)
-    unwritten.update(
-        place.shard for place in chain.from_iterable(check.blocks()) if place.slot is None
-    )
-    findings = {slot: checked for slot, (checked, _) in by_slot.items()}
-    check.run(findings, lambda slot, shard: by_slot[slot][1].verify(shard))
-    if check.is_readable:
+class _ExtentVerifier:
+    """Verifies the shards in the given directories, and adds the faults to a result."""
+
+    def __init__(
+        self,
+        result: StoreCheck,
+        rings: DataRings,
+        by_slot: Mapping[DriveId, tuple[CheckedDirectory, ShardDirectory]],
+    ) -> None:
+        self._result = result
+        self._rings = rings
+        self._findings = {slot: checked for slot, (checked, _) in by_slot.items()}
+        self._shards = {slot: shards for slot, (_, shards) in by_slot.items()}
+        self._lost: list[tuple[DataId, ExtentCheck]] = []
+        """Their faults are reported later, because they may be superseded."""
+
+    def verify(self, extent: Extent) -> bool:
+        """Return False for an unreadable extent whose object is to be named."""
+        check = ExtentCheck(extent, self._rings)
+        check.run(self._findings, lambda slot, shard: self._shards[slot].verify(shard))
+        if not check.is_readable and len(self._lost) < OBJECTS_NAMED_MAX:
+            self._lost.append((extent.data_id, check))
+            return False
+        self._result.more_unreadable += not check.is_readable
+        self._report(check)
+        return True
+
+    def report_lost(self, superseded: AbstractSet[DataId]) -> None:
+        for data_id, check in self._lost:
+            if data_id not in superseded:
+                self._report(check)
+
+    def _report(self, check: ExtentCheck) -> None:
         check.report()
-    else:
-        lost.append((extent.data_id, check))
-    return check.is_readable
+        places = chain.from_iterable(check.blocks())
+        self._result.unwritten += sum(place.slot is None for place in places)

@@ -40,6 +40,7 @@ from objstore.model.objects import Extent
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
 from objstore.service.registry import read_buckets
+from objstore.sqlite.long_read import LongReadStopped
 
 __all__ = [
     "CatalogWalk",
@@ -201,8 +202,7 @@ class CatalogWalk:
 
     def _salvaged(self, partition: PartitionId) -> Iterator[Extent]:
         """Yield the extents of the intact rows of a damaged partition; `check_databases` reports the other rows."""
-        with closing(open_catalog_reader(self.path)) as connection:
-            connection.execute("BEGIN")
+        with closing(open_catalog_reader(self.path)) as connection, suppress(LongReadStopped):
             yield from (f for f in scan_partition(connection, partition) if isinstance(f, Extent))
 
 

@@ -12,7 +12,7 @@ import msgspec
 
 from objstore.cli.cluster.connection import Given, dial_node
 from objstore.integrity.cluster_check import SLICE, CheckRequest, SeenSlice
-from objstore.integrity.store_check import CheckedDirectory, StoreCheck
+from objstore.integrity.store_check import OBJECTS_NAMED_MAX, CheckedDirectory, StoreCheck
 from objstore.metadata.replicas.comparison import Agreement
 from objstore.model.names import PartitionId
 from objstore.rpc.client import Client
@@ -54,7 +54,9 @@ async def _check(node: Client) -> StoreCheck:
 def _add(result: StoreCheck, drives: dict[str, CheckedDirectory], seen: SeenSlice) -> None:
     for place, found in seen.drives.items():
         drives.setdefault(place, CheckedDirectory(directory=Path(place))).add(found)
-    result.unreadable += seen.unreadable
+    named = seen.unreadable[: OBJECTS_NAMED_MAX - len(result.unreadable)]
+    result.unreadable += named
+    result.more_unreadable += len(seen.unreadable) - len(named)
     result.superseded += seen.superseded
 
 
@@ -68,12 +70,15 @@ def json_of(result: StoreCheck) -> str:
                 "shards": drive.shards,
                 "missing": drive.missing,
                 "damaged": drive.damaged,
+                "missing_count": drive.missing_count,
+                "damaged_count": drive.damaged_count,
             }
             for drive in result.directories
         ],
         "partitions": {kind.value: result.partitions[kind] for kind in Agreement},
         "findings": result.findings,
         "unreadable": result.unreadable,
+        "unreadable_count": len(result.unreadable) + result.more_unreadable,
         "superseded": result.superseded,
     }
     return msgspec.json.format(msgspec.json.encode(told), indent=2).decode()

@@ -4,6 +4,8 @@ Two replicas that have applied the same entries must have the same rows, and the
 replica that has applied fewer is lagging, which is normal because followers apply committed entries later than the leader. A
 replica that is up to date but not yet a voter is reported as joining, because until it is promoted, losing a drive may leave no
 majority.
+
+The digest of a replica's rows needs one read transaction. If the server writes too much during it, the replica is not compared.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing
 from enum import Enum
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import apsw
 
@@ -23,10 +25,13 @@ from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.metadata.sqlite.superseded import DamageHistory
 from objstore.model.names import DriveId, PartitionId
+from objstore.sqlite.long_read import LongReadStopped, long_read
 
 __all__ = ["Agreement", "ReplicaReading", "compare_replicas", "read_replicas"]
 
 _CURSORS = "SELECT partition, applied, state_hash FROM partitions WHERE partition>=0"
+_NOT_COMPARED: Final = -1
+"""The `applied` of a reading without a digest. Older releases take such a replica to be lagging."""
 
 
 class ReplicaReading(NamedTuple):
@@ -82,24 +87,31 @@ def read_replicas(
 def _read(
     connection: apsw.Connection, partition: PartitionId, history: DamageHistory
 ) -> ReplicaReading:
-    connection.execute("BEGIN")
-    applied, state_hash = 0, b""
-    digest = SliceDigest()
     try:
-        row: Any = connection.execute(f"{_CURSORS} AND partition=?", (partition,)).fetchone()
-        _, applied, state_hash = row
         for found in scan_partition(connection, partition):
             if isinstance(found, DamagedRow) and not (
                 found.owner and history.is_superseded(connection, found.owner)
             ):
-                return ReplicaReading(applied, state_hash, b"", found.cause)
-        for piece in read_slices(connection, partition):
-            digest.add(piece)
+                return ReplicaReading(0, b"", b"", found.cause)
+        return _digest(connection, partition)
+    except LongReadStopped:
+        return ReplicaReading(_NOT_COMPARED, b"", b"")
     except READ_ERRORS as error:
-        return ReplicaReading(applied, state_hash, b"", str(error))
+        return ReplicaReading(0, b"", b"", str(error))
+
+
+def _digest(connection: apsw.Connection, partition: PartitionId) -> ReplicaReading:
+    digest = SliceDigest()
+    connection.execute("BEGIN")
+    try:
+        row: Any = connection.execute(f"{_CURSORS} AND partition=?", (partition,)).fetchone()
+        with long_read(connection):
+            for piece in read_slices(connection, partition):
+                digest.add(piece)
     finally:
-        connection.execute("COMMIT")
-    return ReplicaReading(applied, state_hash, digest.value())
+        if connection.in_transaction:
+            connection.execute("ROLLBACK")
+    return ReplicaReading(row[1], row[2], digest.value())
 
 
 def compare_replicas(
@@ -145,6 +157,9 @@ def _agreement(
         return Agreement.MISSING, ", ".join(sorted(drives - found.keys()))
     if voters != drives:
         return Agreement.JOINING, ", ".join(sorted(voters ^ drives))
+    if _NOT_COMPARED in states:
+        names = ", ".join(d for d, r in found.items() if r.applied == _NOT_COMPARED)
+        return Agreement.BEHIND, f"{names}: not compared, because of the writes during the check"
     if len(states) > 1:
         newest = max(states)
         return Agreement.BEHIND, ", ".join(d for d, r in found.items() if r.applied < newest)

@@ -1,9 +1,13 @@
-"""A scan that verifies every row of one catalog partition. It continues past damaged rows, and reads one row at a time."""
+"""A scan that verifies every row of one catalog partition. It continues past damaged rows.
+
+Each page of rows is one short read transaction, so the scan does not hold back the WAL checkpoints of a running server. A row
+that the server moves meanwhile can be verified twice or not at all.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import apsw
 
@@ -21,8 +25,12 @@ from objstore.metadata.sqlite.row_verifier import (
 )
 from objstore.model.names import BucketId, PartitionId
 from objstore.model.objects import Extent, ExtentBody, PartsBody
+from objstore.sqlite.long_read import long_read
 
 __all__ = ["DamagedRow", "scan_partition"]
+
+PAGE_ROWS: Final = 1_000
+_BUCKET_OF_ROW: Final = "SELECT partition, CAST(bucket_id AS BLOB) FROM shards WHERE number=?"
 
 
 class DamagedRow(NamedTuple):
@@ -39,31 +47,62 @@ _Finding: TypeAlias = Extent | DamagedRow
 def scan_partition(connection: apsw.Connection, partition: PartitionId) -> Iterator[_Finding]:
     """Verify a partition's rows. Yield a `DamagedRow` for each damaged one, and the data extent of each intact version or part.
 
-    The caller must hold a read transaction.
+    The last step compares the usage counters in one transaction, and can raise `LongReadStopped`.
     """
     try:
         verifier = RowVerifier(connection, partition)
         for bucket_id, number in verifier.buckets():
             scopes = [Scope(table, number, bucket_id) for table in TABLES if table.is_of_bucket]
-            yield from _scan(verifier, scopes)
-        yield from _scan(
-            verifier, [Scope(table, partition, b"") for table in TABLES if not table.is_of_bucket]
-        )
-        verify_counters(connection, partition)
+            yield from _scan(connection, verifier, scopes)
+        scopes = [Scope(table, partition, b"") for table in TABLES if not table.is_of_bucket]
+        yield from _scan(connection, verifier, scopes)
+        with long_read(connection):
+            verify_counters(connection, partition)
     except READ_ERRORS as error:
         yield DamagedRow(str(error))
 
 
-def _scan(verifier: RowVerifier, scopes: list[Scope]) -> Iterator[_Finding]:
+def _scan(
+    connection: apsw.Connection, verifier: RowVerifier, scopes: list[Scope]
+) -> Iterator[_Finding]:
     damaged_parts: dict[str, str] = {}
     """The error messages of damaged multipart parts, by upload ID. They are reported later, with the part's object or upload."""
     for scope in scopes:
-        try:
-            for row in verifier.scan(scope):
-                yield from _findings(scope, row, damaged_parts)
-        except READ_ERRORS as error:
-            yield DamagedRow(str(error))
+        after: tuple[Any, ...] | None = ()
+        while after is not None:
+            connection.execute("SAVEPOINT page")
+            try:
+                findings, after = _page(verifier, scope, after, damaged_parts)
+            finally:
+                if connection.in_transaction:  # Some errors end it.
+                    connection.execute("RELEASE page")
+            yield from findings
     yield from map(DamagedRow, damaged_parts.values())
+
+
+def _page(
+    verifier: RowVerifier, scope: Scope, after: tuple[Any, ...], damaged_parts: dict[str, str]
+) -> tuple[list[_Finding], tuple[Any, ...] | None]:
+    """Verify the rows after a key. Return the findings, and the key of the last row or None at the end of the table."""
+    findings: list[_Finding] = []
+    try:
+        current = _current_scope(verifier, scope)
+        for count, row in enumerate(() if current is None else verifier.scan(current, after), 1):
+            findings += _findings(scope, row, damaged_parts)
+            if count >= PAGE_ROWS and row.key and isinstance(row.result, Verified):
+                return findings, row.key
+    except READ_ERRORS as error:
+        findings.append(DamagedRow(str(error)))
+    return findings, None
+
+
+def _current_scope(verifier: RowVerifier, scope: Scope) -> Scope | None:
+    """Follow a bucket that a Raft snapshot has given another row ID since the last page. Return None if it was deleted."""
+    bucket_id, expected = scope.bucket_id, (verifier.partition, scope.bucket_id)
+    if not bucket_id or verifier.execute(_BUCKET_OF_ROW, (scope.owner,)).get == expected:
+        return scope
+    found = verifier.buckets(bucket_id, only=bucket_id)
+    return scope._replace(owner=found[0][1]) if found else None
 
 
 def _findings(scope: Scope, row: ScannedRow, damaged_parts: dict[str, str]) -> Iterator[_Finding]:
