@@ -6,7 +6,6 @@ from contextlib import suppress
 from itertools import count
 
 import pytest
-from msgspec.structs import replace
 
 from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata.state_machine import commands as c
@@ -42,7 +41,7 @@ async def emptied_bucket(world, number, spread):
 
 
 def rows(world, table):
-    return Process(world).reader._execute(f"SELECT count(*) FROM {table}").get  # noqa: S608 - a constant
+    return Process(world).reader._execute(f"SELECT count(*) FROM {table}").get
 
 
 @pytest.mark.parametrize("spread", [1, 2])
@@ -72,9 +71,9 @@ def test_refused_deletion_purges_nothing(run, spread):
         before = [rows(world, table) for table in TABLES]
         with pytest.raises(BucketNotEmpty):
             await process.registry.remove(bucket, 1)
+        purge = CommandKit(bucket.bucket_id).make(c.PurgeShard, deletion=None)
         with pytest.raises(OperationAborted):
-            purge = CommandKit(bucket.bucket_id).make(c.PurgeShard, deletion=None)
-            await process.catalog.submit(bucket, KEYS[0], replace(purge, op_id=world.ids.op()))
+            await process.write(bucket, purge, KEYS[0])
         assert [rows(world, table) for table in TABLES] == before
 
     run(story)
