@@ -23,10 +23,12 @@ from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
     from objstore.integrity.backup.folder import Backup
+    from objstore.integrity.backup.manifest import BackupManifest
 
 __all__ = ["backup", "restore"]
 
 _LINE_S: Final = 0.2
+_ALL_PERCENT: Final = 100
 
 _REPLICA_WARNING: Final = (
     "warning: damaged files for which the backup has enough intact replicas or shards"
@@ -57,8 +59,8 @@ Standalone store: list all its directories, including any whose disk has failed.
 Cluster: omit the directories, and pass any running node and the cluster secret instead. The backup is read over
 the network from any machine, while clients keep writing, and holds one copy of the data.
 
-Each backup is a self-contained folder below FOLDER, so you can remove any of them. Shards that the previous backup has are
-hard-linked and verified, not copied. A backup contains the root credentials, so protect it like the store itself.
+Each backup is a self-contained folder below FOLDER, so you can remove any of them. Shards and catalog data that the previous
+backup has are hard-linked and verified, not copied. A backup contains the root credentials, so protect it like the store itself.
 
 Do not copy the directories of a running server with other tools: such a copy can lack objects. A backup on the same disk
 protects only against accidental deletion.
@@ -140,6 +142,15 @@ class _Line:
     "[default: keep all]",
 )
 @click.option(
+    "--verify-percent",
+    metavar="PERCENT",
+    type=click.IntRange(1, 100),
+    default=_ALL_PERCENT,
+    show_default=True,
+    help="Read only this share of the shards that the previous backup has. The share rotates, so with 10, ten backups in a row "
+    "verify all of them. New shards and the catalog are always verified.",
+)
+@click.option(
     "--peer-address", metavar="HOST:PORT", help="Cluster: peer address of any running node."
 )
 @click.option(
@@ -155,7 +166,12 @@ class _Line:
     help="Cluster: a node's settings file, instead of the two options above.  [env OBJSTORE_CONFIG]",
 )
 def backup(
-    dirs: tuple[Path, ...], to: Path, keep: int | None, config: Path | None, **given: str | None
+    dirs: tuple[Path, ...],
+    to: Path,
+    keep: int | None,
+    verify_percent: int,
+    config: Path | None,
+    **given: str | None,
 ) -> int:
     if dirs and (config or any(given.values())):
         raise click.UsageError(
@@ -164,7 +180,7 @@ def backup(
     line = _Line("saved")
     try:
         save = partial(_save_directories, dirs) if dirs else partial(_save_cluster, given, config)
-        made = save(to, keep or 0, line)
+        made = save(to, keep or 0, verify_percent, line)
     except StartupError as error:
         return print_startup_error(error, "No backup was created:")
     finally:
@@ -172,6 +188,7 @@ def backup(
     click.echo(
         f"{made.folder}: {counted(made.manifest.shards, 'shard')}, {made.copied_bytes / 1e6:,.1f} MB copied"
     )
+    _describe_verification(made.manifest)
     _describe_keys([made.folder / drive.folder for drive in made.manifest.drives])
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     _report(SUPERSEDED_NOTE, made.manifest.superseded)
@@ -185,14 +202,21 @@ def backup(
     )
 
 
-def _save_directories(dirs: Sequence[Path], to: Path, keep: int, line: _Line) -> Backup:
+def _save_directories(
+    dirs: Sequence[Path], to: Path, keep: int, verify_percent: int, line: _Line
+) -> Backup:
     from objstore.integrity.backup.create import create_backup  # noqa: PLC0415 - see the module docstring
 
-    return create_backup(dirs, to, keep=keep, progress=line.show)
+    return create_backup(dirs, to, keep=keep, verify_percent=verify_percent, progress=line.show)
 
 
 def _save_cluster(
-    given: Mapping[str, str | None], config: Path | None, to: Path, keep: int, line: _Line
+    given: Mapping[str, str | None],
+    config: Path | None,
+    to: Path,
+    keep: int,
+    verify_percent: int,
+    line: _Line,
 ) -> Backup:
     from objstore.cli.cluster.backup_source import find_cluster  # noqa: PLC0415 - see the module docstring
     from objstore.config.settings import LogSettings  # noqa: PLC0415 - likewise
@@ -202,7 +226,12 @@ def _save_cluster(
     source = find_cluster(given, os.environ, config)
     configure_logs(LogSettings(log_level="error"))  # peers log every connection
     return create_cluster_backup(
-        source, to, keep=keep, progress=line.show, catalog_progress=line.show_catalog
+        source,
+        to,
+        keep=keep,
+        verify_percent=verify_percent,
+        progress=line.show,
+        catalog_progress=line.show_catalog,
     )
 
 
@@ -247,6 +276,14 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool) -> int:
         _report("objects that were not in the backup", made.manifest.unreadable, _MISSING_STEP),
         _report("objects whose data is missing from the backup", made.unreadable, _MISSING_STEP),
     )
+
+
+def _describe_verification(manifest: BackupManifest) -> None:
+    if manifest.verified_percent < _ALL_PERCENT:
+        click.echo(
+            f"Partly verified: the catalog, all new shards and a rotating {manifest.verified_percent}% of the others. "
+            f"Linked from the previous backup without verification: {counted(manifest.unverified_shards, 'shard')}."
+        )
 
 
 def _describe_keys(dirs: Sequence[Path]) -> None:

@@ -34,6 +34,7 @@ from objstore.integrity.backup.folder import (
 )
 from objstore.integrity.backup.linked_shards import forget_origins
 from objstore.integrity.backup.manifest import BackupManifest, SavedDrive, backups_in
+from objstore.integrity.backup.rotation import next_rotation
 from objstore.integrity.copy_check import missing_objects
 from objstore.integrity.database_check import check_databases
 from objstore.integrity.store_reader import Losses, read_layout
@@ -82,6 +83,7 @@ def create_cluster_backup(
     to: Path,
     *,
     keep: int = 0,
+    verify_percent: int = 100,
     progress: Progress = lambda *_: None,
     catalog_progress: Progress = lambda *_: None,
 ) -> Backup:
@@ -90,17 +92,24 @@ def create_cluster_backup(
     `catalog_progress` counts partitions instead of shards. Raises `StartupError`.
     """
     with backup_errors(to):
-        return write_backup(to, keep, partial(_take, source, progress, catalog_progress))
+        return write_backup(
+            to, keep, partial(_take, source, verify_percent, progress, catalog_progress)
+        )
 
 
 def _take(
-    source: ClusterSource, progress: Progress, catalog_progress: Progress, part: Path, made: Instant
+    source: ClusterSource,
+    verify_percent: int,
+    progress: Progress,
+    catalog_progress: Progress,
+    part: Path,
+    made: Instant,
 ) -> Backup:
     target = part / _DRIVE_FOLDER
     target.mkdir()
     with closing(CatalogCopy(target / CATALOG_FILE_NAME)) as catalog:
         download = _Download(source, catalog, target, progress, catalog_progress)
-        control = asyncio.run(download.run())
+        control = asyncio.run(download.run(verify_percent))
         buckets = catalog.keep_buckets(control.buckets())
         forget_origins(target)
         if download.is_repeated:
@@ -123,6 +132,9 @@ def _take(
         superseded=tuple(losses.superseded),
         problems=warnings,
         is_cluster=True,
+        verified_percent=download.saver.rotation.percent,
+        unverified_shards=download.saver.unverified,
+        rotation_end=download.saver.rotation.end,
     )
     database_bytes = pack_rows(target, download.saver.earlier)
     database_bytes += sum(path.stat().st_size for path in target.glob("*.sqlite"))
@@ -165,12 +177,14 @@ class _Download:
         self._catalog_progress = catalog_progress
         self._total = 0
 
-    async def run(self) -> ControlExport:
+    async def run(self, verify_percent: int) -> ControlExport:
         """Fill the catalog and the drive, and return the control store that belongs to them."""
         async with self._source.connect():
             # Fails early if this version is too old or the secret does not open the keys.
             cluster = (await self._source.control()).cluster
-            self.saver.earlier = _earlier_drives(self.saver.target.parents[1], cluster)
+            to = self.saver.target.parents[1]
+            self.saver.earlier = _earlier_drives(to, cluster)
+            self.saver.rotation = next_rotation(to, cluster, verify_percent)
             control = await self._read_catalog(_ALL)
             self._total = await asyncio.to_thread(self._count_blocks)
             failures = await self._read_data(_ALL, control)

@@ -2,7 +2,7 @@
 
 Blocks are read as a gateway reads them: verified, from any copy, reconstructed if shards are missing, and also from the trash.
 A block keeps its data ID, so an intact one in the previous backup is linked instead. Older backups are the last resort for a
-block that the cluster cannot read. Every saved file is verified.
+block that the cluster cannot read. Every saved file is verified, unless the rotation exempts a link from the previous backup.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from typing import Final
 
 from objstore.integrity.backup.file_errors import writing
 from objstore.integrity.backup.linked_shards import link_to_sibling, remember_origin
-from objstore.integrity.backup.shards import copy_shard, link_shard
+from objstore.integrity.backup.rotation import EVERYTHING, Rotation
+from objstore.integrity.backup.shards import copy_shard, link_shard, link_unless_due
 from objstore.model.errors import Corrupt, Unavailable
 from objstore.model.limits import MIB
 from objstore.model.names import DataId, PartitionId
@@ -56,7 +57,9 @@ class BlockSaver:
     """The drives of the cluster's earlier backups, newest first."""
     on_saved: Callable[[int, int], None]
     """Called with `saved` and `copied_bytes` after each block."""
+    rotation: Rotation = EVERYTHING
     saved: int = 0
+    unverified: int = 0
     copied_bytes: int = 0
 
     async def save(
@@ -101,7 +104,9 @@ class BlockSaver:
         if path.exists():
             await asyncio.sleep(0)  # lets heartbeats through
             return
-        if not await asyncio.to_thread(self._reuse, self.earlier[:1], shard_id, path):
+        is_saved, is_unverified = await asyncio.to_thread(self._reuse_previous, shard_id, path)
+        self.unverified += is_unverified
+        if not is_saved:
             block_size = single_copy(extent).block_size
             offset = shard_id.block * block_size
             block, start = divmod(offset, extent.block_size)
@@ -119,11 +124,20 @@ class BlockSaver:
         self.saved += 1
         self.on_saved(self.saved, self.copied_bytes)
 
-    def _reuse(self, drives: Sequence[Path], shard_id: ShardId, path: Path) -> bool:
-        """Take a block from a linked copy in this backup, or else from the first backup that has it intact."""
+    def _reuse_previous(self, shard_id: ShardId, path: Path) -> tuple[bool, bool]:
+        """Take a block from a linked copy in this backup, or else from the previous backup.
+
+        Return whether that worked, and whether its verification was skipped.
+        """
         path.parent.mkdir(parents=True, exist_ok=True)
         if link_to_sibling(self.target, shard_id):
-            return True
+            return True, False
+        if link_unless_due(next(iter(self.earlier), None), path, shard_id, self.rotation):
+            return True, True
+        return self._reuse(self.earlier[:1], shard_id, path), False
+
+    def _reuse(self, drives: Sequence[Path], shard_id: ShardId, path: Path) -> bool:
+        """Take a block from the first backup that has it intact."""
         for source in (shard_path(drive, shard_id) for drive in drives):
             with suppress(FileNotFoundError, Corrupt):
                 if not link_shard(source, path, shard_id):

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -18,6 +18,7 @@ from objstore.config.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.store_key import inspect_store_key
 from objstore.integrity.backup.catalog_chunks import pack_pages
+from objstore.integrity.backup.drive_threads import DriveThreads
 from objstore.integrity.backup.file_errors import writing
 from objstore.integrity.backup.folder import (
     KEY_LOST,
@@ -34,6 +35,7 @@ from objstore.integrity.backup.manifest import (
     SavedDrive,
     backups_in,
 )
+from objstore.integrity.backup.rotation import next_rotation
 from objstore.integrity.backup.shards import ShardSaver
 from objstore.integrity.backup.snapshot import copy_databases
 from objstore.integrity.database_check import DatabaseCheck, check_databases
@@ -49,7 +51,6 @@ from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
-from objstore.model.objects import Extent
 from objstore.model.startup import StartupError
 from objstore.storage.layout import TRASH_NAME, read_identity
 from objstore.storage.publish import create_file
@@ -66,11 +67,16 @@ class _Sources(NamedTuple):
 
 
 def create_backup(
-    directories: Sequence[Path], to: Path, *, keep: int = 0, progress: Progress = lambda *_: None
+    directories: Sequence[Path],
+    to: Path,
+    *,
+    keep: int = 0,
+    verify_percent: int = 100,
+    progress: Progress = lambda *_: None,
 ) -> Backup:
     """Back up a store into a new folder below `to`, and keep the newest `keep` backups there (0 keeps all).
 
-    Blocks. Raises `StartupError`.
+    `verify_percent` applies to the shards that the previous backup has. Blocks. Raises `StartupError`.
     """
     directories = list(dict.fromkeys(directories))
     layout = _standalone_layout(directories, to)
@@ -79,7 +85,7 @@ def create_backup(
         sources = _sources(layout, directories)
         for directory in sources.drives.values():
             stack.enter_context(suspend_purge(directory / TRASH_NAME))
-        return write_backup(to, keep, partial(_take, sources, progress))
+        return write_backup(to, keep, partial(_take, sources, verify_percent, progress))
 
 
 def _standalone_layout(directories: Sequence[Path], to: Path) -> StoreLayout:
@@ -145,7 +151,9 @@ def _sources(layout: StoreLayout, directories: Sequence[Path]) -> _Sources:
     return _Sources(store, drives, unusable)
 
 
-def _take(sources: _Sources, progress: Progress, part: Path, made: Instant) -> Backup:
+def _take(
+    sources: _Sources, verify_percent: int, progress: Progress, part: Path, made: Instant
+) -> Backup:
     store, drives, _ = sources
     earlier = _earlier(part.parent, store)
     targets = {drive: part / drive.folder for drive in drives}
@@ -160,21 +168,7 @@ def _take(sources: _Sources, progress: Progress, part: Path, made: Instant) -> B
             "the backup's copy of the control store cannot be read", next_step="try again"
         )
     databases = check_databases(layout, {d.drive_id: target for d, target in targets.items()})
-    paths = {drive.drive_id: path for drive, path in drives.items()}
-    damaged = skipped + [
-        f"{paths[drive] / name} is damaged ({cause})"
-        for (drive, name), cause in databases.damaged.items()
-    ]
-    damaged += [
-        f"{path / CATALOG_FILE_NAME} is missing"
-        for path in drives.values()
-        if layout.metadata is not None and not os.access(path / CATALOG_FILE_NAME, os.F_OK)
-    ]
-    warnings = list(_left_out(layout, sources))
-    if databases.has_loss:
-        warnings, damaged = warnings + damaged, []
-    if databases.has_unknown_loss:
-        warnings.append(UNKNOWN_LOSS)
+    warnings, damaged = _database_faults(sources, layout, databases, skipped)
     if inspect_store_key(layout.control_file, list(targets.values())).is_lost:
         warnings.append(KEY_LOST)
     saver = ShardSaver(
@@ -182,6 +176,7 @@ def _take(sources: _Sources, progress: Progress, part: Path, made: Instant) -> B
         {drive.slot: target for drive, target in targets.items()},
         earlier,
         layout.data,
+        next_rotation(part.parent, store, verify_percent),
     )
     losses = databases.losses + _save_shards(layout, targets, databases, saver, progress)
     damaged += [f"{DAMAGED_SHARD}{name}" for name in sorted(s.name for s in saver.degraded)]
@@ -195,8 +190,33 @@ def _take(sources: _Sources, progress: Progress, part: Path, made: Instant) -> B
         unreadable=tuple(losses.unreadable),
         superseded=tuple(losses.superseded),
         problems=(*warnings, *damaged),
+        verified_percent=saver.rotation.percent,
+        unverified_shards=saver.unverified,
+        rotation_end=saver.rotation.end,
     )
     return Backup(part, manifest, copied_bytes, tuple(warnings), tuple(damaged))
+
+
+def _database_faults(
+    sources: _Sources, layout: StoreLayout, databases: DatabaseCheck, skipped: list[str]
+) -> tuple[list[str], list[str]]:
+    """Return the warnings that make the backup incomplete, and those about files that have intact replicas."""
+    paths = {drive.drive_id: path for drive, path in sources.drives.items()}
+    damaged = skipped + [
+        f"{paths[drive] / name} is damaged ({cause})"
+        for (drive, name), cause in databases.damaged.items()
+    ]
+    damaged += [
+        f"{path / CATALOG_FILE_NAME} is missing"
+        for path in sources.drives.values()
+        if layout.metadata is not None and not os.access(path / CATALOG_FILE_NAME, os.F_OK)
+    ]
+    warnings = list(_left_out(layout, sources))
+    if databases.has_loss:
+        warnings, damaged = warnings + damaged, []
+    if databases.has_unknown_loss:
+        warnings.append(UNKNOWN_LOSS)
+    return warnings, damaged
 
 
 def _pack_catalogs(
@@ -263,12 +283,14 @@ def _save_shards(
         extent.blocks_count * extent.scheme.width for walk in walks for extent in walk.extents()
     )
 
-    def save(extent: Extent) -> bool:
-        is_readable = saver.save(extent)
+    def show() -> None:
         progress(saver.saved, total, saver.copied_bytes)
-        return is_readable
 
-    losses = find_losses(walks, layout, save)
+    with closing(DriveThreads(saver.targets, saver.try_save, show)) as threads:
+        losses = find_losses(walks, layout, partial(saver.visit, action=threads.add))
+        threads.wait()
+    if saver.has_gaps:  # The first walk has counted every queued shard as saved.
+        losses = find_losses(walks, layout, saver.save)
     for target in targets.values():
         forget_origins(target)
     return losses

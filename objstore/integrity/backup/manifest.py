@@ -69,6 +69,12 @@ class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
     """Other faults, such as a missing directory. None if an earlier version made the backup without verifying its databases."""
     is_cluster: bool = False
     """`store` is a cluster. The backup holds it as a standalone store with one drive, which is restored under a new ID."""
+    verified_percent: int = 100
+    """The share of the shards linked from the previous backup that was read again. All other data was verified."""
+    unverified_shards: int = 0
+    """The shard files that were linked without being read."""
+    rotation_end: int = 0
+    """The sum of `verified_percent` over this backup and all before it. The next backup's share starts there."""
 
     @property
     def is_complete(self) -> bool:

@@ -2,14 +2,17 @@
 
 A link shares its bytes with the source, which may have been damaged since it was last verified. A file that fails is therefore
 replaced by the next source: the previous backup, the store, the trash of its drives, and then the older backups.
+Only a link from the previous backup can remain unverified, if the operator asks for that (`objstore.integrity.backup.rotation`).
 """
 
 from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Iterator, Mapping, Sequence
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +20,7 @@ import apsw
 
 from objstore.integrity.backup.file_errors import writing
 from objstore.integrity.backup.linked_shards import link_to_sibling, remember_origin
+from objstore.integrity.backup.rotation import Rotation
 from objstore.integrity.extent_check import DriveFindings, ExtentCheck
 from objstore.model.errors import Corrupt, CorruptShard, ShardMissing
 from objstore.model.names import DriveId
@@ -27,7 +31,7 @@ from objstore.storage.format import ShardId
 from objstore.storage.layout import TRASH_NAME, shard_path
 from objstore.storage.open_shards import verify_file
 
-__all__ = ["ShardSaver", "copy_shard", "is_full", "link", "link_shard"]
+__all__ = ["ShardSaver", "copy_shard", "is_full", "link", "link_shard", "link_unless_due"]
 
 _HOPELESS: Final = (errno.ENOENT, errno.EROFS, *NO_SPACE)
 """Link errors that would also make a copy fail."""
@@ -43,43 +47,71 @@ class ShardSaver:
     earlier: Sequence[Mapping[DriveId, Path]]
     """The same directories in the earlier backups, newest first."""
     rings: DataRings
+    rotation: Rotation
     saved: int = 0
+    unverified: int = 0
     copied_bytes: int = 0
+    has_gaps: bool = False
+    """Whether `try_save` has left out a shard."""
     degraded: set[ShardId] = field(default_factory=set)
     """Damaged shards that were left out of extents which can still be read."""
-    _damaged: set[ShardId] = field(default_factory=set)
+    _counting: threading.Lock = field(default_factory=threading.Lock)
+
+    def try_save(self, home: DriveId, shard_id: ShardId) -> None:
+        """Save a shard if any source is intact. Different drives may be saved from different threads."""
+        try:
+            self._save(set(), home, shard_id)
+        except ShardMissing:
+            self.has_gaps = True
 
     def save(self, extent: Extent) -> bool:
-        """Save all intact shards of an extent. Return whether they are enough to read it."""
-        self._damaged.clear()
+        """Save all intact shards of an extent that are not saved yet. Return whether the backup has enough to read it."""
+        damaged: set[ShardId] = set()
+        is_readable = self.visit(extent, partial(self._save, damaged))
+        if is_readable:
+            self.degraded |= damaged
+        return is_readable
+
+    def visit(self, extent: Extent, action: Callable[[DriveId, ShardId], None]) -> bool:
+        """Call `action` for each shard on the saved drives. Return whether it succeeded for enough to read the extent."""
         check = ExtentCheck(extent, self.rings)
-        check.run(dict.fromkeys(self.targets, DriveFindings()), self._save)
-        if check.is_readable:
-            self.degraded |= self._damaged
+        check.run(dict.fromkeys(self.targets, DriveFindings()), action)
         return check.is_readable
 
-    def _save(self, home: DriveId, shard_id: ShardId) -> None:
+    def _save(self, damaged: set[ShardId], home: DriveId, shard_id: ShardId) -> None:
         """Save a shard where the catalog will look for it. Raises `ShardMissing` if no source is intact."""
-        target = shard_path(self.targets[home], shard_id)
+        drive = self.targets[home]
+        target = shard_path(drive, shard_id)
         if target.exists():
             return  # The walk can return an extent twice.
         target.parent.mkdir(parents=True, exist_ok=True)
-        if link_to_sibling(self.targets[home], shard_id):
+        previous = self.earlier[0].get(home) if self.earlier else None
+        copied_bytes, is_unverified = 0, False
+        if not link_to_sibling(drive, shard_id):
+            is_unverified = link_unless_due(previous, target, shard_id, self.rotation)
+            if not is_unverified:
+                copied_bytes = self._save_verified(damaged, home, shard_id, target)
+            remember_origin(drive, shard_id)
+        with self._counting:
             self.saved += 1
-            return
+            self.unverified += is_unverified
+            self.copied_bytes += copied_bytes
+
+    def _save_verified(
+        self, damaged: set[ShardId], home: DriveId, shard_id: ShardId, target: Path
+    ) -> int:
+        """Take a shard from the first intact source, and return the number of bytes copied."""
         for source in self._candidates(shard_id, home):
             try:
-                if not link_shard(source, target, shard_id):
-                    self.copied_bytes += copy_shard(source, target, shard_id)
+                is_linked = link_shard(source, target, shard_id)
+                copied_bytes = 0 if is_linked else copy_shard(source, target, shard_id)
             except FileNotFoundError:  # Other errors are those of the backup's disk.
                 continue
             except Corrupt:
-                self._damaged.add(shard_id)
+                damaged.add(shard_id)
             else:
-                remember_origin(self.targets[home], shard_id)
-                self._damaged.discard(shard_id)
-                self.saved += 1
-                return
+                damaged.discard(shard_id)
+                return copied_bytes
         raise ShardMissing
 
     def _candidates(self, shard_id: ShardId, home: DriveId) -> Iterator[Path]:
@@ -92,6 +124,18 @@ class ShardSaver:
             yield directory / TRASH_NAME / shard_id.name
         for drives in self.earlier:
             yield from (shard_path(directory, shard_id) for directory in drives.values())
+
+
+def link_unless_due(
+    previous: Path | None, target: Path, shard_id: ShardId, rotation: Rotation
+) -> bool:
+    """Link a shard from a drive of the previous backup without reading it. Return False if it is new or must be verified."""
+    if previous is None or rotation.is_due(shard_id):
+        return False
+    try:
+        return link(shard_path(previous, shard_id), target)
+    except FileNotFoundError:
+        return False
 
 
 def link_shard(source: Path, target: Path, shard_id: ShardId) -> bool:

@@ -1,0 +1,72 @@
+"""How a backup reads shards: all drives at once, and on request only a rotating share of those that it links."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import ExitStack
+
+import pytest
+from click.testing import CliRunner
+
+from objstore.cli.backup import backup
+from objstore.integrity.backup import shards
+from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.manifest import backups_in
+from objstore.integrity.backup.restore import restore_backup
+from objstore.testing import S3Server
+from tests.kit.fakes.cluster_front import ClusterFront
+
+pytestmark = pytest.mark.system
+
+BODY = b"large" * 30_000
+
+
+def test_all_drives_are_read_at_once(tmp_path, monkeypatch):
+    directories = [tmp_path / name for name in "abc"]
+    with S3Server(directories, buckets=["data"], syncs=False) as server:
+        server.client().put_object(Bucket="data", Key="key", Body=BODY)
+    together, verify = threading.Barrier(len(directories), timeout=60), shards.verify_file
+
+    def verify_together(*arguments):
+        together.wait()
+        return verify(*arguments)
+
+    monkeypatch.setattr(shards, "verify_file", verify_together)
+    manifest = create_backup(directories, tmp_path / "backups").manifest
+    assert (manifest.is_complete, manifest.shards) == (True, len(directories))
+
+
+@pytest.mark.parametrize("is_cluster", [False, True])
+def test_the_rotation_finds_all_damage_once_the_shares_add_up(tmp_path, monkeypatch, is_cluster):
+    monkeypatch.setattr("objstore.observability.logs.configure_logs", lambda _settings: None)
+    directories, to = [tmp_path / name for name in "ab"], tmp_path / "backups"
+    with ExitStack() as stack:
+        client = stack.enter_context(S3Server(directories, buckets=["data"], syncs=False)).client()
+        source = list(map(str, directories))
+        if is_cluster:
+            front = stack.enter_context(ClusterFront(directories, tmp_path / "key"))
+            source = [f"--{name.replace('_', '-')}={text}" for name, text in front.given.items()]
+
+        def back_up(percent):
+            words = [*source, f"--to={to}", "--keep=1", f"--verify-percent={percent}"]
+            settings = {"standalone_mode": False, "help_option_names": ["-h", "--help"]}
+            done = CliRunner().invoke(backup, words, catch_exceptions=False, **settings)
+            assert (done.return_value, done.stderr) == (0, "")
+            ((folder, manifest),) = backups_in(to)
+            return folder, manifest, done.stdout
+
+        for number in range(30):
+            client.put_object(Bucket="data", Key=str(number), Body=BODY)
+        folder, manifest, output = back_up(10)
+        assert (manifest.unverified_shards, "Partly" in output) == (0, False)
+        for path in folder.glob("*/shards/*/*"):
+            path.unlink()  # The store keeps its intact file.
+            path.write_bytes(b"damaged")
+        client.put_object(Bucket="data", Key="new", Body=BODY)
+        folder, manifest, output = back_up(30)
+        damaged = [p for p in folder.glob("*/shards/*/*") if p.read_bytes() == b"damaged"]
+        assert 0 < len(damaged) == manifest.unverified_shards < manifest.shards
+        assert (manifest.verified_percent, "a rotating 30%" in output) == (30, True)
+        folder, _, _ = back_up(70)
+    restored = restore_backup(folder, [tmp_path / name for name in ("x" if is_cluster else "xy")])
+    assert (restored.damaged, restored.unreadable) == ([], [])
