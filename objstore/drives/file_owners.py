@@ -14,6 +14,7 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.startup import StartupError
 from objstore.storage.layout import QUARANTINE_NAME, SHARDS_NAME, TMP_NAME, TRASH_NAME
+from objstore.storage.trash import DATED_NAME
 
 __all__ = ["foreign_files", "foreign_files_error", "require_readable", "user_name"]
 
@@ -23,14 +24,14 @@ _NAMES: Final = (
         for name in (CATALOG_FILE_NAME, CONTROL_FILE_NAME)
         for end in ("", "-wal", "-shm")
     ),
-    *(SHARDS_NAME, TMP_NAME, TRASH_NAME, QUARANTINE_NAME),
+    *(SHARDS_NAME, TMP_NAME, TRASH_NAME, f"{TRASH_NAME}/{DATED_NAME}", QUARANTINE_NAME),
 )
 
 
 def foreign_files(directories: Sequence[Path]) -> dict[Path, str]:
     """Find data directories with a file or folder that this process may not read or write. Return an error message for each.
 
-    Only the server's own top-level files and folders are checked. A directory that is itself not writable is skipped.
+    Only the server's main files and folders are checked. A directory that is itself not writable is skipped.
     """
     found = {directory: _why_foreign(directory) for directory in directories}
     return {directory: cause for directory, cause in found.items() if cause}

@@ -6,7 +6,9 @@ back before it is purged. Shards written after their directory was copied are lo
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from objstore.cluster.drive_records import slot_of
@@ -22,7 +24,8 @@ from objstore.model.errors import ShardMissing
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Extent
 from objstore.storage import ShardId
-from objstore.storage.layout import TRASH_NAME, read_identity, shard_path
+from objstore.storage.layout import SWEEP_NAME, read_identity, shard_path
+from objstore.storage.trash import trash_paths
 
 __all__ = ["missing_objects", "repair_copy"]
 
@@ -34,6 +37,8 @@ def repair_copy(directories: Sequence[Path]) -> list[str]:
         return []
     slots, drives = {}, {}
     for directory in directories:
+        # A sweep may have collected its references later than the catalog was copied.
+        shutil.rmtree(directory / SWEEP_NAME, ignore_errors=True)
         identity = read_identity(directory)
         record = None if identity is None else layout.records.get(identity.drive_id)
         if record is not None:
@@ -51,11 +56,13 @@ def missing_objects(
 
     def find(slot: DriveId, shard_id: ShardId) -> None:
         path = shard_path(slots[slot], shard_id)
-        if not path.exists():
-            try:
-                (slots[slot] / TRASH_NAME / path.name).rename(path)
-            except FileNotFoundError:
-                raise ShardMissing from None
+        if path.exists():
+            return
+        for trashed in trash_paths(slots[slot], path.name):
+            with suppress(FileNotFoundError):
+                trashed.rename(path)
+                return
+        raise ShardMissing
 
     def is_there(extent: Extent) -> bool:
         check = ExtentCheck(extent, layout.data)

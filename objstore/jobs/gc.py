@@ -17,6 +17,7 @@ from objstore.metadata.catalog import ANY_TIME_MS, Catalog
 from objstore.metadata.state_machine.commands import ForgetGarbage
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
+from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
 from objstore.service.ports import DataStore, Ids
 from objstore.storage import Drive
@@ -29,6 +30,10 @@ _BLOCKED_S: Final = 60.0
 _PURGE_EVERY_S: Final = 300.0
 _FULL_RETENTION_S: Final = 5.0
 """How long a full drive keeps deleted shards, for downloads that are in flight."""
+_EXPIRY_MARGIN_S: Final = 0.05
+"""Delays the next check of a full drive, so that the folder which a purge has just closed has expired by then."""
+_NEARLY_FULL_BYTES: Final = 64 * MIB
+"""With less space above its reserve, a drive gives up its trash. That is before writes have to purge it themselves."""
 
 
 class GarbageCollector(Job):
@@ -125,8 +130,10 @@ class TrashPurger(Job):
             await self.pause(self.interval_s / steps)
             for drive in tuple(self._drives):
                 with suppress(ObjstoreError):
-                    if (await drive.usage()).shortage:
+                    usage = await drive.usage()
+                    if not usage.takes(min(_NEARLY_FULL_BYTES, usage.reserve_bytes)):
                         await _purge(drive, self._clock.now(), _FULL_RETENTION_S)
+                        await self.pause(_EXPIRY_MARGIN_S)
 
 
 async def _purge(drive: Drive, now: Instant, retention_s: float) -> None:

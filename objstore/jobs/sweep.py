@@ -8,48 +8,64 @@ shard has returned to its primary drive. The order of the steps makes the sweep 
     3. drives      shards with a timestamp < T that step 2 did not see go to the trash
     4. copies      a shard on a drive other than its recorded one goes to the trash, if the recorded copy is intact
 
-An unresponsive partition or an unreadable row aborts the sweep before step 3. An unresponsive drive is skipped until the next
-sweep. No state is kept between sweeps, so a crash loses only the work in progress.
+An unresponsive partition or an unreadable row stops the sweep before step 3. An unresponsive drive is skipped and retried. In
+both cases the sweep is not complete.
+
+A sweep saves its progress (`sweep_progress`) and its references (`sweep_references`), and resumes with the same T. That is safe
+after any delay, because the references to data older than T can only become fewer.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import product
+from pathlib import Path
 from typing import Final, TypeVar
 
 import structlog
 from msgspec import Struct, field
 
+from objstore.cluster.control.store import ControlStore
 from objstore.jobs.job import NO_BUCKET, Job, JobState, JobStatus, Scope
 from objstore.jobs.repair import MoveGuard
-from objstore.jobs.sweep_plan import REFERENCES_MAX, References, judge_directory
+from objstore.jobs.sweep_plan import HASHES_MAX, Findings, HashSet, Share, judge_names, name_hash
+from objstore.jobs.sweep_progress import (
+    SweepProgress,
+    forget_progress,
+    load_progress,
+    save_progress,
+)
+from objstore.jobs.sweep_references import CatalogPosition, References, SweepScratch
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import PARTITIONS_COUNT
-from objstore.metadata.sqlite.reference_walk import ReferencePosition
 from objstore.metadata.state_machine.commands import RaiseFence
-from objstore.model.errors import Corrupt, Unavailable
+from objstore.model.errors import Corrupt, CorruptRecord, ShardMissing, Unavailable
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
-from objstore.model.names import DataId, DriveId, PartitionId
+from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Extent
 from objstore.observability.metrics import Gauge
 from objstore.replication.locations import Drives, ShardLocations, located
 from objstore.service.ports import Ids
 from objstore.storage import Drive, ShardId
-from objstore.storage.format import DIRECTORIES_COUNT, PREFIX_BYTES
+from objstore.storage.format import DIRECTORIES_COUNT, PREFIX_BYTES, extent_hash
 
-__all__ = ["Places", "SweepReport", "SweepSettings", "Sweeper"]
+__all__ = ["Places", "SweepCleanup", "SweepReport", "SweepSettings", "Sweeper"]
 
 T = TypeVar("T")
 
 _UNKNOWN: Final = Instant(0)
 
-DOUBLED_MAX: Final = 10_000
-"""The most duplicated shards that one sweep examines. The others wait for the next sweep."""
+DOUBLED_MAX: Final = 1_000_000
+"""The most duplicated shards that one attempt examines. The directories of the others count as skipped."""
 _SLICE_ROWS: Final = 250
 """Rows of one read: two or three milliseconds of the event loop."""
 _TRASH_BATCH: Final = 64
 _FIRST_S_MAX: Final = 300.0
+_RETRY_S: Final = 10.0
+_RETRY_S_MAX: Final = 1800.0
 _BACK_MS_MAX: Final = 10_000
 """If the clock was set back by more, writes of this process could look older than its start."""
 _DUTY_PERCENT: Final = 33
@@ -71,23 +87,30 @@ class SweepSettings(Struct, frozen=True, kw_only=True):
     """Whether all repairs run in this process. Only then can the sweep distinguish a new copy from a surplus one."""
     trusted_now: Callable[[], Instant] | None = None
     """The earliest trusted time. It exposes a clock that was already ahead when the process started."""
-    references_max: int = REFERENCES_MAX
+    is_coordinator: Callable[[], bool] = lambda: True
+    save_every_s: float = 10.0
+    """A shorter sweep saves nothing, unless it is incomplete."""
+    references_max: int = HASHES_MAX
     slice_rows: int = _SLICE_ROWS
 
 
 class Places(Struct, frozen=True):
-    """The drives, and the ring that assigns shards to them."""
+    """The drives, the ring that assigns shards to them, and the places where a sweep saves its state."""
 
     drives: Drives
     homes: ShardLocations
+    control: ControlStore
+    directories: Callable[[], Sequence[Path]] = tuple
+    """Returns the data directories of this node that are in service."""
 
 
 class SweepReport(Struct):
-    """The results of a sweep. The counts grow while it runs."""
+    """The results of one attempt at a sweep. The counts grow while it runs."""
 
     before: Instant
     """T: data with an older timestamp is swept."""
     passes: int = 0
+    """Walks through the catalog for references. There are several only if no scratch files can be written."""
     scanned: int = 0
     """Shard files examined."""
     trashed_shards: int = 0
@@ -95,7 +118,7 @@ class SweepReport(Struct):
     left_over_copies: int = 0
     """Trashed shards that were surplus copies of referenced data."""
     skipped_drives: set[DriveId] = field(default_factory=set)
-    """Drives that did not respond."""
+    """The drives on which work remains. The sweep is complete only without any."""
 
 
 class Sweeper(Job):
@@ -124,35 +147,86 @@ class Sweeper(Job):
         self._guard = guard
         self._opened_at, self._opened_s = clock.now(), clock.monotonic_s()
         self._due_s = self._opened_s + min(_FIRST_S_MAX, settings.every_s)
+        self._scratch = SweepScratch(places.directories)
+        self._progress = SweepProgress(Instant(0))
+        self._save_at_s = 0.0
+        self._retry_s = _RETRY_S
+        self._offline: set[DriveId] = set()
+        """The drives that the current attempt no longer calls."""
+        self._skipped: set[DriveId] = set()
+        """The skipped drives of the last attempt that ended."""
+        self._is_failing = False
         self.is_running = False
         self.report = SweepReport(Instant(0))
         """The report of the current or last sweep."""
         self.ended_at = Instant(0)
         """The end of the last complete sweep; 0 before the first."""
         self.trashed_bytes = 0
-        """Bytes that complete sweeps moved to the trash since the start."""
+        """Bytes that sweeps moved to the trash since the start."""
 
     async def work(self) -> JobState:
-        if self._clock.monotonic_s() >= self._due_s:
-            self.is_running = True
-            try:
-                await self.sweep()
-            finally:
-                self.is_running = False
-            self._due_s = self._clock.monotonic_s() + self._settings.every_s
+        if self._clock.monotonic_s() < self._due_s:
+            return JobState.IDLE
+        self.is_running = True
+        try:
+            report = await self.sweep()
+        except Exception:
+            self._is_failing = True
+            raise
+        finally:
+            self.is_running = False
+        self._is_failing = False
+        self._due_s = self._clock.monotonic_s() + self._wait_after(report)
         return JobState.IDLE
+
+    def _wait_after(self, report: SweepReport) -> float:
+        """Offline drives are polled often, because that costs little. Attempts that read the other drives back off."""
+        every_s = self._settings.every_s
+        if not report.skipped_drives:
+            self._retry_s = _RETRY_S
+            return every_s
+        if report.skipped_drives <= self._offline:
+            return min(_RETRY_S, every_s / 2)
+        self._retry_s = min(2 * self._retry_s, _RETRY_S_MAX)
+        return min(self._retry_s, every_s / 2)
 
     async def wait_for_work(self) -> None:
         await self.pause(max(0.0, self._due_s - self._clock.monotonic_s()))
 
     async def status(self) -> JobStatus:
-        return JobStatus(is_running=self.is_running, done=self.report.scanned, ended=self.ended_at)
+        skipped = ", ".join(sorted(self._skipped_drives()))
+        return JobStatus(
+            is_running=self.is_running,
+            done=self.report.scanned,
+            ended=self.ended_at,
+            error=skipped and f"the sweep is incomplete, and will retry these drives: {skipped}",
+        )
+
+    def notice(self) -> str:
+        """Return a warning while the sweep cannot complete. The text is public, so it names no drive."""
+        if self._is_failing and self._settings.is_coordinator():
+            cause = "it fails with an error"
+        elif count := len(self._skipped_drives()):
+            cause = f"it has skipped {count} of {len(self._places.drives)} drives"
+        else:
+            return ""
+        return f"the sweep for orphaned shards is incomplete, because {cause}: see `objstore-node status`"
+
+    def _skipped_drives(self) -> set[DriveId]:
+        if not self._settings.is_coordinator():
+            return set()
+        return (self._skipped | self._progress.skipped.keys()) & self._places.drives.keys()
 
     def gauges(self) -> Iterator[Gauge]:
         yield Gauge(
             "objstore_sweep_ended_seconds",
             "Unix time at which the last complete sweep ended; 0 before the first.",
             lambda: self.ended_at / MS_PER_SECOND,
+        )
+        yield Gauge(
+            "objstore_sweep_skipped_drives",
+            "Drives that the sweep has skipped in whole or in part, and will retry.",
+            lambda: len(self._skipped_drives()),
         )
         yield Gauge(
             "objstore_sweep_scanned_files",
@@ -166,34 +240,64 @@ class Sweeper(Job):
         )
 
     async def sweep(self) -> SweepReport:
-        """Run one sweep. It can be cancelled at any point."""
-        self.report = report = SweepReport(self._limit())
-        _log.info("sweep_started", before_ms=report.before)
+        """Run a sweep, or continue an unfinished one. It can be cancelled at any point."""
+        progress = self._progress = await self._saved_progress() or SweepProgress(self._limit())
+        self._offline = set()
+        self._save_at_s = self._clock.monotonic_s() + self._settings.save_every_s
+        await self._choose_retries()
+        if progress.visited and progress.skipped and not progress.pending:
+            self._skipped = set(progress.skipped)
+            return SweepReport(progress.before, skipped_drives=set(progress.skipped))
+        self.report = SweepReport(progress.before)
+        _log.info("sweep_started", before_ms=progress.before, directories=len(progress.pending))
         # Mark first: once a partition acknowledges its fence, every earlier command has a known outcome.
         await self._guard.mark()
         await self._raise_fences()
-        doubled: dict[ShardId, tuple[DriveId, ...]] = {}
-        directory = 0
-        while directory < DIRECTORIES_COUNT:
-            references = await self._read_references(directory)
-            report.passes += 1
-            for directory in range(references.first, references.stop):
-                await self._throttled(self._sweep_directory(directory, references, doubled))
-            directory = references.stop
-            _log.info("sweep_progress", directories=directory, scanned=report.scanned)
-        if self._settings.judges_copies:
-            await self._trash_left_over(doubled)
-        self.ended_at = self._clock.now()
-        self.trashed_bytes += report.trashed_bytes
-        _log.info(
-            "sweep_ended",
+        references = await asyncio.to_thread(self._scratch.find, progress.before)
+        if references is None:
+            wanted = progress.pending.union(*progress.skipped.values())
+            references = self._scratch.start(progress.before, wanted)
+        await self._sweep_with(references)
+        while progress.pending:
+            references = self._scratch.start(progress.before, progress.pending)
+            await self._sweep_with(references)
+        await self._end(references)
+        return self.report
+
+    async def remove_unused_scratch(self) -> None:
+        if not self.is_running:
+            progress = await self._saved_progress()
+            await asyncio.to_thread(self._scratch.clear, keep=progress.before if progress else None)
+
+    async def _sweep_with(self, references: References) -> None:
+        """Sweep the pending directories that a collection of references covers."""
+        await self._collect(references)
+        for directory in sorted(self._progress.pending & references.directories):
+            await self._sweep_directory(directory, references)
+            self._progress.pending.remove(directory)
+            await self._save_if_due(references)
+        await self._trash_left_over(references)
+
+    async def _end(self, references: References) -> None:
+        report, progress = self.report, self._progress
+        report.skipped_drives = progress.skipped.keys() & self._places.drives.keys()
+        self._skipped = set(report.skipped_drives)
+        if report.skipped_drives:
+            progress.visited = progress.visited or self._clock.now()
+            await self._save(references)
+        else:
+            with suppress(Unavailable):
+                await forget_progress(self._places.control)
+            await asyncio.to_thread(self._scratch.clear)
+            self.ended_at = self._clock.now()
+        (_log.warning if report.skipped_drives else _log.info)(
+            "sweep_incomplete" if report.skipped_drives else "sweep_ended",
             scanned=report.scanned,
             trashed=report.trashed_shards,
             trashed_bytes=report.trashed_bytes,
             left_over_copies=report.left_over_copies,
             skipped_drives=sorted(report.skipped_drives),
         )
-        return report
 
     def _limit(self) -> Instant:
         """Return T. A clock that is ahead must not fence current uploads, because a fence is never lowered."""
@@ -205,6 +309,63 @@ class Sweeper(Job):
         if now >= expected - _BACK_MS_MAX:
             limit = max(limit, min(settings.begun_at, earliest))
         return Instant(max(0, limit))
+
+    # --- saved state
+
+    async def _saved_progress(self) -> SweepProgress | None:
+        """A cutoff that this node would not choose yet is ignored, because it may not be fenced in a restored catalog."""
+        progress = await load_progress(self._places.control)
+        if progress is None or progress.before > self._limit():
+            return None
+        interval_ms = int(self._settings.every_s * MS_PER_SECOND)
+        return progress if progress.is_current(self._clock.now(), interval_ms) else None
+
+    async def _choose_retries(self) -> None:
+        """After an incomplete attempt, make the skipped directories of the drives that respond pending again."""
+        progress, drives = self._progress, dict(self._places.drives)
+        progress.skipped = {slot: left for slot, left in progress.skipped.items() if slot in drives}
+        if progress.visited and not progress.pending:
+            for slot, directories in progress.skipped.items():
+                if await self._responds(slot, drives[slot]):
+                    progress.pending |= directories
+
+    async def _responds(self, slot: DriveId, drive: Drive) -> bool:
+        try:
+            await drive.ping()
+        except Unavailable:
+            self._offline.add(slot)
+            return False
+        return True
+
+    async def _save_if_due(self, references: References) -> None:
+        if self._clock.monotonic_s() >= self._save_at_s:
+            await self._save(references)
+            self._is_failing = False
+
+    async def _save(self, references: References) -> None:
+        """Save what can be saved. A sweep must work on a full drive too, because it frees space."""
+        progress = self._progress
+        try:
+            await asyncio.to_thread(references.save)
+        except OSError as error:
+            _log.warning("sweep_scratch_failed", cause=str(error))
+        progress.saved = self._clock.now()
+        with suppress(Unavailable):
+            await save_progress(self._places.control, progress)
+        self._save_at_s = self._clock.monotonic_s() + self._settings.save_every_s
+        _log.info(
+            "sweep_progress",
+            partitions=references.walk.partition,
+            directories=DIRECTORIES_COUNT - len(progress.pending),
+            scanned=self.report.scanned,
+        )
+
+    async def _load(self, load: Callable[[], HashSet]) -> HashSet:
+        try:
+            return await self._throttled(asyncio.to_thread(load))
+        except CorruptRecord:
+            await asyncio.to_thread(self._scratch.clear)  # The next attempt reads the catalog.
+            raise
 
     # --- the fence
 
@@ -229,99 +390,144 @@ class Sweeper(Job):
 
     # --- references
 
-    async def _read_references(self, first: int) -> References:
-        """Read the references of as many fan-out directories as fit into memory, starting at `first`."""
-        references = References(first, count_max=self._settings.references_max)
-        async for extents in self._extents():
-            references.add(extents, before=self.report.before)
-        return references
+    async def _collect(self, references: References) -> None:
+        if references.walk.is_at_end or not references.directories:
+            return
+        self.report.passes += 1
+        count_max = self._settings.references_max
+        while not references.walk.is_at_end:
+            references.add(await self._next_extents(references.walk))
+            if references.unsaved_count > count_max and len(references.directories) > 1:
+                await self._save(references)
+                references.shrink(count_max // 2)
+            await self._save_if_due(references)
 
-    async def _extents(self) -> AsyncIterator[Sequence[Extent]]:
-        for number in range(PARTITIONS_COUNT):
-            position: ReferencePosition | None = None
-            while True:
-                extents, position = await self._throttled(
-                    self._catalog.references(
-                        PartitionId(number), position, limit=self._settings.slice_rows
-                    )
-                )
-                yield extents
-                if position is None:
-                    break
+    async def _next_extents(self, walk: CatalogPosition) -> Sequence[Extent]:
+        extents, position = await self._throttled(
+            self._catalog.references(
+                PartitionId(walk.partition), walk.in_partition, limit=self._settings.slice_rows
+            )
+        )
+        walk.advance(position)
+        return extents
 
     # --- drives
 
-    async def _sweep_directory(
-        self, directory: int, references: References, doubled: dict[ShardId, tuple[DriveId, ...]]
-    ) -> None:
-        names: dict[DriveId, Sequence[str]] = {}
-        for drive_id, drive in tuple(self._places.drives.items()):
-            try:
-                names[drive_id] = await drive.list_names(directory)
-            except Unavailable:
-                self.report.skipped_drives.add(drive_id)
-        self.report.scanned += sum(map(len, names.values()))
-        # A directory of a large store has tens of thousands of names: too many for the event loop.
-        findings = await asyncio.to_thread(
-            judge_directory, names, references.of(directory), before=self.report.before
-        )
-        for drive_id, shards in findings.unreferenced.items():
-            await self._trash(drive_id, shards)
-        for shard, holders in findings.doubled.items():
-            if len(doubled) < DOUBLED_MAX:
-                doubled[shard] = holders
+    async def _sweep_directory(self, directory: int, references: References) -> None:
+        self._progress.begin(directory)
+        count = references.count(directory)
+        total = max(1, -(-count // self._settings.references_max))
+        for share in (Share(number, total) for number in range(total)):
+            load = partial(references.load, directory, share)
+            drives = dict(self._places.drives)
+            judge = partial(
+                judge_names,
+                referenced=await self._load(load) if count else HashSet(),
+                seen=HashSet() if self._settings.judges_copies and len(drives) > 1 else None,
+                directory=directory,
+                share=share,
+                before=self.report.before,
+            )
+            for slot, drive in drives.items():
+                scanned = self.report.scanned
+                if not await self._sweep_drive(slot, drive, directory, judge, references):
+                    self._skip(slot, directory)
+                if share.number:  # The first share has counted these files.
+                    self.report.scanned = scanned
 
-    async def _trash(self, drive_id: DriveId, shards: Sequence[ShardId]) -> None:
-        """Move shards to the trash of a drive, from which they can still be read."""
-        drive = self._places.drives.get(drive_id)
-        if drive is None:
-            return
-        report = self.report
+    async def _sweep_drive(
+        self,
+        slot: DriveId,
+        drive: Drive,
+        directory: int,
+        judge: Callable[[Sequence[str]], Findings],
+        references: References,
+    ) -> bool:
+        """Sweep one directory of one drive, page by page. Return whether nothing was left out."""
+        if slot in self._offline:
+            return False
+        is_whole = True
+
+        async def sweep_page(cursor: bytes) -> bytes:
+            nonlocal is_whole
+            page = await drive.list_page(directory, cursor)
+            if page.names:
+                self.report.scanned += len(page.names)
+                findings = await asyncio.to_thread(judge, page.names)
+                await self._trash(drive, findings.unreferenced)
+                if findings.doubled and references.doubled_count >= DOUBLED_MAX:
+                    is_whole = False
+                else:
+                    references.add_doubled(findings.doubled)
+            return page.cursor
+
         try:
-            for start in range(0, len(shards), _TRASH_BATCH):
-                batch = shards[start : start + _TRASH_BATCH]
-                sizes = [await _size_of(drive, shard) for shard in batch]
-                report.trashed_shards += await drive.delete(batch)
-                report.trashed_bytes += sum(sizes)
-        except Unavailable:
-            report.skipped_drives.add(drive_id)
+            cursor = await self._throttled(sweep_page(b""))
+            while cursor:
+                cursor = await self._throttled(sweep_page(cursor))
+        except Unavailable as error:
+            if slot not in self._progress.skipped:
+                _log.warning("sweep_skipped", drive=slot, directory=directory, cause=str(error))
+            await self._responds(slot, drive)
+            return False
+        return is_whole
+
+    def _skip(self, slot: DriveId, directory: int) -> None:
+        self._progress.skipped.setdefault(slot, set()).add(directory)
+
+    async def _trash(self, drive: Drive, shards: Sequence[ShardId]) -> None:
+        """Move shards to the trash of a drive, from which they can still be read."""
+        for start in range(0, len(shards), _TRASH_BATCH):
+            batch = shards[start : start + _TRASH_BATCH]
+            sizes = {shard: await _size_of(drive, shard) for shard in batch}
+            present = {shard: size for shard, size in sizes.items() if size is not None}
+            if present:
+                self.report.trashed_shards += await drive.delete(tuple(present))
+                self.report.trashed_bytes += sum(present.values())
+                self.trashed_bytes += sum(present.values())
 
     # --- shards on several drives
 
-    async def _trash_left_over(self, doubled: Mapping[ShardId, tuple[DriveId, ...]]) -> None:
-        if not doubled:
+    async def _trash_left_over(self, references: References) -> None:
+        """Walk the catalog again, to read the records of the doubled shards."""
+        if not references.doubled_count or not self._settings.judges_copies:
             return
-        wanted = {(shard.data_id, shard.part) for shard in doubled}
-        found: dict[tuple[DataId, int], Extent] = {}
-        async for extents in self._extents():
-            for extent in extents:
-                if (extent.data_id, extent.part) in wanted:
-                    found[extent.data_id, extent.part] = extent
-        for shard, holders in doubled.items():
-            known = found.get((shard.data_id, shard.part))
-            if known is not None:
-                await self._throttled(self._trash_copies(shard, holders, known))
+        doubled = await self._load(references.load_doubled)
+        while not references.copies_walk.is_at_end:
+            for extent in await self._next_extents(references.copies_walk):
+                if extent_hash(extent.data_id, extent.part) not in doubled:
+                    continue
+                for block, index in product(range(extent.blocks_count), range(extent.scheme.width)):
+                    shard = ShardId(extent.data_id, extent.part, block, index)
+                    if name_hash(shard.name) in doubled:
+                        await self._throttled(self._trash_copies(shard, extent))
+            await self._save_if_due(references)
+        references.forget_doubled()
 
-    async def _trash_copies(
-        self, shard: ShardId, holders: Sequence[DriveId], extent: Extent
-    ) -> None:
+    async def _trash_copies(self, shard: ShardId, extent: Extent) -> None:
         """Trash the surplus copies of a shard, if the copy on its recorded drive is intact."""
         async with self._guard.unmoved(extent) as is_unmoved:
-            if not is_unmoved or shard.shard >= extent.scheme.width:
+            if not is_unmoved:
                 return
+            drives = dict(self._places.drives)
             place = located(self._places.homes, extent, shard.block)[shard.shard]
-            drive = None if place is None else self._places.drives.get(place)
-            if place not in holders or drive is None:
+            if place is None or place not in drives:
                 return
+            directory = extent_hash(shard.data_id, shard.part) % DIRECTORIES_COUNT
             try:
-                await drive.verify(shard)
-            except (Corrupt, Unavailable):
+                await drives.pop(place).verify(shard)
+            except Corrupt:
                 return
-            for holder in holders:
-                if holder != place:
-                    trashed_before = self.report.trashed_shards
-                    await self._trash(holder, (shard,))
-                    self.report.left_over_copies += self.report.trashed_shards - trashed_before
+            except Unavailable:
+                self._skip(place, directory)
+                return
+            trashed_before = self.report.trashed_shards
+            for slot in drives.keys() - self._offline:
+                try:
+                    await self._trash(drives[slot], (shard,))
+                except Unavailable:
+                    self._skip(slot, directory)
+            self.report.left_over_copies += self.report.trashed_shards - trashed_before
 
     async def _throttled(self, step: Awaitable[T]) -> T:
         """Run a step, then pause to keep the duty cycle."""
@@ -332,9 +538,27 @@ class Sweeper(Job):
         return result
 
 
-async def _size_of(drive: Drive, shard: ShardId) -> int:
-    """Return the size of a shard file, or 0 if its header is damaged."""
+class SweepCleanup(Job):
+    """Deletes the scratch files of a sweep that this node began and another coordinator has finished or replaced."""
+
+    name = "sweep-cleanup"
+    scope = Scope.NODE
+    interval_s = first_delay_s = 600.0
+
+    def __init__(self, sweeper: Sweeper) -> None:
+        super().__init__()
+        self._sweeper = sweeper
+
+    async def work(self) -> JobState:
+        await self._sweeper.remove_unused_scratch()
+        return JobState.IDLE
+
+
+async def _size_of(drive: Drive, shard: ShardId) -> int | None:
+    """Return the size of a shard file: 0 if its header is damaged, and None if it does not exist."""
     try:
         return PREFIX_BYTES + (await drive.stat(shard)).payload_bytes
+    except ShardMissing:
+        return None
     except Corrupt:
         return 0

@@ -1,90 +1,99 @@
 """Sweep decisions, without I/O: identifies unreferenced shards and surplus copies.
 
-References are stored as 64-bit hashes, grouped by fan-out directory. Two extents with the same hash keep each other's shards.
-This errs on the safe side and happens once in 2^64 pairs.
+References are 64-bit hashes. Two extents with the same hash keep each other's shards. This errs on the safe side and happens
+once in 2^64 pairs.
 """
 
 from __future__ import annotations
 
-from array import array
-from collections.abc import Collection, Iterable, Mapping
-from typing import Final
+from collections.abc import Container, Iterable
+from typing import Final, NamedTuple
 
-from msgspec import Struct
+import xxhash
 
 from objstore.model.instant import Instant
-from objstore.model.names import DriveId, stamp_of
-from objstore.model.objects import Extent
+from objstore.model.names import stamp_of
 from objstore.storage import ShardId
 from objstore.storage.format import DIRECTORIES_COUNT, extent_hash, parse_name
 
-__all__ = ["REFERENCES_MAX", "Findings", "References", "judge_directory"]
+__all__ = ["HASHES_MAX", "Findings", "HashSet", "Share", "judge_names", "name_hash"]
 
-REFERENCES_MAX: Final = 4_000_000
-"""References in memory, 8 bytes each; beyond that the directories are swept in several passes."""
+HASHES_MAX: Final = 4_000_000
+"""The most hashes that one collection holds in memory, at 8 bytes each."""
+
+_GROUP_SHIFT: Final = 50
 
 
-class References:
-    """The referenced extents, for a range of fan-out directories that fits into memory."""
+class HashSet:
+    """A set of 64-bit hashes in an eighth of the memory of a `set`. A false match is about as rare as a hash collision."""
 
-    def __init__(self, first: int, *, count_max: int = REFERENCES_MAX) -> None:
-        self.first = first
-        """First directory of the range."""
-        self.stop = DIRECTORIES_COUNT
-        """The end of the range, exclusive. It is lowered until the references fit."""
+    def __init__(self, numbers: Iterable[int] = ()) -> None:
+        self._groups: dict[int, bytes] = {}
         self.count = 0
-        self._count_max = count_max
-        self._hashes = [array("Q") for _ in range(DIRECTORIES_COUNT)]
+        for number in numbers:
+            self.add(number)
 
-    def add(self, extents: Iterable[Extent], *, before: Instant) -> None:
-        """Add the extents whose timestamp is earlier than `before`."""
-        for extent in extents:
-            if stamp_of(extent.data_id) >= before:
-                continue
-            number = extent_hash(extent.data_id, extent.part)
-            if self.first <= number % DIRECTORIES_COUNT < self.stop:
-                self._hashes[number % DIRECTORIES_COUNT].append(number)
-                self.count += 1
-        while self.count > self._count_max and self.stop - self.first > 1:
-            self._shrink()
+    def add(self, number: int) -> None:
+        group = number >> _GROUP_SHIFT
+        self._groups[group] = self._groups.get(group, b"") + number.to_bytes(8, "big")
+        self.count += 1
 
-    def of(self, directory: int) -> frozenset[int]:
-        """Return the hashes of the extents in a directory of the range."""
-        return frozenset(self._hashes[directory])
-
-    def _shrink(self) -> None:
-        middle = (self.first + self.stop) // 2
-        for directory in range(middle, self.stop):
-            self.count -= len(self._hashes[directory])
-            self._hashes[directory] = array("Q")
-        self.stop = middle
+    def __contains__(self, number: object) -> bool:
+        return (
+            isinstance(number, int)
+            and self._groups.get(number >> _GROUP_SHIFT, b"").find(number.to_bytes(8, "big")) >= 0
+        )
 
 
-class Findings(Struct, frozen=True):
-    """The candidates for the trash in one fan-out directory of all drives."""
+class Share(NamedTuple):
+    """One of several equal parts of the extents in a directory. A directory is divided if its references exceed the memory."""
 
-    unreferenced: Mapping[DriveId, list[ShardId]]
-    """Nothing refers to the extent."""
-    doubled: Mapping[ShardId, tuple[DriveId, ...]]
-    """Referenced shards that are on several drives. The catalog records at most one of the copies."""
+    number: int = 0
+    total: int = 1
+
+    def has(self, extent_number: int) -> bool:
+        return extent_number // DIRECTORIES_COUNT % self.total == self.number
 
 
-def judge_directory(
-    names: Mapping[DriveId, Collection[str]], referenced: Collection[int], *, before: Instant
+class Findings(NamedTuple):
+    """The candidates for the trash in one page of a listing."""
+
+    unreferenced: list[ShardId]
+    doubled: list[ShardId]
+    """Referenced shards that another drive has too. The catalog records at most one of the copies."""
+
+
+def name_hash(name: str) -> int:
+    return xxhash.xxh3_64_intdigest(name.encode())
+
+
+def judge_names(
+    names: Iterable[str],
+    referenced: Container[int],
+    seen: HashSet | None,
+    *,
+    directory: int,
+    share: Share,
+    before: Instant,
 ) -> Findings:
-    """Find the orphans and duplicates in one directory. Recent shards and other files are ignored."""
-    unreferenced: dict[DriveId, list[ShardId]] = {}
-    holders: dict[str, DriveId] = {}
-    doubled: dict[ShardId, tuple[DriveId, ...]] = {}
-    for drive, held in names.items():
-        for name in held:
-            shard = parse_name(name)
-            if shard is None or stamp_of(shard.data_id) >= before:
-                continue
-            if extent_hash(shard.data_id, shard.part) not in referenced:
-                unreferenced.setdefault(drive, []).append(shard)
-                continue
-            first = holders.setdefault(name, drive)
-            if first != drive:
-                doubled[shard] = (*doubled.get(shard, (first,)), drive)
-    return Findings(unreferenced, doubled)
+    """Find the orphans and duplicates among file names. `referenced` must cover this share of this directory.
+
+    `seen` collects the names on all drives; with None, duplicates are not sought. Recent shards are ignored, and so are other
+    files, including shards that belong in another directory.
+    """
+    findings = Findings([], [])
+    for name in names:
+        shard = parse_name(name)
+        if shard is None or stamp_of(shard.data_id) >= before:
+            continue
+        number = extent_hash(shard.data_id, shard.part)
+        if number % DIRECTORIES_COUNT != directory or not share.has(number):
+            continue
+        if number not in referenced:
+            findings.unreferenced.append(shard)
+        elif seen is not None:
+            if (known := name_hash(name)) in seen:
+                findings.doubled.append(shard)
+            elif seen.count < HASHES_MAX:
+                seen.add(known)
+    return findings

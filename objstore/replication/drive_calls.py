@@ -14,12 +14,13 @@ from objstore.model.instant import Instant
 from objstore.model.names import DriveId
 from objstore.rpc.method import BulkMethod
 from objstore.storage import DriveUsage, ShardHeader, ShardId, TrashReport
-from objstore.storage.drive import ShardLink
+from objstore.storage.drive import NamePage, ShardLink
 
 __all__ = [
     "DELETE",
     "LINK",
     "LIST_NAMES",
+    "LIST_PAGE",
     "PING",
     "PURGE_TRASH",
     "READ",
@@ -31,6 +32,7 @@ __all__ = [
     "Links",
     "OfDirectory",
     "OfDrive",
+    "OfPage",
     "OfRange",
     "OfShard",
     "OfTrash",
@@ -90,6 +92,12 @@ class OfDirectory(OfDrive, frozen=True):
     directory: int
 
 
+class OfPage(OfDirectory, frozen=True):
+    """A request for a page of the names in a directory."""
+
+    cursor: bytes
+
+
 _TIMEOUT_S: Final = 30.0
 """Enough for the write of a block. Readers try other drives sooner."""
 
@@ -103,4 +111,6 @@ VERIFY: Final = BulkMethod[OfShard, ShardHeader]("drive.verify", _TIMEOUT_S)
 DELETE: Final = BulkMethod[Removal, int]("drive.delete", _TIMEOUT_S)
 PURGE_TRASH: Final = BulkMethod[OfTrash, TrashReport]("drive.purge-trash", _TIMEOUT_S)
 TRASH_BYTES: Final = BulkMethod[OfDrive, int]("drive.trash-bytes", _TIMEOUT_S)
+LIST_PAGE: Final = BulkMethod[OfPage, NamePage]("drive.list-page", _TIMEOUT_S)
 LIST_NAMES: Final = BulkMethod[OfDirectory, tuple[str, ...]]("drive.list-names", _TIMEOUT_S)
+"""A whole directory in one response, for nodes at release 0.2.0 or earlier. It fails if the names exceed a frame."""

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeAlias, TypeVar
+from typing import Final, TypeAlias, TypeVar
 
 from objstore.model.errors import CorruptRecord, DriveUnavailable
+from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.replication import drive_calls as calls
 from objstore.replication.locations import Drives
@@ -18,6 +19,9 @@ __all__ = ["DriveService"]
 Request = TypeVar("Request", bound=calls.OfDrive)
 Response = TypeVar("Response")
 _WithPayload: TypeAlias = tuple[Response, Sequence[Buffer]]
+
+_WHOLE_LISTING_BYTES_MAX: Final = MIB
+"""No larger response fits into a frame."""
 
 
 class DriveService:
@@ -47,7 +51,8 @@ class DriveService:
         serve(calls.DELETE, lambda drive, one: drive.delete(one.shard_ids, at_once=one.at_once))
         serve(calls.PURGE_TRASH, lambda drive, request: drive.purge_trash(request.deleted_before))
         serve(calls.TRASH_BYTES, lambda drive, _: drive.trash_bytes())
-        serve(calls.LIST_NAMES, lambda drive, request: drive.list_names(request.directory))
+        serve(calls.LIST_PAGE, lambda drive, one: drive.list_page(one.directory, one.cursor))
+        serve(calls.LIST_NAMES, _list_whole)
 
     def _drive(self, drive_id: DriveId) -> Drive:
         """Return that drive incarnation. Its slot may hold a replacement by now."""
@@ -72,3 +77,15 @@ class DriveService:
         if data is None:
             data = await drive.read(shard_id, start=request.start, length=request.length)
         return None, (data,)
+
+
+async def _list_whole(drive: Drive, request: calls.OfDirectory) -> tuple[str, ...]:
+    page = await drive.list_page(request.directory)
+    names, size_bytes = list(page.names), 0
+    while page.cursor:
+        size_bytes += sum(map(len, page.names))
+        if size_bytes > _WHOLE_LISTING_BYTES_MAX:
+            raise DriveUnavailable("a shard folder is too large to list", drive=drive.drive_id)
+        page = await drive.list_page(request.directory, page.cursor)
+        names += page.names
+    return tuple(sorted(names))

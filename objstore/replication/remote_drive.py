@@ -15,8 +15,9 @@ from objstore.model.names import DriveId
 from objstore.replication import drive_calls as calls
 from objstore.rpc.client import BulkClient
 from objstore.rpc.method import BulkMethod
+from objstore.rpc.router import is_unknown_method
 from objstore.storage import Buffer, DriveUsage, NewShard, ShardHeader, ShardId, TrashReport
-from objstore.storage.drive import ShardLink
+from objstore.storage.drive import NamePage, ShardLink
 
 __all__ = ["RemoteDrive"]
 
@@ -71,8 +72,16 @@ class RemoteDrive:
     async def trash_bytes(self) -> int:
         return (await self._call(calls.TRASH_BYTES, calls.OfDrive(self.drive_id)))[0]
 
-    async def list_names(self, directory: int) -> tuple[str, ...]:
-        return (await self._call(calls.LIST_NAMES, calls.OfDirectory(self.drive_id, directory)))[0]
+    async def list_page(self, directory: int, cursor: bytes = b"") -> NamePage:
+        try:
+            request = calls.OfPage(self.drive_id, directory, cursor)
+            return (await self._call(calls.LIST_PAGE, request))[0]
+        except DriveUnavailable as error:
+            cause = error.__cause__
+            if cursor or not (isinstance(cause, Unavailable) and is_unknown_method(cause)):
+                raise
+        whole = calls.OfDirectory(self.drive_id, directory)
+        return NamePage((await self._call(calls.LIST_NAMES, whole))[0])
 
     async def _call(
         self,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
+from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from objstore.bucket_replication.consumer import BucketReplicationConsumer, ReplicationParts
@@ -27,7 +28,7 @@ from objstore.jobs.repair import Repairer
 from objstore.jobs.rewrap import RewrapJob
 from objstore.jobs.share_counters import ShareCounterJob
 from objstore.jobs.snapshots import SnapshotJob, SnapshotParts
-from objstore.jobs.sweep import Places, Sweeper, SweepSettings
+from objstore.jobs.sweep import Places, SweepCleanup, Sweeper, SweepSettings
 from objstore.jobs.transitions import TransitionJob
 from objstore.jobs.usage_history import UsageSampler
 from objstore.metadata.partitioning import PARTITIONS_COUNT
@@ -59,18 +60,11 @@ def node_jobs(
 ) -> list[Job]:
     """Return the jobs in the order in which the admin API lists them."""
     control, catalog = backend.control, backend.job_catalog
-    rings, local = backend.rings, backend.directories
+    local = backend.directories
     data, registry, ids, clock = path.data, path.gateway.registry, path.parts.ids, path.parts.clock
     storage, repairer = backend.settings.storage, scrub.parts.repairer
-    # In a cluster, writes and repairs of other nodes can be in flight at any time, also from before this start.
-    is_standalone = backend.peers is None
-    sweep = SweepSettings(
-        age_s=storage.sweep_age_s,
-        every_s=storage.sweep_every_s,
-        begun_at=started_at if is_standalone else Instant(0),
-        judges_copies=is_standalone,
-        trusted_now=trusted_now,
-    )
+    sweeper = _sweeper(backend, path, repairer, started_at, trusted_now)
+    path.readiness.add_notice("sweep", sweeper.notice)
     rebuilder, rebalancer = healing_jobs(backend, path, scrub)
     path.parts.metrics.add(
         Gauge(
@@ -84,9 +78,7 @@ def node_jobs(
         repairer,
         rebuilder,
         rebalancer,
-        Sweeper(
-            catalog, Places(backend.drives, rings), ids, clock, settings=sweep, guard=repairer.guard
-        ),
+        sweeper,
         GarbageCollector(catalog, data, ids, clock),
         TrashPurger(
             local.drives.values(),
@@ -109,9 +101,37 @@ def node_jobs(
         ImportGauges(ImportReports(control), clock),
         CapacityJob(control, local),
         DataRingJob(control),
+        SweepCleanup(sweeper),
         *_ldap_jobs(path),
         *backend.jobs,
     ]
+
+
+def _sweeper(
+    backend: Backend,
+    path: RequestPath,
+    repairer: Repairer,
+    started_at: Instant,
+    trusted_now: Callable[[], Instant],
+) -> Sweeper:
+    # In a cluster, writes and repairs of other nodes can be in flight at any time, also from before this start.
+    storage, is_standalone = backend.settings.storage, backend.peers is None
+    settings = SweepSettings(
+        age_s=storage.sweep_age_s,
+        every_s=storage.sweep_every_s,
+        begun_at=started_at if is_standalone else Instant(0),
+        judges_copies=is_standalone,
+        trusted_now=trusted_now,
+        is_coordinator=backend.is_coordinator,
+    )
+
+    def directories() -> list[Path]:
+        listed = backend.directories.listed
+        return [one.directory for one in listed if one.drive and not one.drive.is_suspended]
+
+    places = Places(backend.drives, backend.rings, backend.control, directories)
+    ids, clock = path.parts.ids, path.parts.clock
+    return Sweeper(backend.job_catalog, places, ids, clock, settings=settings, guard=repairer.guard)
 
 
 def _ldap_jobs(path: RequestPath) -> Iterator[Job]:

@@ -93,6 +93,7 @@ class RequestPath(NamedTuple):
     parts: GatewayParts
     gateway: Gateway
     control: PropagatingStore
+    readiness: Readiness
 
 
 async def new_ids(directories: Sequence[Path], clock: Clock) -> Ids:
@@ -146,7 +147,7 @@ async def open_request_path(
     gateway.services.feed.is_read_only = process.mode is not Mode.SERVER
     if process.mode is Mode.SERVER:
         await process.stack.enter_async_context(_attach_access_log(gateway).delivering())
-    return RequestPath(data, parts, gateway, control)
+    return RequestPath(data, parts, gateway, control, process.readiness)
 
 
 async def _follow_auto_encryption(process: Process, gateway: Gateway) -> None:

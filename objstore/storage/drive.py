@@ -25,7 +25,7 @@ from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 
-__all__ = ["Drive", "DriveIdentity", "DriveUsage", "ShardLink", "TrashReport"]
+__all__ = ["Drive", "DriveIdentity", "DriveUsage", "NamePage", "ShardLink", "TrashReport"]
 
 _BLOCK_BYTES: Final = 4 * MIB
 
@@ -84,6 +84,14 @@ class TrashReport(msgspec.Struct, frozen=True):
 
     shards_count: int
     size_bytes: int
+
+
+class NamePage(msgspec.Struct, frozen=True, array_like=True):
+    """A part of the listing of a shard directory."""
+
+    names: tuple[str, ...]
+    cursor: bytes = b""
+    """Continues the listing; empty on the last page."""
 
 
 class Drive(Protocol):
@@ -149,16 +157,20 @@ class Drive(Protocol):
         ...
 
     async def purge_trash(self, deleted_before: Instant) -> TrashReport:
-        """Permanently remove the shards that were moved to the trash before the given time."""
+        """Permanently remove the shards that were moved to the trash before the given time.
+
+        A drive may date its trash by the hour. The shards of the hour that contains this time are then left for a later call.
+        """
         ...
 
     async def trash_bytes(self) -> int:
-        """Return how many bytes emptying the trash would free. A drive empties its own trash when it runs out of space."""
+        """Return how many bytes emptying the trash would free. A drive purges its trash early when it runs out of space."""
         ...
 
-    async def list_names(self, directory: int) -> tuple[str, ...]:
-        """Return the sorted file names in the shard directory with index `directory` (0 to 255).
+    async def list_page(self, directory: int, cursor: bytes = b"") -> NamePage:
+        """Return file names of the shard directory with index `directory` (0 to 255), in any order. They need not be shards.
 
-        Files that are not shards are included, so that the consistency check can find stray files.
+        Pass the cursor of a page to get the next one. A listing has every file that exists from its first page to its last. A
+        cursor is valid once and for a few minutes; otherwise the call raises `DriveUnavailable`.
         """
         ...

@@ -11,10 +11,12 @@ import os
 from pathlib import Path
 from typing import Final
 
+from objstore.model.errors import StorageFull
 from objstore.model.limits import GIB
+from objstore.model.names import DriveId
 from objstore.storage.drive import DriveUsage
 
-__all__ = ["default_reserve_bytes", "usage_of"]
+__all__ = ["default_reserve_bytes", "full_error", "usage_of"]
 
 _RESERVE_BYTES_MIN: Final = 1 * GIB
 _FILES_PER_RESERVED_FILE: Final = 100
@@ -40,4 +42,23 @@ def usage_of(directory: Path, reserve_bytes: int | None) -> DriveUsage:
         total_files=status.f_files,
         free_files=status.f_favail,
         reserve_files=status.f_files // _FILES_PER_RESERVED_FILE,
+    )
+
+
+def full_error(usage: DriveUsage, size_bytes: int, drive: DriveId, directory: Path) -> StorageFull:
+    """Return the error for a write that does not fit. It says whether the drive lacks space or inodes."""
+    if usage.takes_bytes(size_bytes):
+        return StorageFull(
+            "the filesystem has free space but is almost out of inodes (see `df -i`)",
+            drive=drive,
+            directory=str(directory),
+            free_files=usage.free_files,
+            reserve_files=usage.reserve_files,
+        )
+    return StorageFull(
+        "drive has reached its free-space reserve",
+        drive=drive,
+        directory=str(directory),
+        free_bytes=usage.free_bytes,
+        reserve_bytes=usage.reserve_bytes,
     )

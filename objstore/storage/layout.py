@@ -7,7 +7,8 @@
     cluster-secret         only in a cluster that `objstore-node server` started: the secret derived from the root keys
     shards/00 .. ff/       shard files under their names
     tmp/                   incomplete files on filesystems without O_TMPFILE; emptied at startup
-    trash/                 deleted shards; the modification time is the time of the delete
+    tmp/sweep/             the references that an unfinished sweep has collected
+    trash/                 deleted shards, in folders by the time of the delete (`trash`)
     quarantine/            damaged shards that were replaced, and damaged catalogs; kept for an operator
 
 A directory is formatted only if it contains nothing but empty subdirectories or the leftovers of an interrupted format, never if
@@ -17,7 +18,10 @@ empty directory may be formatted (`read_identity` returns None for it).
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
+from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -40,6 +44,7 @@ __all__ = [
     "NODE_NAME",
     "QUARANTINE_NAME",
     "SHARDS_NAME",
+    "SWEEP_NAME",
     "TMP_NAME",
     "TRASH_NAME",
     "complete_drive",
@@ -59,10 +64,13 @@ BOOTSTRAP_NAME: Final = "objstore-founding"
 CLUSTER_SECRET_NAME: Final = "cluster-secret"  # noqa: S105 - a file name
 SHARDS_NAME: Final = "shards"
 TMP_NAME: Final = "tmp"
+SWEEP_NAME: Final = f"{TMP_NAME}/sweep"
 TRASH_NAME: Final = "trash"
 QUARANTINE_NAME: Final = "quarantine"
 
 _FORMAT_VERSION: Final = 1
+_FOREIGN_NAMES_MAX: Final = 100
+"""A drive that has lost its identity file can hold millions of files, and the error names only a few."""
 _FAN_OUT: Final = tuple(f"{number:02x}" for number in range(DIRECTORIES_COUNT))
 _OWN_DIRECTORIES: Final = (SHARDS_NAME, TMP_NAME, TRASH_NAME, QUARANTINE_NAME)
 # A running node may write the two mark files into a directory that was just wiped.
@@ -208,7 +216,7 @@ def _has_directories(directory: Path) -> bool:
 
 def _check_blank(directory: Path) -> None:
     try:
-        foreign = sorted(_foreign_names(directory))
+        foreign = sorted(islice(_foreign_names(directory), _FOREIGN_NAMES_MAX))
     except FileNotFoundError:
         return
     except OSError as error:
@@ -230,9 +238,20 @@ def _foreign_names(directory: Path) -> Iterable[str]:
         if entry.name in _IGNORED_NAMES:
             continue
         if entry.name in _OWN_DIRECTORIES and entry.is_dir():
-            yield from (f"{entry.name}/{p.name}" for p in entry.rglob("*") if not p.is_dir())
+            yield from (f"{entry.name}/{name}" for name in _file_names(entry))
         elif _has_files(entry):
             yield entry.name
+
+
+def _file_names(folder: Path) -> Iterable[str]:
+    """Yield the names of the files in a tree. Unlike `rglob`, it never holds a whole folder in memory."""
+    with os.scandir(folder) as entries:
+        for entry in entries:
+            if not entry.is_dir():
+                yield entry.name
+            elif not entry.is_symlink():
+                with suppress(FileNotFoundError, PermissionError):
+                    yield from _file_names(Path(entry.path))
 
 
 def foreign_directories(directory: Path) -> dict[Path, bool]:

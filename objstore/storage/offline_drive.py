@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
-from objstore.storage.drive import DriveUsage, ShardLink, TrashReport
+from objstore.storage.drive import DriveUsage, NamePage, ShardLink, TrashReport
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 
 __all__ = ["OfflineDrive"]
@@ -53,7 +53,7 @@ class OfflineDrive:
     async def trash_bytes(self) -> int:
         raise self._error()
 
-    async def list_names(self, directory: int) -> tuple[str, ...]:  # noqa: ARG002
+    async def list_page(self, directory: int, cursor: bytes = b"") -> NamePage:  # noqa: ARG002
         raise self._error()
 
     def _error(self) -> DriveUnavailable:

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import fcntl
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from time import monotonic
@@ -25,7 +25,7 @@ from objstore import tracing
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import DriveId
-from objstore.storage.drive import DriveIdentity, DriveUsage, ShardLink, TrashReport
+from objstore.storage.drive import DriveIdentity, DriveUsage, NamePage, ShardLink, TrashReport
 from objstore.storage.flow import Flow
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 from objstore.storage.layout import IDENTITY_NAME, complete_drive, read_identity
@@ -40,6 +40,8 @@ __all__ = ["DriveSettings", "PosixDrive", "is_served"]
 T = TypeVar("T")
 
 _THREADS_DEFAULT: Final = 8
+_TRASH_STEP_FILES: Final = 1_000
+"""The files of the trash that one call on a drive thread handles."""
 _IDLE_S: Final = 5.0
 """The interval, in seconds, of a drive's maintenance timer. The timer closes idle shard files and fails timed-out reads."""
 _READ_INTERVALS_MAX: Final = 6
@@ -237,19 +239,32 @@ class PosixDrive:
         return await self._run(partial(self._shards.delete, shard_ids, at_once=at_once, now=now))
 
     async def purge_trash(self, deleted_before: Instant) -> TrashReport:
-        return await self._run(partial(self._purge_trash, deleted_before, self._clock.now()))
+        purge = self._shards.trash.purge(deleted_before, self._clock.now())
+        count = size_bytes = 0
+        while True:
+            results = await self._run(partial(self._purge_step, purge))
+            freed = [size for size in results if size is not None]
+            count, size_bytes = count + len(freed), size_bytes + sum(freed)
+            if len(results) < _TRASH_STEP_FILES:
+                return TrashReport(count, size_bytes)
+
+    def _purge_step(self, purge: Iterator[int | None]) -> list[int | None]:
+        """The lock is taken for each step, so that a backup need not wait for the end of a long purge."""
+        with lock_for_purge(self._shards.trash.path) as is_allowed:
+            return self._shards.advance(purge, _TRASH_STEP_FILES) if is_allowed else []
 
     async def trash_bytes(self) -> int:
-        return await self._run(self._shards.trash_bytes)
+        step = partial(self._shards.advance, self._shards.trash.sizes(), _TRASH_STEP_FILES)
+        total = 0
+        while sizes := await self._run(step):
+            total += sum(filter(None, sizes))
+        return total
 
-    def _purge_trash(self, deleted_before: Instant, now: Instant) -> TrashReport:
-        with lock_for_purge(self._shards.trash) as is_allowed:
-            if not is_allowed:
-                return TrashReport(0, 0)
-            return self._shards.purge_trash(deleted_before, now=now)
-
-    async def list_names(self, directory: int) -> tuple[str, ...]:
-        return await self._run(partial(self._shards.list_names, directory))
+    async def list_page(self, directory: int, cursor: bytes = b"") -> NamePage:
+        page = await self._run(partial(self._shards.list_page, directory, cursor))
+        if page.cursor:
+            self._schedule_maintenance()
+        return page
 
     def _write(self, shards: Sequence[NewShard], suspensions_count: int) -> None:
         """Write shards on a drive thread. If the drive was suspended as hung during the write, delete them again.

@@ -20,9 +20,9 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
-from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from threading import Lock
 from time import monotonic, time  # noqa: TID251 - only compared with directory mtimes
@@ -43,8 +43,7 @@ from objstore.model.errors import (
 from objstore.model.instant import Instant
 from objstore.model.limits import GIB, MIB
 from objstore.model.names import DriveId
-from objstore.storage.aligned import ALIGNMENT_BYTES, BUFFERS, is_aligned
-from objstore.storage.drive import DriveUsage, ShardLink, TrashReport
+from objstore.storage.drive import DriveUsage, NamePage, ShardLink
 from objstore.storage.format import (
     PREFIX_BYTES,
     Buffer,
@@ -55,15 +54,16 @@ from objstore.storage.format import (
     encode_prefix,
     parse_name,
 )
-from objstore.storage.headroom import usage_of
+from objstore.storage.headroom import full_error, usage_of
 from objstore.storage.layout import (
     IDENTITY_NAME,
     QUARANTINE_NAME,
     SHARDS_NAME,
     TMP_NAME,
-    TRASH_NAME,
     complete_drive,
 )
+from objstore.storage.listings import Listings
+from objstore.storage.new_files import NO_DIRECT_IO, NewFiles
 from objstore.storage.open_shards import (
     GENERATION_MAX,
     OpenShard,
@@ -75,12 +75,11 @@ from objstore.storage.open_shards import (
 from objstore.storage.publish import sync_directory
 from objstore.storage.read_history import ReadHistory
 from objstore.storage.system import FAILURES, System
+from objstore.storage.trash import Trash, trash_paths
 
 __all__ = ["ShardDirectory"]
 
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT)
-_NO_UNNAMED_FILES: Final = (errno.EOPNOTSUPP, errno.EISDIR, errno.EINVAL, errno.ENOENT)
-_NO_DIRECT_IO: Final = (errno.EINVAL, errno.EOPNOTSUPP)
 _NO_NOWAIT_READS: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
 _NO_MORE_FILES: Final = (errno.EMFILE, errno.ENFILE)
 _CACHED_READ_BYTES_MAX: Final = 1 * MIB
@@ -95,7 +94,8 @@ _AMPLE_FILES: Final = 100_000
 _AMPLE_S: Final = 0.1
 """How long, in seconds, shard writes skip further free-space checks after one check has found plenty of space and inodes."""
 _SETTLED_S: Final = 1.0
-_NS_PER_MS: Final = 1_000_000
+_MARGIN_BYTES: Final = 16 * MIB
+"""The space above the reserve that writes keep free at the expense of the trash, for the catalog and for concurrent writes."""
 
 
 class ShardDirectory:
@@ -116,14 +116,14 @@ class ShardDirectory:
         self._system = system
         self._identity_path = directory / IDENTITY_NAME
         self._shards = directory / SHARDS_NAME
-        self.trash = directory / TRASH_NAME
         self._identity_stamp = _stamp(self._identity_path)
-        self._uses_unnamed_files = True
-        self._writes_directly = True
+        self._new_files = NewFiles(directory, system)
         self._reads_directly = True
         self._completing = Lock()
         self._history = ReadHistory()
         self._open_shards = OpenShards(cache_size)
+        self.trash = Trash(directory, system, self._close_purged)
+        self._listings = Listings()
         self._identity_valid_until_s = 0.0
         self._ample_until_s = 0.0
         self._fan_out: dict[str, Path] = {}
@@ -189,7 +189,7 @@ class ShardDirectory:
         """
         with self._completing:
             self.check_in_service()
-            for path in (self._root, self._shards, self.trash):
+            for path in (self._root, self._shards, self.trash.path):
                 with suppress(OSError):
                     if abs(time() - path.stat().st_mtime) < _SETTLED_S:
                         return
@@ -277,7 +277,7 @@ class ShardDirectory:
             finally:
                 os.close(fd)
         except OSError as error:
-            if error.errno not in _NO_DIRECT_IO:
+            if error.errno not in NO_DIRECT_IO:
                 raise
             self._reads_directly = False
             return None
@@ -306,15 +306,18 @@ class ShardDirectory:
 
     @property
     def open_files_count(self) -> int:
-        return len(self._open_shards)
+        return len(self._open_shards) + len(self._listings)
 
     def close_idle(self) -> None:
         """Close the cached shard files that have not been read since this method was last called."""
         self._open_shards.evict_idle()
+        self._listings.close_idle()
 
     def close_files(self) -> None:
         """Close all cached shard files. A file that is being read is closed when that read ends."""
         self._open_shards.evict_all()
+        self._listings.close()
+        self.trash.close()
 
     def stat(self, shard_id: ShardId) -> ShardHeader:
         fd = self._open(shard_id, with_trash=False)
@@ -345,7 +348,7 @@ class ShardDirectory:
                 fcntl.fcntl(fd, fcntl.F_SETFL, flags | machine.DIRECT)
                 return verify_all(fd, shard_id)
             except OSError as error:
-                if error.errno not in _NO_DIRECT_IO:
+                if error.errno not in NO_DIRECT_IO:
                     raise
                 self._reads_directly = False
                 fcntl.fcntl(fd, fcntl.F_SETFL, flags)
@@ -368,67 +371,30 @@ class ShardDirectory:
         return count
 
     def _move_to_trash(self, path: Path, now: Instant) -> bool:
-        """Move a shard file to the trash, with `now` as its deletion time. Return False if the move fails for lack of space."""
-        try:
-            os.utime(path, ns=(now * _NS_PER_MS, now * _NS_PER_MS))
-            self._system.rename(path, self.trash / path.name)
-        except OSError as error:
-            if error.errno not in _FULL:
-                raise
+        if self.trash.add(path, now):
+            return True
+        if self.trash.path.is_dir():
             return False
-        return True
+        with suppress(DriveUnavailable):
+            self._restore_folders()
+        return self.trash.add(path, now)
 
-    def purge_trash(
-        self, deleted_before: Instant | None, *, now: Instant | None = None
-    ) -> TrashReport:
-        """Permanently delete the shards that were moved to the trash before `deleted_before`, or all if it is None.
-
-        If a shard's deletion time is later than `now`, the clock was ahead when it was deleted. That time is reset to `now`, so
-        that the shard does not stay in the trash for too long.
-        """
+    def advance(self, work: Iterator[int | None], count: int) -> list[int | None]:
+        """Run up to `count` iterations of a walk through the trash, and return their results."""
         self.check_in_service()
-        count = size = 0
         try:
-            with os.scandir(self.trash) as entries:
-                for entry in entries:
-                    # Skip folders, because a NAS may put its own index folder into every directory.
-                    if entry.is_dir():
-                        continue
-                    status = entry.stat()
-                    if deleted_before is None or status.st_mtime_ns < deleted_before * _NS_PER_MS:
-                        self._system.unlink(Path(entry.path))
-                        if (shard_id := parse_name(entry.name)) is not None:
-                            self._open_shards.drop((shard_id,))
-                        count += 1
-                        size += status.st_size if status.st_nlink == 1 else 0
-                    elif now is not None and status.st_mtime_ns > now * _NS_PER_MS:
-                        os.utime(entry.path, ns=(now * _NS_PER_MS, now * _NS_PER_MS))
+            return list(islice(work, count))
         except OSError as error:
             raise self._translated(error) from error
-        return TrashReport(count, size)
 
-    def trash_bytes(self) -> int:
-        self.check_in_service()
-        size = 0
-        names: Counter[int] = Counter()
-        try:
-            with os.scandir(self.trash) as entries:
-                for entry in entries:
-                    with suppress(FileNotFoundError):
-                        status = entry.stat()
-                        if status.st_nlink > 1:  # Only removing the last hard link frees space.
-                            names[status.st_ino] += 1
-                            if names[status.st_ino] != status.st_nlink:
-                                continue
-                        size += 0 if entry.is_dir() else status.st_size
-        except OSError as error:
-            raise self._translated(error) from error
-        return size
+    def _close_purged(self, name: str) -> None:
+        if (shard_id := parse_name(name)) is not None:
+            self._open_shards.drop((shard_id,))
 
-    def list_names(self, directory: int) -> tuple[str, ...]:
+    def list_page(self, directory: int, cursor: bytes) -> NamePage:
         self.check_in_service()
         try:
-            return tuple(sorted(os.listdir(self._shards / f"{directory:02x}")))  # noqa: PTH208 -- names, no paths
+            return self._listings.page(self._shards / f"{directory:02x}", cursor)
         except OSError as error:
             raise self._translated(error) from error
 
@@ -450,7 +416,7 @@ class ShardDirectory:
         return self._directory(shard_id) / shard_id.name
 
     def _check_space(self, size_bytes: int) -> None:
-        """Raise `StorageFull` if a write would cut into the drive's free-space reserve, even after emptying the trash."""
+        """Free as much of the trash as a write needs. Raise `StorageFull` if it would still cut into the drive's reserve."""
         now_s = monotonic()
         if now_s < self._ample_until_s:
             self.check_in_service()
@@ -459,25 +425,15 @@ class ShardDirectory:
         has_files = not usage.total_files or usage.free_files > usage.reserve_files + _AMPLE_FILES
         if has_files and usage.takes_bytes(size_bytes + _AMPLE_BYTES):
             self._ample_until_s = now_s + _AMPLE_S
-        if usage.takes(size_bytes):
-            return
-        if self.purge_trash(None).shards_count and (usage := self.usage()).takes(size_bytes):
-            return
-        if usage.takes_bytes(size_bytes):
-            raise StorageFull(
-                "the filesystem has free space but is almost out of inodes (see `df -i`)",
-                drive=self._drive_id,
-                directory=str(self._root),
-                free_files=usage.free_files,
-                reserve_files=usage.reserve_files,
-            )
-        raise StorageFull(
-            "drive has reached its free-space reserve",
-            drive=self._drive_id,
-            directory=str(self._root),
-            free_bytes=usage.free_bytes,
-            reserve_bytes=usage.reserve_bytes,
-        )
+        wanted_bytes = size_bytes + min(_MARGIN_BYTES, usage.reserve_bytes)
+        if not usage.takes(wanted_bytes):
+            try:
+                self.trash.free(lambda: self.usage().takes(wanted_bytes))
+            except OSError as error:
+                raise self._translated(error) from error
+            usage = self.usage()
+        if not usage.takes(size_bytes):
+            raise full_error(usage, size_bytes, self._drive_id, self._root)
 
     def _publish(self, shard: NewShard, parent: Path) -> Path | None:
         """Write and sync one shard file, link it under its final name, and return its path.
@@ -486,9 +442,9 @@ class ShardDirectory:
         """
         prefix = encode_prefix(shard)
         path = parent / shard.header.shard_id.name
-        temporary, fd = self._open_new(parent, path)
+        temporary, fd = self._new_files.open(parent, path)
         try:
-            self._fill(fd, prefix, shard.payload)
+            self._new_files.fill(fd, prefix, shard.payload)
             self._sync(fd)
             return path if self._name(fd, temporary, shard, path) else None
         finally:
@@ -496,58 +452,20 @@ class ShardDirectory:
             if temporary is not None:
                 self._system.unlink(temporary)
 
-    def _fill(self, fd: int, prefix: bytes, payload: Buffer) -> None:
-        """Write a shard file's contents, with direct I/O if the buffer is aligned and the filesystem supports it.
-
-        Direct I/O is preferred because copying a large payload into the page cache costs more than the rest of the write.
-        """
-        if self._writes_directly and isinstance(payload, memoryview) and is_aligned(payload):
-            pieces = _aligned_pieces(prefix, payload)
-            try:
-                self._system.write_direct(fd, pieces)
-            except OSError as error:
-                if error.errno not in _NO_DIRECT_IO:
-                    raise
-                self._writes_directly = False
-            else:
-                if len(payload) % ALIGNMENT_BYTES:
-                    self._system.truncate(fd, len(prefix) + len(payload))
-                return
-        self._system.allocate(fd, len(prefix) + len(payload))
-        self._system.write(fd, (prefix, payload))
-
-    def _open_new(self, parent: Path, path: Path) -> tuple[Path | None, int]:
-        if self._uses_unnamed_files:
-            try:
-                return None, self._system.open_unnamed(parent)
-            except OSError as error:
-                if error.errno not in _NO_UNNAMED_FILES or not parent.is_dir():
-                    raise
-                self._uses_unnamed_files = False
-        temporary = self._root / TMP_NAME / path.name
-        temporary.unlink(missing_ok=True)
-        return temporary, self._system.open_named(temporary)
-
     def _name(self, fd: int, temporary: Path | None, shard: NewShard, path: Path) -> bool:
         """Link a new shard file under its final name. Return False if an identical shard already has that name.
 
         If a corrupt file has that name, it is moved to the quarantine directory and replaced.
         """
         try:
-            self._link(fd, temporary, path)
+            self._new_files.link(fd, temporary, path)
         except FileExistsError:
             if self._has_identical(shard):
                 return False
             self._system.rename(path, self._root / QUARANTINE_NAME / path.name)
             self._open_shards.drop((shard.header.shard_id,))
-            self._link(fd, temporary, path)
+            self._new_files.link(fd, temporary, path)
         return True
-
-    def _link(self, fd: int, temporary: Path | None, path: Path) -> None:
-        if temporary is None:
-            self._system.link_unnamed(fd, path)
-        else:
-            self._system.link(temporary, path)
 
     def _has_identical(self, shard: NewShard) -> bool:
         """Return True if the stored shard with the same ID has the same payload, and False if the stored shard is corrupt.
@@ -622,12 +540,14 @@ class ShardDirectory:
         except FileNotFoundError:
             pass
         except OSError as error:
-            if direct and error.errno in _NO_DIRECT_IO:
+            if direct and error.errno in NO_DIRECT_IO:
                 raise
             raise self._translated(error) from error
         if with_trash:
             with suppress(OSError):
-                return os.open(self.trash / name, flags)
+                for path in trash_paths(self._root, name):
+                    with suppress(FileNotFoundError):
+                        return os.open(path, flags)
         self.check_in_service()
         raise ShardMissing("shard is missing from its drive", drive=self._drive_id, shard=name)
 
@@ -676,16 +596,3 @@ def _stamp(path: Path) -> tuple[int, int, int, int]:
     """Return the `stat` fields that reveal a replaced or modified identity file."""
     status = path.stat()
     return status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns
-
-
-def _aligned_pieces(prefix: bytes, payload: memoryview) -> list[memoryview]:
-    """Return a shard file's contents as aligned buffers. The last one is zero-padded, so the caller must truncate the file."""
-    buffer = BUFFERS.take(len(prefix) + ALIGNMENT_BYTES)
-    head, last = buffer[: len(prefix)], buffer[len(prefix) :]
-    head[:] = prefix
-    whole = len(payload) - len(payload) % ALIGNMENT_BYTES
-    if whole == len(payload):
-        return [head, payload]
-    rest = payload[whole:]
-    last[:] = bytes(rest).ljust(ALIGNMENT_BYTES, b"\0")
-    return [head, payload[:whole], last]

@@ -1,6 +1,6 @@
 """Advisory lock that keeps deleted shards in the trash while another process, such as a backup, still needs them.
 
-Only the periodic purge respects the lock: a drive that runs out of space empties its trash regardless. The lock also has no
+Only the periodic purge respects the lock: a drive that runs out of space purges its trash regardless. The lock also has no
 effect on a filesystem that cannot lock directories.
 """
 
@@ -16,7 +16,7 @@ __all__ = ["lock_for_purge", "suspend_purge"]
 
 
 def suspend_purge(trash: Path) -> AbstractContextManager[bool]:
-    """Return a context manager that keeps a drive's trash from being purged. It first waits for a running purge to finish."""
+    """Return a context manager that keeps a drive's trash from being purged. It first waits for the current step of a purge."""
     return _locked(trash, fcntl.LOCK_SH)
 
 

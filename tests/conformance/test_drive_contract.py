@@ -21,6 +21,7 @@ from objstore.storage import (
     ShardId,
     format_drive,
 )
+from objstore.storage.drive import NamePage
 from objstore.storage.format import CHUNK_BYTES, PREFIX_BYTES, directory_name
 from tests.kit.fakes.far_node import RemoteNode
 from tests.kit.fakes.memory_drive import MemoryDrive
@@ -321,7 +322,7 @@ def test_a_link_outlives_its_source(bench):
             == await bench.drive.verify(name)
             == shard.header.named(name)
         )
-        assert name.name in await bench.drive.list_names(int(directory_name(name), 16))
+        assert name.name in (await bench.drive.list_page(int(directory_name(name), 16))).names
         await bench.drive.delete([name], at_once=True)
         with pytest.raises(ShardMissing):
             await bench.drive.link([(source, name)])
@@ -338,10 +339,10 @@ def test_trash_is_purged_by_age(bench):
     async def story():
         await bench.drive.write([old, new])
         await bench.drive.delete([old.header.shard_id])
-        bench.clock.time = Instant(6_000)
+        bench.clock.time = Instant(7_200_000)
         await bench.drive.delete([new.header.shard_id])
         assert await bench.drive.trash_bytes() == 2 * (PREFIX_BYTES + 3)
-        report = await bench.drive.purge_trash(Instant(6_000))
+        report = await bench.drive.purge_trash(Instant(3_600_000))
         assert (report.shards_count, report.size_bytes) == (1, PREFIX_BYTES + 3)
         with pytest.raises(ShardMissing):
             await bench.drive.read(old.header.shard_id, start=0, length=3)
@@ -374,10 +375,9 @@ def test_names_are_listed_in_their_directory(bench):
 
     async def story():
         await bench.drive.write(shards)
-        assert await bench.drive.list_names(directory) == tuple(
-            sorted(shard.header.shard_id.name for shard in shards)
-        )
-        assert await bench.drive.list_names((directory + 1) % 256) == ()
+        page = await bench.drive.list_page(directory)
+        assert sorted(page.names) == sorted(shard.header.shard_id.name for shard in shards)
+        assert await bench.drive.list_page((directory + 1) % 256) == NamePage(())
 
     anyio.run(story)
 
@@ -417,7 +417,7 @@ def test_drive_that_is_gone_says_so(bench):
             lambda: drive.verify(shard_id),
             lambda: drive.delete([shard_id]),
             lambda: drive.purge_trash(Instant(1)),
-            lambda: drive.list_names(0),
+            lambda: drive.list_page(0),
         ):
             with pytest.raises(DriveUnavailable):
                 await call()

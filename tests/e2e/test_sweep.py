@@ -34,7 +34,7 @@ def bytes_on(directories):
     """Return the bytes of all shard files, those in the trash as well."""
     total = 0
     for directory in directories:
-        for pattern in ("shards/*/*", "trash/*", "trash/*/*"):
+        for pattern in ("shards/*/*", "trash/*", "trash/dated/*/*"):
             for path in directory.glob(pattern):
                 with contextlib.suppress(FileNotFoundError):
                     total += path.stat().st_size if path.is_file() else 0

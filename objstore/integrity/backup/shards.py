@@ -28,8 +28,9 @@ from objstore.model.objects import Extent
 from objstore.replication.data_rings import DataRings
 from objstore.sqlite.file import NO_SPACE
 from objstore.storage.format import ShardId
-from objstore.storage.layout import TRASH_NAME, shard_path
+from objstore.storage.layout import shard_path
 from objstore.storage.open_shards import verify_file
+from objstore.storage.trash import trash_paths
 
 __all__ = ["ShardSaver", "copy_shard", "is_full", "link", "link_shard", "link_unless_due"]
 
@@ -121,7 +122,7 @@ class ShardSaver:
         others = (path for slot, path in self.sources.items() if slot != home)
         for directory in (self.sources[home], *others):
             yield shard_path(directory, shard_id)
-            yield directory / TRASH_NAME / shard_id.name
+            yield from trash_paths(directory, shard_id.name)
         for drives in self.earlier:
             yield from (shard_path(directory, shard_id) for directory in drives.values())
 

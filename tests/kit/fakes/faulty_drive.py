@@ -18,7 +18,7 @@ import msgspec
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
-from objstore.storage.drive import DriveUsage, TrashReport
+from objstore.storage.drive import DriveUsage, NamePage, TrashReport
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 from tests.kit.fakes.memory_drive import MemoryDrive
 
@@ -140,10 +140,10 @@ class FaultyDrive:
         await self._before("trash_bytes")
         return await self._inner.trash_bytes()
 
-    async def list_names(self, directory: int) -> tuple[str, ...]:
-        """See `Drive.list_names`."""
-        await self._before("list_names")
-        return await self._inner.list_names(directory)
+    async def list_page(self, directory: int, cursor: bytes = b"") -> NamePage:
+        """See `Drive.list_page`."""
+        await self._before("list_page")
+        return await self._inner.list_page(directory, cursor)
 
     async def _before(self, operation: str) -> Effect | None:
         """Count the operation; fail or stall as told; return what is to happen to a write."""

@@ -19,7 +19,7 @@ from objstore.model.errors import (
 )
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import DriveId
-from objstore.storage.drive import DriveUsage, TrashReport
+from objstore.storage.drive import DriveUsage, NamePage, TrashReport
 from objstore.storage.format import (
     CHUNK_BYTES,
     PREFIX_BYTES,
@@ -147,15 +147,18 @@ class MemoryDrive:
         self._check_in_service()
         return sum(len(file) for _, file in self._trash.values())
 
-    async def list_names(self, directory: int) -> tuple[str, ...]:
-        """See `Drive.list_names`."""
+    async def list_page(self, directory: int, cursor: bytes = b"") -> NamePage:
+        """See `Drive.list_page`. Pages are tiny, so that every caller has to continue."""
         self._check_in_service()
         wanted = f"{directory:02x}"
-        return tuple(
+        names = [
             name
             for name in sorted(self.files)
-            if (shard_id := parse_name(name)) is not None and directory_name(shard_id) == wanted
-        )
+            if name > cursor.decode()
+            and (shard_id := parse_name(name)) is not None
+            and directory_name(shard_id) == wanted
+        ]
+        return NamePage(tuple(names[:2]), names[1].encode() if names[2:] else b"")
 
     def _check_in_service(self) -> None:
         if self.is_away:

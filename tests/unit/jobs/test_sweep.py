@@ -34,6 +34,7 @@ from objstore.s3.inputs import (
 from objstore.service.copying import CopyService
 from objstore.service.multipart import MultipartService
 from objstore.service.objects import ObjectService
+from objstore.storage.drive import NamePage
 from objstore.storage.format import parse_name
 
 BIG = b"x" * 10_000
@@ -42,12 +43,17 @@ DAY_MS = 86_400_000
 KEY = ObjectKey(b"m")
 
 
-def sweeper_of(world, *, catalog=None, guard=None, **settings):
+def sweeper_of(world, *, catalog=None, guard=None, directories=(), **settings):
     homes = world.store._homes
     settings = {"age_s": 86_400.0, "every_s": 3_600.0, "slice_rows": 3, **settings}
     return Sweeper(
         catalog or world.plain_catalog,
-        Places({drive.drive_id: drive for drive in world.drives}, homes),
+        Places(
+            {one.drive_id: one for one in world.drives},
+            homes,
+            world.plain_control,
+            lambda: directories,
+        ),
         world.ids,
         world.clock,
         settings=SweepSettings(**settings),
@@ -143,7 +149,7 @@ def test_everything_that_is_referred_to_stays(run, references_max):
         later(world)
         report = await sweeper_of(world, references_max=references_max).sweep()
         assert (report.trashed_shards, world.files_count()) == (3, held)
-        assert (report.passes > 1) == (references_max == 2)
+        assert report.passes == 1
         assert await world.get(bucket, b"k1") == b"new1" * 1_000
         assert await world.get(bucket, KEY) == BIG
 
@@ -172,10 +178,10 @@ def test_foreign_files_stay(run):
         later(world)
         drive = world.drives[0]
 
-        async def list_names(_directory):
-            return ("notes.txt", "0" * 32)
+        async def list_page(_directory, _cursor):
+            return NamePage(("notes.txt", "0" * 32))
 
-        drive.list_names = list_names
+        drive.list_page = list_page
         assert (await sweeper_of(world).sweep()).trashed_shards == 0
 
     run(story)
@@ -395,7 +401,7 @@ def test_drive_that_is_away_is_swept_next_time(run):
 
 @pytest.mark.parametrize("calls", [1, 100, 256, 300, 520, 600, 767])
 def test_crash_in_the_middle_costs_nothing(run, calls):
-    """The next process begins anew: nothing of a sweep is remembered but its fence."""
+    """A short sweep has saved nothing but its fence, so the next process begins anew."""
 
     async def story(world):
         bucket = await world.bucket()
@@ -414,16 +420,16 @@ def test_crash_in_the_middle_costs_nothing(run, calls):
             if left == 0:
                 raise Cut
 
-        real = [drive.list_names for drive in world.drives]
+        real = [drive.list_page for drive in world.drives]
 
-        async def list_names(directory):
+        async def list_page(directory, cursor):
             await cut("", ())
-            return await real[0](directory)
+            return await real[0](directory, cursor)
 
-        world.drives[0].list_names = list_names
+        world.drives[0].list_page = list_page
         with pytest.raises(Cut):
             await sweeper_of(world, catalog=Hooked(world.plain_catalog, cut)).sweep()
-        world.drives[0].list_names = real[0]
+        world.drives[0].list_page = real[0]
         assert await world.get(bucket, KEY) == BIG
         await sweeper_of(world).sweep()
         assert world.files_count() == 3

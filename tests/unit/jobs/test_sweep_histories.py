@@ -61,7 +61,7 @@ class History:
         homes = world.store._homes
         self.sweeper = Sweeper(
             world.plain_catalog,
-            Places({drive.drive_id: drive for drive in world.drives}, homes),
+            Places({drive.drive_id: drive for drive in world.drives}, homes, world.plain_control),
             world.ids,
             world.clock,
             settings=SweepSettings(age_s=86_400.0, every_s=1.0, references_max=3, slice_rows=2),

@@ -19,7 +19,7 @@ ARGUMENTS = {
     "verify": (None,),
     "delete": ([],),
     "purge_trash": (0,),
-    "list_names": (0,),
+    "list_page": (0,),
 }
 OPERATIONS = sorted(
     name

@@ -185,7 +185,7 @@ def test_deleted_shard_is_readable_until_the_trash_is_purged(drive, shard, root)
     """A download that began before the delete can finish. The purge frees the space immediately."""
     drive.delete([shard], at_once=False, now=Instant(5_000))
     assert drive.read(shard, start=0, length=10) == PAYLOAD[:10]
-    drive.purge_trash(None)
+    drive.trash.free(lambda: False)
     assert drive.read_cached(shard, start=0, length=10) is None
     with pytest.raises(ShardMissing):
         drive.read(shard, start=0, length=10)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 
 import pytest
 
@@ -134,10 +135,11 @@ def serve(formatted):
     yield _serve
     for path in [
         *formatted.glob("shards/*/*"),
-        *formatted.glob("trash/*"),
         *formatted.glob("tmp/*"),
     ]:
         path.unlink()
+    shutil.rmtree(formatted / "trash")
+    (formatted / "trash").mkdir()
 
 
 def files(directory):
@@ -436,7 +438,7 @@ def test_folders_that_other_software_creates_in_tmp_and_trash_are_ignored(
     drive.empty_work_directory()
     drive.write([shard])
     drive.delete([shard.header.shard_id], at_once=False, now=Instant(1))
-    assert drive.purge_trash(None).shards_count == 1
+    assert len(list(drive.trash.purge(Instant(2**50), Instant(2)))) == 1
     for index in indexes:
         index.rmdir()  # the next test uses the same directory
 
