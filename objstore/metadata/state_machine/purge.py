@@ -20,7 +20,7 @@ __all__ = ["PURGED_ROWS_MAX", "purge_bucket", "purge_tombstones"]
 
 PURGED_ROWS_MAX: Final = 500
 """The rows that one command removes; the parts of its last upload can exceed that. All replicas must use the same value."""
-_ANY_TIME: Final = Instant(2**62)
+_ANY_TIME: Final = Instant(2**63 - 1)
 
 
 def purge_bucket(state: CatalogState, command: PurgeShard) -> Purged:
