@@ -7,6 +7,8 @@ read. Nothing is moved or rewritten, because a full drive has no space for that.
 
 Rules
     * Run only when the WAL is fully checkpointed and nothing else writes. The file's freelist is then the one every reader sees.
+    * Work in bounded steps, between which writes continue. The freelist is a stack of trunk pages, and SQLite rewrites a trunk
+      page when it allocates from it. So a step resumes at the trunk page where the last one stopped only if that is unchanged.
     * Stop at anything unexpected, because deallocating a page that is in use would destroy data.
     * The pages that SQLite will allocate next, up to 4 MiB, keep their blocks, so deletes work if another program fills the
       drive.
@@ -18,6 +20,7 @@ from __future__ import annotations
 import os
 import struct
 from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -31,7 +34,16 @@ __all__ = ["FreePages", "free_leaves"]
 
 RECLAIM_BYTES_MIN: Final = MIB
 """The minimum reclaimable space, in bytes, that triggers a scan of SQLite's freelist to return its pages to the filesystem."""
+BACKLOG_BYTES_MIN: Final = 8 * MIB
+"""The same minimum under load, where a scan costs a checkpoint. It exceeds the 4 MiB that keep their blocks."""
+STEP_TRUNKS_MIN: Final = 4
+STEP_TRUNKS_MAX: Final = 64
+"""The trunk pages of one step, with and without waiting writes. Each lists up to 4 MiB of free pages."""
+STEP_RUNS_MAX: Final = 1_000
+"""A step takes no further trunk page after it has punched this many holes."""
 HEADER_BYTES: Final = 100
+_ENTRY_BYTES: Final = 4
+"""The space that each free page takes in a trunk page. Trunk pages keep their blocks."""
 
 
 class _Header(NamedTuple):
@@ -40,6 +52,15 @@ class _Header(NamedTuple):
     pages_count: int
     first_trunk: int
     free_count: int
+
+
+class _Trunk(NamedTuple):
+    """A trunk page of the freelist. `left` counts the free pages from it to the end of the list."""
+
+    number: int
+    following: int
+    leaves: Sequence[int]
+    left: int
 
 
 class FreePages:
@@ -55,16 +76,31 @@ class FreePages:
         descriptors = descriptors_of(path)
         # Reuse SQLite's descriptor: closing a second one would drop SQLite's locks.
         self._descriptor = descriptors[0] if len(descriptors) == 1 else -1
-        self._seen: set[int] = set()
-        """The trunk pages of SQLite's freelist that the current scan has already processed."""
+        self._next: _Trunk | None = None
+        """The trunk page at which the scan continues."""
+        self._unreleased_bytes = 0
+        """The space that the scan has yet to return. What remains at its end is overhead of the filesystem."""
         self._unreclaimable_bytes = 0
         self.reclaimable_bytes = 0
         """The drive space, in bytes, that is still allocated to the database's free pages, as of the last measurement."""
         self.is_due = self._descriptor >= 0
         """Whether `reclaim` should run, because the database may have new free pages."""
 
+    def has_backlog(self) -> bool:
+        """Return whether enough free pages have blocks to be worth an early checkpoint. Raises `apsw.Error`."""
+        if self._descriptor < 0:
+            return False
+        pages_count, free_count = self._counts()
+        try:
+            excess_bytes = (
+                self._allocated_bytes(pages_count - free_count) - free_count * _ENTRY_BYTES
+            )
+        except OSError:
+            return False  # SQLite will report the same error
+        return excess_bytes - self._unreclaimable_bytes >= BACKLOG_BYTES_MIN
+
     def reclaim(self, has_writes: Callable[[], bool]) -> None:
-        """Deallocate the database's free pages by punching holes. Stop early if `has_writes` reports that writes are waiting.
+        """Deallocate some free pages by punching holes. The step is shorter if `has_writes` reports that writes are waiting.
 
         The WAL must be fully checkpointed. Raises `apsw.Error`.
         """
@@ -75,49 +111,73 @@ class FreePages:
         except apsw.BusyError:
             return  # an unexpected connection holds the write lock
         try:
-            self.is_due = not self._scan(has_writes)
+            header = self._header()
+            self.is_due = header is not None and self._step(header, has_writes)
         except OSError:
             self.is_due = False  # SQLite will report the same error
         finally:
             self._connection.execute("ROLLBACK")
 
-    def _scan(self, has_writes: Callable[[], bool]) -> bool:
-        """Deallocate the pages on SQLite's freelist, resuming any earlier scan. Return False if pending writes interrupt it."""
-        header = self._header()
-        if header is None:
-            return True
+    def _step(self, header: _Header, has_writes: Callable[[], bool]) -> bool:
+        """Continue the scan of the freelist, or start one. Return whether it needs a further step."""
+        from_first = _trunks(self._read, header, self._page_bytes)
+        first = next(from_first, None)
+        kept_bytes = header.free_count * _ENTRY_BYTES
+        kept_bytes += len(first.leaves) * self._page_bytes if first else 0
         self._measure(header)
-        self._unreclaimable_bytes = min(self._unreclaimable_bytes, self.reclaimable_bytes)
-        if self.reclaimable_bytes - self._unreclaimable_bytes < RECLAIM_BYTES_MIN:
-            return True
-        for trunk, leaves in _freelist(self._read, header, self._page_bytes):
-            if trunk == header.first_trunk or trunk in self._seen:
-                continue
-            if not self._release(leaves):
-                break
-            self._seen.add(trunk)
-            if has_writes():
-                self._measure(header)
+        excess_bytes = max(0, self.reclaimable_bytes - kept_bytes)
+        self._unreclaimable_bytes = min(self._unreclaimable_bytes, excess_bytes)
+        trunks = self._resumed(header)
+        if trunks is None:
+            trunks, self._unreleased_bytes = from_first, excess_bytes
+        runs_count = 0
+        for count, trunk in enumerate(trunks):
+            if excess_bytes - self._unreclaimable_bytes < RECLAIM_BYTES_MIN:
                 return False
-        self._seen.clear()
-        self._measure(header)
-        self._unreclaimable_bytes = self.reclaimable_bytes
-        return True
+            is_long = count >= STEP_TRUNKS_MAX or runs_count >= STEP_RUNS_MAX
+            if is_long or (count >= STEP_TRUNKS_MIN and has_writes()):
+                self._next = trunk
+                return True
+            runs = list(_runs(sorted(trunk.leaves)))
+            if not self._release(runs):
+                self._unreclaimable_bytes = excess_bytes
+                return False
+            runs_count += len(runs)
+            self._measure(header)
+            released_bytes = excess_bytes - (self.reclaimable_bytes - kept_bytes)
+            excess_bytes -= released_bytes
+            self._unreleased_bytes -= released_bytes
+        self._unreclaimable_bytes = max(0, self._unreleased_bytes)
+        # Pages that were freed during the scan lie before its start, and need another scan.
+        return excess_bytes - self._unreclaimable_bytes >= RECLAIM_BYTES_MIN
+
+    def _resumed(self, header: _Header) -> Iterator[_Trunk] | None:
+        """Return the trunks from the one at which the last step stopped, or None if SQLite has allocated from it since."""
+        last, self._next = self._next, None
+        if last is None or last.number == header.first_trunk or last.left >= header.free_count:
+            return None
+        rest = header._replace(first_trunk=last.number, free_count=last.left)
+        trunks = _trunks(self._read, rest, self._page_bytes)
+        return chain([last], trunks) if next(trunks, None) == last else None
 
     def _measure(self, header: _Header) -> None:
-        """Compute the reclaimable space: the allocated size of the file minus the pages in use."""
-        used_bytes = (header.pages_count - header.free_count) * self._page_bytes
-        self.reclaimable_bytes = max(0, os.fstat(self._descriptor).st_blocks * 512 - used_bytes)
+        self.reclaimable_bytes = self._allocated_bytes(header.pages_count - header.free_count)
+
+    def _allocated_bytes(self, used_count: int) -> int:
+        """Return the space that free pages occupy: the allocated size of the file minus the pages in use."""
+        return max(0, os.fstat(self._descriptor).st_blocks * 512 - used_count * self._page_bytes)
+
+    def _counts(self) -> tuple[int, int]:
+        return self._connection.pragma("page_count"), self._connection.pragma("freelist_count")
 
     def _header(self) -> _Header | None:
         """Read the header from the database file. Return None if it is out of date because the WAL holds a newer header."""
         header = _Header(*struct.unpack_from(">III", self._read(0, HEADER_BYTES), 28))
-        seen = self._connection.pragma("page_count"), self._connection.pragma("freelist_count")
-        return header if seen == (header.pages_count, header.free_count) else None
+        return header if self._counts() == (header.pages_count, header.free_count) else None
 
-    def _release(self, pages: Sequence[int]) -> bool:
-        """Punch holes for these pages. Return False if the filesystem does not support that."""
-        for first, end in _runs(sorted(pages)):
+    def _release(self, runs: Sequence[tuple[int, int]]) -> bool:
+        """Punch holes for these ranges of pages. Return False if the filesystem does not support that."""
+        for first, end in runs:
             offset, size_bytes = (first - 1) * self._page_bytes, (end - first) * self._page_bytes
             if not machine.give_back(self._descriptor, offset, size_bytes):
                 return False
@@ -137,13 +197,13 @@ def free_leaves(descriptor: int, page_bytes: int) -> Iterator[int]:
         return os.pread(descriptor, size_bytes, offset)
 
     header = _Header(*struct.unpack_from(">III", read(0, HEADER_BYTES), 28))
-    for _, leaves in _freelist(read, header, page_bytes):
-        yield from leaves
+    for trunk in _trunks(read, header, page_bytes):
+        yield from trunk.leaves
 
 
-def _freelist(
+def _trunks(
     read: Callable[[int, int], bytes], header: _Header, page_bytes: int
-) -> Iterator[tuple[int, Sequence[int]]]:
+) -> Iterator[_Trunk]:
     """Yield each trunk page of SQLite's freelist with its leaf pages. Stop at a trunk page that looks corrupt."""
     trunk, left = header.first_trunk, header.free_count
     while 1 < trunk <= header.pages_count and left > 0:
@@ -154,7 +214,7 @@ def _freelist(
         leaves = struct.unpack_from(f">{count}I", page, 8)
         if leaves and not 1 < min(leaves) <= max(leaves) <= header.pages_count:
             return
-        yield trunk, leaves
+        yield _Trunk(trunk, following, leaves, left)
         trunk, left = following, left - count - 1
 
 

@@ -7,13 +7,14 @@ After a complete checkpoint (`restart`) the WAL keeps its disk blocks, so delete
 drive. `truncate` releases those blocks, unless the drive is full. If the drive is too full to checkpoint the WAL, `free_space`
 releases the space that the `BallastFile` reserves. That file grows with the WAL, so that its space suffices for the checkpoint.
 
-Free pages are returned to the filesystem when the writer is idle, and under load after each complete checkpoint (`FreePages`).
+Free pages are returned to the filesystem in short steps (`FreePages`), each after a complete checkpoint. A step runs when
+the writer is idle. Under load, 8 MiB of free pages make checkpoints due, at intervals that leave 80% of the time to commits.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from time import perf_counter
+from time import monotonic, perf_counter
 from typing import Final
 
 import apsw
@@ -37,6 +38,9 @@ It is enough for one checkpoint of new pages, and for the deletes after it.
 """
 IDLE_S: Final = 0.5
 """How long the catalog writer must be idle before it checkpoints the whole WAL."""
+RECLAIM_PAUSE_S: Final = 0.25
+RECLAIM_PAUSE_FACTOR: Final = 4
+"""Under load, the pause after a step of reclamation is this many times the step's duration, and at least `RECLAIM_PAUSE_S`."""
 
 
 class WalLimiter:
@@ -57,6 +61,8 @@ class WalLimiter:
         self._page_bytes: int = connection.pragma("page_size")
         self._pages: int = wal_size_bytes(connection) // self._page_bytes
         self._due_bytes = CHECKPOINT_BYTES
+        self._look_at_s = 0.0
+        self._has_backlog = False
         self.is_checkpointed = True
         """Whether the WAL is fully checkpointed, so that the next commit can write from the start of the WAL file again."""
         connection.set_wal_hook(self._on_wal)
@@ -83,11 +89,11 @@ class WalLimiter:
 
     @property
     def is_due(self) -> bool:
-        """Whether the WAL has grown enough for `checkpoint_if_due` to run a checkpoint."""
+        """Whether `checkpoint_if_due` will run a checkpoint, because the WAL has grown enough or free pages are waiting."""
         wal_bytes = self._pages * self._page_bytes
         if wal_bytes < CHECKPOINT_BYTES:
             self._due_bytes = CHECKPOINT_BYTES
-        return wal_bytes >= min(self._due_bytes, TRUNCATE_BYTES)
+        return self._has_backlog or wal_bytes >= min(self._due_bytes, TRUNCATE_BYTES)
 
     @property
     def wait_s(self) -> float | None:
@@ -104,7 +110,7 @@ class WalLimiter:
     def maintain(self, has_writes: Callable[[], bool]) -> None:
         """Checkpoint the WAL, return free pages to the filesystem and reallocate the ballast file. Raises `apsw.Error`.
 
-        The writer calls this when it is idle. The release of free pages stops as soon as `has_writes` reports a waiting write.
+        The writer calls this when it is idle. The release of free pages stops early if `has_writes` reports a waiting write.
         """
         self.restart()
         self.reclaim(has_writes)
@@ -112,21 +118,31 @@ class WalLimiter:
 
     def reclaim(self, has_writes: Callable[[], bool]) -> None:
         """Return free pages to the filesystem, if the WAL is fully checkpointed. Raises `apsw.Error`."""
+        self._has_backlog = False
         is_complete = self.is_empty or self.is_checkpointed
         if is_complete and self._reset(apsw.SQLITE_CHECKPOINT_RESTART) and self.is_checkpointed:
             self._free_pages.reclaim(has_writes)
 
+    def look_for_free_pages(self) -> None:
+        """Make a checkpoint due if many free pages still have their blocks. Call it after commits. Raises `apsw.Error`."""
+        if (now := monotonic()) >= self._look_at_s:
+            self._look_at_s = now + RECLAIM_PAUSE_S
+            self._has_backlog = self._free_pages.has_backlog()
+
     def checkpoint_if_due(self, has_writes: Callable[[], bool]) -> None:
-        """Run a checkpoint if the WAL has grown enough, then reclaim free pages. Raises `apsw.Error`."""
-        wal_bytes = self._pages * self._page_bytes
+        """Run a checkpoint if one is due, then reclaim free pages. Raises `apsw.Error`."""
+        self.look_for_free_pages()
         if not self.is_due:
             return
+        wal_bytes, started = self._pages * self._page_bytes, monotonic()
         if self.is_oversized:
             self.truncate()
         else:
             self._checkpoint(apsw.SQLITE_CHECKPOINT_PASSIVE)
-            self._due_bytes = wal_bytes + CHECKPOINT_STEP_BYTES
+            self._due_bytes = max(CHECKPOINT_BYTES, wal_bytes + CHECKPOINT_STEP_BYTES)
         self.reclaim(has_writes)
+        now = monotonic()
+        self._look_at_s = now + max(RECLAIM_PAUSE_S, RECLAIM_PAUSE_FACTOR * (now - started))
 
     def truncate(self) -> None:
         """Checkpoint the whole WAL and truncate it, unless a reader blocks that. Raises `apsw.Error`.

@@ -323,6 +323,8 @@ class CatalogWriter:
             self._transactor.commit()
         except Exception as error:  # noqa: BLE001 - the outcome may be unknown, so no error may be reported as a rejection
             results = self._retry_or_fail(batch, error)
+        else:
+            self._maintain_wal(self._wal.look_for_free_pages)
         self._call_loop(self._finish_batch, batch, results)
 
     def _apply_and_commit(self, batch: Sequence[_Queued]) -> None:
