@@ -13,6 +13,7 @@ from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId
@@ -29,6 +30,8 @@ class ReplicaStores:
     def __init__(self, host: ReplicaHost, transport: LocalTransport) -> None:
         self.stamp: Clock | None = None
         """The clock with which leaders timestamp log entries. Set only in a cluster, because its nodes' clocks may differ."""
+        self.permit = PackingPermit(is_granted=True)
+        """Whether the files may store packed records. A cluster node replaces it before it opens them."""
         self._host = host
         self._transport = transport
         self._unusable: dict[DriveId, Exception] = {}

@@ -17,6 +17,7 @@ from objstore.cluster.rings import METADATA_RINGS, publish_ring
 from objstore.drives.directories import DataDirectories
 from objstore.membership.drive_rollback import rebuild_if_rolled_back, register_acknowledged
 from objstore.membership.local_replicas import LocalReplicas
+from objstore.membership.packing_level import grant_on_request, initial_permit
 from objstore.metadata.nodes.bootstrap import FOUNDED, nodes_without_replicas
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.observability.health import Readiness
@@ -47,6 +48,8 @@ async def open_catalog(
     peers.watch.on_change = lambda _transition: node.coordination.wake()
     stack.push_async_callback(node.close)
     replicas = LocalReplicas(node, patient, sites)
+    replicas.permit = permit = await initial_permit(control)
+    await stack.enter_async_context(background(partial(grant_on_request, permit, control)))
     stack.push_async_callback(replicas.close)
     stores = await replicas.open()
     logs = {store.replica: store.log_ends for store in stores}

@@ -28,6 +28,7 @@ __all__ = [
     "LINKED_DATA",
     "OBJECT_LOCK",
     "OUTBOUND_TARGETS",
+    "PACKED_RECORDS",
     "POINT_IN_TIME_RESTORE",
     "REPLICATION_TRACKING",
     "SNAPSHOTS",
@@ -142,7 +143,11 @@ BATCHED_PURGES: Final = Feature(
     "bucket deletion in batches", 4, ("CloseShardForPurge", "PurgeShard", "PurgeTombstones")
 )
 
+PACKED_RECORDS: Final = Feature("packed catalog records", 4, ())
+"""Catalog format 6. The form is local to each file, but it would prevent the rollback of a node."""
+
 FEATURES: Final = (
+    PACKED_RECORDS,
     BATCHED_PURGES,
     SNAPSHOTS,
     LINKED_DATA,

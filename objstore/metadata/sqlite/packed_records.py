@@ -78,7 +78,7 @@ def triggers() -> str:
     """Return the SQL script of `PACKED_FORMAT`. `INSERT OR REPLACE` fires its triggers only with `PRAGMA recursive_triggers`."""
     events = (
         ("deleted", "DELETE", ""),
-        ("updated", "UPDATE OF record", " AND new.record!=old.record"),
+        ("updated", "UPDATE OF record", " AND substr(new.record,1,18)!=substr(old.record,1,18)"),
     )
     return "".join(
         f"CREATE TRIGGER {table}_{name} AFTER {event} ON {table} WHEN {_IS_PACKED.format('old.')}{condition}\n"

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 import apsw
 
+from objstore.metadata.sqlite.packed_records import unpacked
 from objstore.metadata.state_machine.records import PART_CODEC, VERSION_CODEC
 from objstore.model.objects import ExtentBody
 from objstore.storage.format import PREFIX_BYTES
@@ -101,7 +102,8 @@ def catalog_rows(directory: Path) -> list[Row]:
     with closing(apsw.Connection(str(directory / "catalog.sqlite"), flags=flags)) as connection:
         for table in _PRIMARY_KEYS:
             names = [column[1] for column in connection.execute(f"PRAGMA table_info({table})")]
-            query = f"SELECT * FROM {table} WHERE shard IN (SELECT number FROM shards WHERE partition>=0)"
+            columns = ", ".join([*names[:-1], unpacked(table)])
+            query = f"SELECT {columns} FROM {table} WHERE shard IN (SELECT number FROM shards WHERE partition>=0)"
             rows += [
                 Row(table, dict(zip(names, row, strict=True))) for row in connection.execute(query)
             ]
