@@ -217,6 +217,14 @@ groups:
           summary: Metadata has reduced redundancy.
           description: "{{ $value }} metadata replicas of {{ $labels.job }} are offline or unreadable."
           runbook: docs/runbook.md#objstoremetadatadegraded
+      - alert: ObjstoreMetadataCopyStuck
+        expr: objstore_metadata_copies_stuck > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A metadata replica is not catching up.
+          description: "{{ $value }} copies of metadata partitions from {{ $labels.instance }} repeat or make no progress."
+          runbook: docs/runbook.md#objstoremetadatacopystuck
       - alert: ObjstoreDataWithoutRedundancy
         expr: sum by (namespace, job) (objstore_repair_queue_extents{redundancy="none"}) > 0
         for: 15m

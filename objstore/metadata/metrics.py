@@ -61,4 +61,9 @@ def register_catalog_metrics(
             "Rows copied to lagging replicas since the start.",
             lambda: replicas().snapshot_rows,
         ),
+        Gauge(
+            "objstore_metadata_copies_stuck",
+            "Copies of metadata partitions from this node that repeat or make no progress.",
+            lambda: len(replicas().copy_problems),
+        ),
     )

@@ -31,6 +31,7 @@ from objstore.jobs.pauses import Pauses
 from objstore.jobs.repair import Repairer
 from objstore.jobs.runner import JobRunner
 from objstore.metadata.metrics import register_catalog_metrics
+from objstore.metadata.replicas.copy_status import copies_notice
 from objstore.metadata.replicas.statistics import ReplicaStatistics
 from objstore.model.errors import ObjstoreError, StorageFull
 from objstore.model.host_id import HOST_ID_BYTES, new_host_id
@@ -183,6 +184,9 @@ async def _open_store(process: Process, settings: Settings) -> Backend:
             next_step="free some space or inodes on the drives (see `df -h` and `df -i`)",
         ) from error
     register_catalog_metrics(process.metrics, backend.catalog_writers, backend.replica_statistics)
+    process.readiness.add_notice(
+        "replica-copies", lambda: copies_notice(backend.replica_statistics().copy_problems)
+    )
     if process.mode is not Mode.SERVER:
         return await _offline_backend(backend, process.mode)
     _check_block_size(backend)

@@ -95,6 +95,7 @@ CASES = [
             "objstore_metadata_replicas_unreadable": "1x20",
         },
     ),
+    ("MetadataCopyStuck", 6, {"objstore_metadata_copies_stuck": "1x10"}),
     ("DataWithoutRedundancy", 16, {'objstore_repair_queue_extents|redundancy="none"': "1x20"}),
     ("RepairBacklog", 361, {'objstore_repair_queue_extents|redundancy="reduced"': "1x400"}),
     ("DataUnrecoverable", 2, {"objstore_scrub_unrecoverable_objects": "0 1x9"}),

@@ -332,6 +332,9 @@ class Coordinator:
             leaders = {partition: picture.leader_of(partition) for partition in self._members}
             voters = {
                 partition: [v for v in members.voters if v in picture.wanted[partition]]
+                # A new leader would start the copy to a learner over.
+                if not members.learners
+                else []
                 for partition, members in self._members.items()
             }
             self._moves = self._balance.moves(leaders, voters, now) or stripe_swaps(

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Final, TypeVar
 
 import msgspec
 
 from objstore.consensus import ReplicaId
 from objstore.metadata.replicas.snapshot_receiver import STAGE_S, SnapshotReceiver
-from objstore.metadata.sqlite.partition_rows import CopyId, Slice
-from objstore.model.errors import DriveUnavailable
+from objstore.metadata.sqlite.partition_rows import CopyId, Removal, Slice
+from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import PartitionId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import BulkMethod, Codec
-from objstore.rpc.router import Router
+from objstore.rpc.router import Router, is_unknown_method
 
 __all__ = ["CopyService", "RemoteTarget"]
 
@@ -37,6 +38,8 @@ STAGE: Final = BulkMethod[_Staging, bool]("replicas.stage", STAGE_S, response=_I
 
 A call with an empty payload starts a new transfer.
 """
+UNSTAGE: Final = BulkMethod[_Staging, bool]("replicas.unstage", STAGE_S, response=_IS_STORED)
+"""The RPC that removes outdated rows from a partition snapshot that is being received. Its payload is a `Removal`."""
 DIGEST: Final = BulkMethod[_Staging, bytes]("replicas.digest", 600.0)
 """The RPC that returns the digest of the partition snapshot that a replica has received but not yet installed."""
 
@@ -56,7 +59,17 @@ class RemoteTarget:
 
     def stage(self, partition: PartitionId, copy: CopyId, piece: Slice | None) -> bool:
         payload = [] if piece is None else [msgspec.msgpack.encode(piece)]
-        return self._call(STAGE, _Staging(self._replica, partition, copy), payload)
+        method = UNSTAGE if isinstance(piece, Removal) else STAGE
+        return self._call(method, _Staging(self._replica, partition, copy), payload)
+
+    def can_remove(self, partition: PartitionId, copy: CopyId) -> bool:
+        try:
+            self.stage(partition, copy, Removal("gc", b"", []))
+        except ObjstoreError as error:
+            if is_unknown_method(error):
+                return False
+            raise
+        return True
 
     def digest(self, partition: PartitionId) -> bytes:
         return self._call(DIGEST, _Staging(self._replica, partition), [])
@@ -80,17 +93,20 @@ class CopyService:
         self._target_of = target_of
 
     def register(self, router: Router) -> None:
-        router.register_bulk(STAGE, self._stage)
+        router.register_bulk(STAGE, partial(self._stage, Slice))
+        router.register_bulk(UNSTAGE, partial(self._stage, Removal))
         router.register_bulk(DIGEST, self._digest)
 
-    async def _stage(self, staging: _Staging, payload: memoryview) -> tuple[bool, tuple[()]]:
-        piece = msgspec.msgpack.decode(payload, type=Slice) if len(payload) else None
+    async def _stage(
+        self, kind: type[Slice], staging: _Staging, payload: memoryview
+    ) -> tuple[bool, tuple[()]]:
+        piece = kind(*msgspec.msgpack.decode(payload, type=Slice)) if len(payload) else None
         target = self._target(staging)
         is_stored = await asyncio.to_thread(target.stage, staging.partition, staging.copy, piece)
         return is_stored, ()
 
     async def _digest(self, staging: _Staging, _payload: memoryview) -> tuple[bytes, tuple[()]]:
-        return await asyncio.to_thread(self._target(staging).digest, staging.partition), ()
+        return self._target(staging).digest(staging.partition), ()
 
     def _target(self, staging: _Staging) -> SnapshotReceiver:
         target = self._target_of(staging.replica)

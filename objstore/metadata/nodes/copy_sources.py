@@ -56,7 +56,6 @@ class _Scan:
         started_s = monotonic()
         try:
             with closing(open_catalog_reader(path)) as connection:
-                connection.execute("BEGIN")
                 for piece in read_slices(connection, partition):
                     verify(piece)
                     if monotonic() > self.expires_at:

@@ -34,6 +34,7 @@ __all__ = [
     "Resumed",
     "Serving",
     "SnapshotRead",
+    "SnapshotRoundSent",
     "Stage",
     "SteppedDown",
     "TransferLeadership",
@@ -127,7 +128,7 @@ class Stage(msgspec.Struct, frozen=True):
     copy: CopyId
     piece: Slice | None
     done: Callable[[bool], None]
-    """Called with True once the batch of rows is committed, or with False if it was dropped because a newer transfer began."""
+    """Called with True once the batch of rows is committed, or with False if its transfer was replaced or cannot begin yet."""
 
 
 class SnapshotRead(msgspec.Struct, frozen=True):
@@ -138,6 +139,13 @@ class SnapshotRead(msgspec.Struct, frozen=True):
     snapshot: Snapshot | None
     damage: Exception | None = None
     """The read error, if sending the partition snapshot failed because the sender's catalog file is damaged or unreadable."""
+
+
+class SnapshotRoundSent(msgspec.Struct, frozen=True):
+    """Tells the writer thread that a snapshot transfer to `target` has finished one round, and needs another."""
+
+    partition: PartitionId
+    target: ReplicaId
 
 
 class InspectLogs(msgspec.Struct, frozen=True):
@@ -162,6 +170,7 @@ Event: TypeAlias = (
     | Bootstrap
     | Stage
     | SnapshotRead
+    | SnapshotRoundSent
     | InspectLogs
 )
 
@@ -262,6 +271,6 @@ class MachineOutput(Protocol):
         """Notify `ReplicaHost` of a change in a replica's state, such as gaining or losing leadership."""
         ...
 
-    def copy(self, partition: PartitionId, target: ReplicaId, point: Snapshot) -> None:
+    def copy(self, partition: PartitionId, target: ReplicaId) -> None:
         """Start sending a snapshot of the partition to the `target` replica. A `SnapshotRead` event follows when that ends."""
         ...

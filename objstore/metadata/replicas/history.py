@@ -1,25 +1,45 @@
-"""Log retention on disk, so that offline replicas can catch up.
+"""Log retention on disk, so that lagging replicas can catch up without a snapshot of the partition.
 
-The in-memory log keeps few entries. The catalog file normally drops entries soon after the in-memory log does. While a replica of
-the partition is offline, the file keeps them until that replica returns or the retention limit is reached. The replica then needs
-only the entries that it missed instead of a partition snapshot.
+The in-memory log keeps few entries. The catalog file normally drops entries soon after the in-memory log does. It keeps them,
+up to a size limit, for three kinds of replica:
+
+* one that was recently offline, on all other replicas;
+* a follower that is slow or stalled, on the leader;
+* one that receives a snapshot, on the leader, from the log index of that snapshot on.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from objstore.consensus import EntriesWanted, ReplicaId
+from objstore.consensus.progress import SNAPSHOT
 from objstore.metadata.replicas.log import ReplicaLog
 from objstore.metadata.replicas.partition import PartitionReplica
 from objstore.model.instant import Instant
+from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
 
 __all__ = ["LogHistory"]
 
-RETAINED_BYTES_MAX: Final = 1024 * 1024 * 1024
-"""The maximum total size of the log entries that one catalog file retains for offline replicas."""
+RETAINED_BYTES_MAX: Final = 1024 * MIB
+"""The total size of the retained entries in one catalog file, above which they are kept only for the targets of snapshots.
+
+Those may use as much again, because without their entries the whole snapshot would be sent once more.
+"""
+LOW_DRIVE_BYTES_MAX: Final = 16 * MIB
+"""The same limit for a drive that is at its reserve."""
+SILENT_MS_MAX: Final = 600_000
+"""How long a leader retains entries for a follower that does not respond."""
+
+
+class _Span(NamedTuple):
+    """Log entries that the in-memory log has dropped, but the file has not."""
+
+    last_index: int
+    size_bytes: int
 
 
 class LogHistory:
@@ -28,18 +48,21 @@ class LogHistory:
     def __init__(self, replica: ReplicaId, log: ReplicaLog) -> None:
         self.retained_for: frozenset[ReplicaId] = frozenset()
         """The recently offline replicas for which log entries are retained. Other threads update it by assigning a new set."""
+        self.is_drive_low = False
+        self.snapshot_indexes: dict[tuple[PartitionId, ReplicaId], int] = {}
+        """For each target of a snapshot transfer, the earliest log index at which that snapshot can end."""
         self._replica = replica
         self._log = log
-        self._surplus: dict[PartitionId, tuple[PartitionReplica, int, int]] = {}
-        """For each partition with deferred log compaction: (its replica, the index to compact up to, the retained bytes)."""
+        self._surplus: dict[PartitionId, tuple[PartitionReplica, deque[_Span]]] = {}
+        self._surplus_bytes = 0
 
-    def compact(self, replica: PartitionReplica) -> None:
-        """Compact a replica's log in the open transaction, unless its entries are retained for an offline replica."""
-        _, _, retained_bytes = self._surplus.get(replica.partition, (replica, 0, 0))
-        retained = (replica, replica.compact_to, retained_bytes + replica.added_bytes)
-        self._surplus[replica.partition] = retained
-        if not self._is_retained(replica):
-            self._shorten(replica.partition)
+    def compact(self, replica: PartitionReplica, now: Instant) -> None:
+        """Compact a replica's log in the open transaction, as far as no other replica needs its entries."""
+        _, spans = self._surplus.get(replica.partition, (replica, deque()))
+        spans.append(_Span(replica.compact_to, replica.added_bytes))
+        self._surplus[replica.partition] = (replica, spans)
+        self._surplus_bytes += replica.added_bytes
+        self._shorten(replica.partition, now)
 
     def send(
         self, replica: PartitionReplica, wanted: Sequence[EntriesWanted], now: Instant
@@ -52,26 +75,44 @@ class LogHistory:
             )
             log.send_entries(want, epoch, entries, now)
 
-    @property
-    def has_surplus(self) -> bool:
-        """Whether the catalog file has log entries that were retained for offline replicas and can now be deleted."""
-        return self._next() is not None
+    def has_surplus(self, now: Instant) -> bool:
+        """Return whether the catalog file has retained log entries that can now be deleted."""
+        return self._next(now) is not None
 
-    def shorten(self) -> None:
-        """Delete one batch of the retained log entries that no offline replica needs any more, in the open transaction."""
-        partition = self._next()
+    def shorten(self, now: Instant) -> None:
+        """Delete one batch of the retained log entries that no replica needs any more, in the open transaction."""
+        partition = self._next(now)
         if partition is not None:
-            self._shorten(partition)
+            self._shorten(partition, now)
 
-    def _next(self) -> PartitionId | None:
-        retained = self._surplus.items()
-        return next((p for p, (replica, _, _) in retained if not self._is_retained(replica)), None)
+    def _next(self, now: Instant) -> PartitionId | None:
+        return next((p for p in self._surplus if self._is_oldest_span_free(p, now)), None)
 
-    def _is_retained(self, replica: PartitionReplica) -> bool:
-        if self.retained_for.isdisjoint(replica.log.membership.peers_of(self._replica)):
+    def _is_oldest_span_free(self, partition: PartitionId, now: Instant) -> bool:
+        replica, spans = self._surplus[partition]
+        bytes_max = LOW_DRIVE_BYTES_MAX if self.is_drive_low else RETAINED_BYTES_MAX
+        if self._surplus_bytes > 2 * bytes_max:
+            return True
+        has_space, last_index = self._surplus_bytes <= bytes_max, spans[0].last_index
+        peers = replica.log.membership.peers_of(self._replica)
+        if has_space and not self.retained_for.isdisjoint(peers):
             return False
-        return sum(size for _, _, size in self._surplus.values()) <= RETAINED_BYTES_MAX
+        for peer, progress in replica.log.followers():
+            snapshot_index = self.snapshot_indexes.get((partition, peer))
+            if snapshot_index is not None:
+                needed_after = max(snapshot_index, progress.match)
+            elif has_space and progress.state is not SNAPSHOT and progress.heard_at:
+                needed_after = progress.match
+            else:
+                continue
+            if needed_after < last_index and now - progress.heard_at < SILENT_MS_MAX:
+                return False
+        return True
 
-    def _shorten(self, partition: PartitionId) -> None:
-        if not self._log.compact(partition, self._surplus[partition][1]):
-            del self._surplus[partition]
+    def _shorten(self, partition: PartitionId, now: Instant) -> None:
+        _, spans = self._surplus[partition]
+        is_free = self._is_oldest_span_free(partition, now)
+        if is_free and not self._log.compact(partition, spans[0].last_index):
+            self._surplus_bytes -= spans.popleft().size_bytes
+            if not spans:
+                del self._surplus[partition]

@@ -143,7 +143,8 @@ class ReplicaHost:
         """Make each local catalog file keep the log entries that offline replicas will need, unless its drive is nearly full."""
         retained_for = self._retention.retained_for(monotonic())
         for store in self.stores:
-            store.retain_for(retained_for if store.replica not in self._low else frozenset())
+            is_low = store.replica in self._low
+            store.retain_for(frozenset() if is_low else retained_for, is_drive_low=is_low)
 
     def want(self, wanted: Mapping[PartitionId, Sequence[ReplicaId]]) -> None:
         self._members.want(wanted)
@@ -384,6 +385,7 @@ class ReplicaHost:
             leads={replica: led for replica, led in counted.leads.items() if replica in usable},
             unaligned=len(unaligned),
             snapshot_rows=sum(store.copies.copied_rows for store in self.stores),
+            copy_problems=[text for store in self.stores for text in store.copies.problems()],
         )
 
     # --- reports from the stores

@@ -39,6 +39,7 @@ from objstore.consensus import (
     Snapshot,
 )
 from objstore.consensus.messages import AppendRequest, InstallSnapshot
+from objstore.consensus.progress import SNAPSHOT
 from objstore.metadata.replicas.applying import DamagedError, EntryApplier, PoisonError
 from objstore.metadata.replicas.events import (
     Bootstrap,
@@ -76,8 +77,8 @@ from objstore.metadata.replicas.partition import (
 )
 from objstore.metadata.replicas.plan import keeps_quorum, next_change
 from objstore.metadata.replicas.settled import SettledReplicas
+from objstore.metadata.replicas.snapshot_installer import SnapshotInstaller
 from objstore.metadata.replicas.transaction import Transaction
-from objstore.metadata.sqlite.partition_rows import SnapshotStage, doomed, staged
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.model.errors import DriveUnavailable, InvariantError, ObjstoreError
 from objstore.model.instant import Clock, Instant
@@ -114,8 +115,7 @@ class ReplicaMachine:
         self.history = LogHistory(replica, self._log)
         inline_ids = InlineIds(connection)
         self._applier = EntryApplier(connection, self._log, inline_ids)
-        self._stage = SnapshotStage(connection, inline_ids)
-        self._leftovers = self._stage.leftovers()
+        self.installer = SnapshotInstaller(connection, self._log, inline_ids)
         self._replicas: dict[PartitionId, PartitionReplica] = {}
         self._damaged: dict[PartitionId, str] = {}
         self._dirty: dict[PartitionId, None] = {}
@@ -179,10 +179,13 @@ class ReplicaMachine:
         replica = self._replicas.get(partition)
         return None if replica is None or replica.behind else replica.log.snapshot_point()
 
-    @property
-    def has_cleanup(self) -> bool:
-        """Whether `clean_up` has anything to delete: obsolete log entries, or leftover rows from Raft snapshot transfers."""
-        return bool(self._leftovers) or self.history.has_surplus
+    def log_of(self, partition: PartitionId) -> PartitionLog | None:
+        replica = self._replicas.get(partition)
+        return None if replica is None else replica.log
+
+    def has_cleanup(self, now: Instant) -> bool:
+        """Return whether `clean_up` has work: obsolete log entries, or the rows of a received Raft snapshot."""
+        return self.installer.has_cleanup or self.history.has_surplus(now)
 
     @property
     def is_behind(self) -> bool:
@@ -208,7 +211,7 @@ class ReplicaMachine:
         self._choose_to_apply()
         if not (self._readies or self._bootstraps or self._staging or self._applying):
             return False
-        self._commit()
+        self._commit(now)
         self._finish(now)
         return True
 
@@ -233,19 +236,29 @@ class ReplicaMachine:
             self._mark_dirty(replica)
         self.catch_up()
 
-    def clean_up(self) -> None:
-        """Delete one batch of obsolete log entries and rows left over from Raft snapshots. Raises the same errors as `work`."""
+    def clean_up(self, now: Instant) -> None:
+        """Delete one batch of obsolete log entries, and do one step of `SnapshotInstaller`. Raises the same errors as `work`."""
         try:
             with self._full_errors:
-                self._transaction.begin(is_synced=False)
-                more = not self._leftovers or self._stage.purge(self._leftovers[-1])
-                self.history.shorten()
+                self._transaction.begin(is_synced=bool(self.installer.installing))
+                self.installer.clean_up()
+                self.history.shorten(now)
                 self._transaction.commit()
         except apsw.FullError:
             self._roll_back()
             raise
-        if not more:
-            self._leftovers.pop()
+        if installed := self.installer.cleaned_up():
+            self._acknowledge_install(*installed, now)
+
+    def _acknowledge_install(
+        self, partition: PartitionId, snapshot: Snapshot, now: Instant
+    ) -> None:
+        """Reload a replica that has installed a snapshot in steps, and let it respond to the leader's request at last."""
+        self._outlet.report(Reconfigured(partition, snapshot.membership))
+        if replica := self._replica(partition):
+            log = replica.log
+            log.receive(InstallSnapshot(log.leader, self.replica, log.epoch, snapshot), now)
+            self._mark_dirty(replica)
 
     def _propose(self, now: Instant) -> None:
         proposals, self._proposals = self._proposals, {}
@@ -273,6 +286,10 @@ class ReplicaMachine:
             ready = replica.log.next_ready()
             if ready is None:
                 self.settled.update(replica)
+            elif ready.snapshot and self.installer.defer(
+                partition, ready.snapshot, ready.hard_state
+            ):
+                self._unload(partition)
             else:
                 if ready.must_persist:
                     self.settled.withdraw(partition)
@@ -299,7 +316,7 @@ class ReplicaMachine:
             ):
                 self._applying[replica.partition] = replica
 
-    def _commit(self) -> None:
+    def _commit(self, now: Instant) -> None:
         """Persist and apply the pending work of all partition logs in one transaction.
 
         If a command fails unexpectedly or a replica is damaged, roll back and repeat without that command or replica.
@@ -308,7 +325,7 @@ class ReplicaMachine:
             self._applier.results, self._applier.hashes = [], []
             try:
                 with self._full_errors:
-                    self._attempt()
+                    self._attempt(now)
             except PoisonError as poison:
                 self._roll_back()
                 self._applier.poisoned.add(poison.at)
@@ -322,7 +339,7 @@ class ReplicaMachine:
                 self._applier.poisoned.clear()
                 return
 
-    def _attempt(self) -> None:
+    def _attempt(self, now: Instant) -> None:
         is_synced = bool(self._bootstraps) or any(ready.must_persist for _, ready in self._readies)
         if not (is_synced or self._staging or self._applying):
             return
@@ -333,15 +350,16 @@ class ReplicaMachine:
             self._log.bootstrap(found.memberships)
         for replica, ready in self._readies:
             if ready.snapshot is not None:
-                self._install(replica, ready.snapshot)
+                self.installer.install(replica.partition, ready.snapshot)
+                replica.applier = None
             self._log.persist(replica.partition, ready)
         for replica in self._applying.values():
             self._applier.apply(replica)
             if replica.is_compaction_due:
-                self.history.compact(replica)
+                self.history.compact(replica, now)
         # Stage after installing, so that a new transfer cannot overwrite a snapshot that is about to be installed.
         for stage in self._staging:
-            self._stage_slice(stage)
+            self.installer.store(stage)
         self._transaction.commit()
 
     def _roll_back(self) -> None:
@@ -363,7 +381,7 @@ class ReplicaMachine:
         for found in bootstraps:
             found.done()
         for stage in staging:
-            stage.done(self._stage.accepts(stage.partition, stage.copy))
+            self.installer.confirm(stage)
         for replica, ready in readies:
             self._finish_ready(replica, ready, now)
         for replica in applied.values():
@@ -405,7 +423,7 @@ class ReplicaMachine:
         if ready.transfer_to:
             self._outlet.report(TransferReady(partition, log.epoch, ready.transfer_to))
         for target in ready.snapshots_wanted:
-            self._outlet.copy(partition, target, log.snapshot_point())
+            self._outlet.copy(partition, target)
         self.history.send(replica, ready.entries_wanted, now)
         self._mark_dirty(replica)
 
@@ -446,27 +464,6 @@ class ReplicaMachine:
                 self._outlet.answer(ticket, DriveUnavailable("the outcome is unknown"))
         replica.pending.clear()
 
-    # --- snapshots
-
-    def _stage_slice(self, stage: Stage) -> None:
-        if stage.piece is not None:
-            self._stage.add(stage.partition, stage.copy, stage.piece)
-            return
-        self._stage.begin(stage.partition, stage.copy)
-        # The new transfer reuses the staging partition number, so cleanup must no longer delete the rows under that number.
-        self._leftovers = [n for n in self._leftovers if n != staged(stage.partition)]
-
-    def _install(self, replica: PartitionReplica, snapshot: Snapshot) -> None:
-        if not self._stage.has_staged(replica.partition, snapshot.index):
-            error = InvariantError("the snapshot to install is missing")
-            raise DamagedError(replica.partition, error)
-        if self._stage.cursor_of(replica.partition) >= snapshot.index:
-            error = InvariantError("the snapshot to install is older than the replica")
-            raise DamagedError(replica.partition, error)
-        self._stage.install(replica.partition)
-        self._leftovers.append(doomed(replica.partition))
-        replica.applier = None
-
     # --- events
 
     def _on_proposal(self, event: Proposal, _now: Instant) -> None:
@@ -489,7 +486,7 @@ class ReplicaMachine:
 
         The rows arrive before the message, so they are missing if a newer transfer has replaced them in between.
         """
-        return isinstance(message, InstallSnapshot) and not self._stage.has_staged(
+        return isinstance(message, InstallSnapshot) and not self.installer.has_staged(
             partition, message.snapshot.index
         )
 
@@ -538,7 +535,11 @@ class ReplicaMachine:
 
     def _on_transfer(self, event: TransferLeadership, now: Instant) -> None:
         replica = self._replicas.get(event.partition)
-        if replica is not None and replica.log.transfer_leadership(event.target, now) is None:
+        progress = None if replica is None else dict(replica.log.followers()).get(event.target)
+        # A target that awaits a snapshot cannot catch up in time, and the attempt would block writes.
+        if replica is None or (progress is not None and progress.state is SNAPSHOT):
+            return
+        if replica.log.transfer_leadership(event.target, now) is None:
             self._mark_dirty(replica)
 
     def _on_rejoined(self, event: Rejoined, now: Instant) -> None:
@@ -562,9 +563,13 @@ class ReplicaMachine:
     # --- replicas
 
     def _replica(self, partition: PartitionId) -> PartitionReplica | None:
-        """Return the replica of a partition, opening it if necessary, or None if it has stopped because of damage."""
+        """Return the replica of a partition, opening it if necessary, or None if it is damaged or is installing a snapshot."""
         replica = self._replicas.get(partition)
-        if replica is not None or partition in self._damaged:
+        if (
+            replica is not None
+            or partition in self._damaged
+            or partition in self.installer.installing
+        ):
             return replica
         try:
             log = PartitionLog(log_config(self.replica), self._log.load(partition))
@@ -576,6 +581,10 @@ class ReplicaMachine:
 
     def _stop_replica(self, partition: PartitionId, cause: str) -> None:
         self._damaged[partition] = cause
+        self._unload(partition)
+        self._outlet.report(Damaged(partition, cause))
+
+    def _unload(self, partition: PartitionId) -> None:
         self.settled.withdraw(partition)
         self._unannounced.pop(partition, None)
         self._deadlines.pop(partition, None)
@@ -586,7 +595,6 @@ class ReplicaMachine:
         self._applying.pop(partition, None)
         if replica is not None:
             self._drop_pending(replica)
-        self._outlet.report(Damaged(partition, cause))
 
     def _mark_dirty(self, replica: PartitionReplica) -> None:
         partition, log = replica.partition, replica.log

@@ -6,13 +6,10 @@ The implementation for a receiver on another node is in `metadata.nodes.copies`.
 from __future__ import annotations
 
 from concurrent.futures import Future
-from contextlib import closing
-from pathlib import Path
 from typing import Final, Protocol
 
 from objstore.metadata.replicas.events import Event, Stage
-from objstore.metadata.sqlite.file import open_catalog_reader
-from objstore.metadata.sqlite.partition_rows import CopyId, Slice, digest_of, staged
+from objstore.metadata.sqlite.partition_rows import CopyId, Slice
 from objstore.model.errors import DriveUnavailable
 from objstore.model.names import PartitionId
 
@@ -28,8 +25,12 @@ class SnapshotReceiver(Protocol):
     def stage(self, partition: PartitionId, copy: CopyId, piece: Slice | None) -> bool:
         """Store `piece`, a batch of a Raft snapshot's rows. `copy` is the transfer's ID. A `piece` of None starts the transfer.
 
-        Return False if a newer transfer of the partition has replaced this one.
+        Return False if a newer transfer of the partition has replaced this one, or if the transfer cannot start yet.
         """
+        ...
+
+    def can_remove(self, partition: PartitionId, copy: CopyId) -> bool:
+        """Return whether `stage` accepts a `Removal`. The nodes of release 0.2.0 and earlier do not."""
         ...
 
     def digest(self, partition: PartitionId) -> bytes:
@@ -40,9 +41,8 @@ class SnapshotReceiver(Protocol):
 class StagingStore(Protocol):
     """The subset of the `ReplicaStore` interface that message delivery and snapshot transfers need."""
 
-    @property
-    def path(self) -> Path:
-        """The path of the catalog file that holds the replicas."""
+    def staged_digest(self, partition: PartitionId) -> bytes:
+        """Return the digest of the batches that the partition's latest snapshot transfer has stored."""
         ...
 
     @property
@@ -69,6 +69,8 @@ class LocalReceiver:
         except TimeoutError:
             raise DriveUnavailable("the snapshot's target replica does not respond") from None
 
+    def can_remove(self, partition: PartitionId, copy: CopyId) -> bool:  # noqa: ARG002 - the interface
+        return True
+
     def digest(self, partition: PartitionId) -> bytes:
-        with closing(open_catalog_reader(self._store.path)) as connection:
-            return digest_of(connection, staged(partition))
+        return self._store.staged_digest(partition)

@@ -1,38 +1,43 @@
 """Background transfers of Raft snapshots of partitions, from a local catalog file to other replicas.
 
-A transfer's read transaction begins on the leader's writer thread, between two write transactions, so it sees exactly the state
-at the snapshot's log index. Reading, sending and verifying then run on a separate thread. Only a few transfers run at a time, and
-a queued one takes its snapshot when it starts. A snapshot is discarded if the target computes a different digest than the sender.
+Each round of a transfer (`snapshot_transfer`) is prepared on the writer thread, between two write transactions. Its read
+transaction, its log index and its list of changed rows therefore describe the same state. Reading and sending then run on another
+thread. Only a few transfers run at a time.
+
+A copy converges with bounded resources:
+
+* The WAL is reset between rounds once it is large.
+* The log is retained only from the start of the latest round until the target has caught up.
+* If clients change the partition about as fast as it is sent, the writer pauses between its commits.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
 from itertools import count
 from pathlib import Path
 from threading import Event as ThreadEvent
-from typing import Final
+from time import monotonic, sleep
+from typing import Final, Protocol, TypeAlias
 
 import apsw
+import structlog
 
-from objstore.consensus import ReplicaId, Snapshot
+from objstore.consensus import PartitionLog, ReplicaId, Role, Snapshot
 from objstore.machine import ThreadPool
-from objstore.metadata.replicas.events import Event, SnapshotRead
-from objstore.metadata.replicas.snapshot_receiver import SnapshotReceiver
+from objstore.metadata.replicas.copy_status import CopyStatus
+from objstore.metadata.replicas.events import Event, SnapshotRead, SnapshotRoundSent
+from objstore.metadata.replicas.snapshot_transfer import SnapshotTransfer, SourceError
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.file import open_catalog_reader
-from objstore.metadata.sqlite.partition_rows import (
-    CopyId,
-    Slice,
-    SliceDigest,
-    read_slices,
-    verify,
-)
-from objstore.model.errors import Corrupt, DriveUnavailable, InvariantError, ObjstoreError
+from objstore.metadata.sqlite.row_changes import ChangedRows, RowChanges
+from objstore.model.errors import ObjstoreError
 from objstore.model.names import PartitionId
 
-__all__ = ["SnapshotSender"]
+__all__ = ["SnapshotSender", "SnapshotSource"]
 
 TRANSFERS_MAX: Final = 2
 DAMAGE_RETRY_S: Final = 1.0
@@ -40,43 +45,94 @@ DAMAGE_RETRY_S: Final = 1.0
 
 It waits only if an earlier transfer of the partition also found damage. The wait prevents a tight retry loop.
 """
+RETRY_S: Final = 0.1
+"""The delay before any other failure is reported, after which the leader starts the transfer again."""
+PAUSE_S_MIN: Final = 0.002
+PAUSE_S_MAX: Final = 0.128
+"""The longest pause of the writer after a commit, while a transfer cannot keep up with the changes."""
+FORGOTTEN_S: Final = 3_600.0
+"""How long a former leader remembers the transfers of an unfinished copy, in case it leads again."""
 
 _NUMBERS: Final = count()
 """The counter that numbers Raft snapshot transfers. It is process-wide, so that a reopened replica store never reuses an ID."""
 
+_log = structlog.get_logger("objstore.replicas")
 
-class _SourceError(Exception):
-    """The local catalog file is damaged or unreadable, so a partition's Raft snapshot cannot be read from it."""
+_Copy: TypeAlias = tuple[PartitionId, ReplicaId]
 
-    def __init__(self, cause: Exception) -> None:
-        super().__init__(str(cause))
-        self.cause = cause
+
+class SnapshotSource(Protocol):
+    """What a `SnapshotSender` needs from its replica store."""
+
+    path: Path
+    replica: ReplicaId
+
+    def post(self, event: Event) -> None:
+        """Queue an event for the writer thread. Safe to call from any thread."""
+        ...
+
+    def log_of(self, partition: PartitionId) -> PartitionLog | None:
+        """Return the partition's log, or None if its replica is not in service."""
+        ...
+
+    def snapshot_point(self, partition: PartitionId) -> Snapshot | None:
+        """Apply the partition's committed entries, and return the metadata of a snapshot of that state."""
+        ...
+
+    def shrink_wal(self, *, can_reset: bool) -> bool:
+        """Return whether the WAL is large. If so and `can_reset` is set, try to reset it."""
+        ...
+
+
+@dataclass(slots=True)
+class _Running:
+    transfer: SnapshotTransfer
+    reader: apsw.Connection
+    point: Snapshot | None = None
+    is_sending: bool = False
+    rows_before: int = 0
+    """The number of rows that were sent before the latest round."""
+    pause_s: float = 0.0
 
 
 class SnapshotSender:
-    """Sends Raft snapshots of partitions from one replica store. Call `start` and `ended` on that store's writer thread."""
+    """Sends Raft snapshots of partitions from one replica store. Call it on that store's writer thread, unless noted."""
 
     def __init__(
         self,
-        path: Path,
-        replica: ReplicaId,
+        source: SnapshotSource,
         transport: LocalTransport,
-        post: Callable[[Event], None],
+        changes: RowChanges,
+        snapshot_indexes: dict[_Copy, int],
     ) -> None:
-        self._post = post
-        self._path = path
-        self._replica = replica
+        """`snapshot_indexes` is where the sender records from which index each target will need the log."""
+        self._source = source
         self._transport = transport
+        self._changes = changes
+        self._snapshot_indexes = snapshot_indexes
         self._threads = ThreadPool(TRANSFERS_MAX, thread_name_prefix="snapshot")
-        self._waiting: deque[tuple[PartitionId, ReplicaId]] = deque()
-        self._running: set[tuple[PartitionId, ReplicaId]] = set()
+        self._waiting: deque[_Copy] = deque()
+        self._running: dict[_Copy, _Running] = {}
+        self._unfinished: dict[_Copy, CopyStatus] = {}
+        self._abandoned: dict[_Copy, CopyStatus] = {}
         self._damaged: dict[PartitionId, ThreadEvent] = {}
         """The partitions in which a Raft snapshot transfer found damage. Each has an event that is set when a row is repaired."""
-        self.copied_rows = 0
+        self._ended_rows = 0
+
+    # --- any thread
+
+    @property
+    def copied_rows(self) -> int:
         """The number of catalog rows sent in Raft snapshots so far, for metrics."""
+        return self._ended_rows + sum(r.transfer.sent_rows for r in list(self._running.values()))
+
+    def problems(self) -> list[str]:
+        """Describe each copy that repeats or makes no progress."""
+        now = monotonic()
+        return [text for status in list(self._unfinished.values()) if (text := status.problem(now))]
 
     def close(self) -> None:
-        """Cancel the Raft snapshot transfers that have not started."""
+        """Start no further rounds."""
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     def note_repaired(self, partition: PartitionId) -> None:
@@ -84,91 +140,151 @@ class SnapshotSender:
         if (repaired := self._damaged.pop(partition, None)) is not None:
             repaired.set()
 
-    def start(self, partition: PartitionId, target: ReplicaId, point: Snapshot) -> None:
-        """Start or queue the transfer of a partition's Raft snapshot to `target`, unless that transfer is already running."""
-        if (partition, target) in self._running:
+    # --- writer thread
+
+    @property
+    def pause_s(self) -> float:
+        """How long the writer must pause after committing commands, so that all transfers outpace the changes."""
+        return max((running.pause_s for running in self._running.values()), default=0.0)
+
+    def request(self, partition: PartitionId, target: ReplicaId) -> None:
+        """Queue the transfer of a partition's Raft snapshot to `target`, unless it is queued or running."""
+        copy = (partition, target)
+        if copy not in self._running and copy not in self._waiting:
+            self._waiting.append(copy)
+            self._snapshot_indexes.pop(copy, None)
+
+    def round_ended(self, event: SnapshotRoundSent | SnapshotRead) -> None:
+        """Record that a transfer's thread has finished a round, or the whole transfer."""
+        copy = (event.partition, event.target)
+        if running := self._running.get(copy):
+            running.is_sending = False
+            if isinstance(event, SnapshotRead):
+                self._end(copy, is_sent=event.snapshot is not None)
+
+    def advance(self) -> None:
+        """Start the transfers and rounds that are due."""
+        if self._unfinished:
+            self._review_unfinished()
+        if not (self._waiting or self._running):
             return
-        if len(self._running) >= TRANSFERS_MAX:
-            if (partition, target) not in self._waiting:
-                self._waiting.append((partition, target))
+        is_idle = not any(running.is_sending for running in self._running.values())
+        must_wait = self._source.shrink_wal(can_reset=is_idle) and not is_idle
+        for copy, running in list(self._running.items()):
+            if not (running.is_sending or (must_wait and running.transfer.can_correct)):
+                self._start_round(copy, running)
+        while self._waiting and len(self._running) < TRANSFERS_MAX and not must_wait:
+            self._start(self._waiting.popleft())
+
+    def close_readers(self) -> None:
+        """Close the connections that no thread is using. The others close when their threads release them."""
+        for running in self._running.values():
+            if not running.is_sending:
+                running.reader.close()
+        self._running = {}
+
+    def _is_wanted(self, copy: _Copy) -> bool:
+        """Return whether the target is a follower that lacks entries, or the candidate that this replica has voted for."""
+        log, target = self._source.log_of(copy[0]), copy[1]
+        if log is None or log.role is not Role.LEADER:
+            return log is not None and log.leader == target
+        return target in log.membership.members and log.known_durable(target) < log.commit_index
+
+    def _review_unfinished(self) -> None:
+        """Forget the copies whose targets have caught up, and set aside those that this replica no longer leads."""
+        for copy, status in [
+            item for item in self._unfinished.items() if item[0] not in self._running
+        ]:
+            log = self._source.log_of(status.partition)
+            is_leader = log is not None and log.role is Role.LEADER
+            if log is not None and is_leader and self._is_wanted(copy):
+                status.note_log_index(log.known_durable(status.target), monotonic())
+                continue
+            del self._unfinished[copy]
+            self._snapshot_indexes.pop(copy, None)
+            if not is_leader:
+                self._abandoned[copy] = status
+
+    def _start(self, copy: _Copy) -> None:
+        if not self._is_wanted(copy):
             return
-        connection = open_catalog_reader(self._path)
-        connection.execute("BEGIN")
-        # The first read establishes the transaction's snapshot.
-        connection.execute("SELECT 1 FROM partitions WHERE partition=?", (partition,)).fetchall()
-        self._running.add((partition, target))
-        self._threads.submit(self._copy, connection, partition, target, point)
+        (partition, target), now = copy, monotonic()
+        if copy not in self._unfinished:
+            earlier = self._abandoned.pop(copy, None)
+            is_recent = earlier is not None and now - earlier.progress_at < FORGOTTEN_S
+            self._unfinished[copy] = CopyStatus(partition, target, now)
+            if earlier is not None and is_recent:
+                self._unfinished[copy].transfers = earlier.transfers
+        copy_id = (self._source.replica, next(_NUMBERS))
+        transfer = SnapshotTransfer(partition, copy_id, partial(self._transport.target, target))
+        self._running[copy] = _Running(transfer, open_catalog_reader(self._source.path))
+        self._start_round(copy, self._running[copy])
 
-    def ended(
-        self,
-        partition: PartitionId,
-        target: ReplicaId,
-        point_of: Callable[[PartitionId], Snapshot | None],
-    ) -> None:
-        """Record that a Raft snapshot transfer has ended, and start the next queued one.
+    def _start_round(self, copy: _Copy, running: _Running) -> None:
+        transfer, number = running.transfer, running.transfer.copy[1]
+        changed: ChangedRows = {}
+        if transfer.can_correct:
+            running.point = self._source.snapshot_point(transfer.partition)
+        if running.point is None or not self._is_wanted(copy):
+            self._unfinished[copy].error = "the partition's leader has changed"
+            self._end(copy, is_sent=False)
+            return
+        if transfer.can_correct:
+            changed = self._changes.take(number, transfer.partition)
+            # The first read establishes the transaction's snapshot.
+            running.reader.execute("BEGIN; SELECT 1 FROM partitions LIMIT 1").fetchall()
+            self._snapshot_indexes[copy] = running.point.index
+        else:
+            self._changes.stop(number)
+        changed_rows = sum(map(len, changed.values()))
+        if 2 * changed_rows > transfer.sent_rows - running.rows_before:
+            running.pause_s = min(PAUSE_S_MAX, max(PAUSE_S_MIN, 2 * running.pause_s))
+        else:
+            running.pause_s = running.pause_s / 2 if running.pause_s > PAUSE_S_MIN else 0.0
+        running.rows_before, running.is_sending = transfer.sent_rows, True
+        with suppress(RuntimeError):  # The store is closing.
+            self._threads.submit(self._send_round, running, self._unfinished[copy], changed)
 
-        `point_of` returns the metadata for a new snapshot of a partition. If it returns None, that queued transfer is dropped.
-        """
-        self._running.discard((partition, target))
-        while self._waiting and len(self._running) < TRANSFERS_MAX:
-            partition, target = self._waiting.popleft()
-            point = point_of(partition)
-            if point is not None:
-                self.start(partition, target, point)
-
-    def _copy(
-        self,
-        connection: apsw.Connection,
-        partition: PartitionId,
-        target: ReplicaId,
-        point: Snapshot,
-    ) -> None:
-        done: Snapshot | None = point
-        damage, repaired = None, self._damaged.get(partition)
-        try:
-            self._send(connection, partition, target)
-        except _SourceError as error:
-            done, damage = None, error.cause
-        except (ObjstoreError, apsw.Error):
-            done = None
-        finally:
-            connection.close()
-        if damage is not None and repaired is None:
-            self._damaged[partition] = ThreadEvent()
-        elif damage is not None and repaired is not None and repaired.wait(DAMAGE_RETRY_S):
-            damage = None
-        self._post(SnapshotRead(partition, target, done, damage))
-
-    def _send(self, connection: apsw.Connection, partition: PartitionId, target: ReplicaId) -> None:
-        store = self._transport.target(target)
-        if store is None:
-            raise DriveUnavailable("the snapshot's target replica is out of service", drive=target)
-        digest = SliceDigest()
-        copy_id = (self._replica, next(_NUMBERS))
-        _stage(store, partition, copy_id, None)
-        for piece in _read(connection, partition):
-            digest.add(piece)
-            _stage(store, partition, copy_id, piece)
-            self.copied_rows += len(piece.rows)
-        if store.digest(partition) != digest.value():
-            raise InvariantError(
-                "a received snapshot does not match its checksum", partition=partition
+    def _end(self, copy: _Copy, *, is_sent: bool) -> None:
+        running = self._running.pop(copy)
+        self._ended_rows += running.transfer.sent_rows
+        self._changes.stop(running.transfer.copy[1])
+        running.reader.close()
+        if not is_sent:
+            self._snapshot_indexes.pop(copy, None)
+        if running.transfer.rounds > 1:
+            _log.info(
+                "replica_copy_sent" if is_sent else "replica_copy_failed",
+                partition=copy[0],
+                drive=copy[1],
+                rows=running.transfer.sent_rows,
+                **({} if is_sent else {"cause": self._unfinished[copy].error}),
             )
 
+    # --- transfer thread
 
-def _stage(
-    store: SnapshotReceiver, partition: PartitionId, copy: CopyId, piece: Slice | None
-) -> None:
-    """Send one batch of a Raft snapshot's rows, and wait until the receiver has written it, so that memory use is bounded."""
-    if not store.stage(partition, copy, piece):
-        raise DriveUnavailable("a newer snapshot transfer replaced this one")
-
-
-def _read(connection: apsw.Connection, partition: PartitionId) -> Iterator[Slice]:
-    """Yield the rows of a partition in batches, verifying their checksums so that damage is never replicated."""
-    try:
-        for piece in read_slices(connection, partition):
-            verify(piece)
-            yield piece
-    except (Corrupt, apsw.Error) as error:
-        raise _SourceError(error) from error
+    def _send_round(self, running: _Running, status: CopyStatus, changed: ChangedRows) -> None:
+        transfer, partition, target = running.transfer, status.partition, status.target
+        repaired, was_new = self._damaged.get(partition), transfer.sent_at is None
+        event: Event = SnapshotRead(partition, target, None)
+        try:
+            if transfer.send_round(running.reader, changed):
+                event = SnapshotRead(partition, target, running.point)
+            else:
+                event = SnapshotRoundSent(partition, target)
+                if transfer.can_correct:
+                    running.reader.execute("COMMIT")
+        except SourceError as error:
+            status.error = f"this replica is damaged: {error}"
+            if repaired is None:
+                self._damaged[partition] = ThreadEvent()
+            if repaired is None or not repaired.wait(DAMAGE_RETRY_S):
+                event = SnapshotRead(partition, target, None, error.cause)
+        except (ObjstoreError, apsw.Error) as error:
+            status.error = str(error)
+            sleep(RETRY_S)
+        finally:
+            if transfer.sent_at is not None:
+                status.progress_at = transfer.sent_at
+                status.transfers += was_new
+            self._source.post(event)

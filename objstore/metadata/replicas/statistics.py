@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from objstore.consensus import Membership, ReplicaId
@@ -28,6 +28,8 @@ class ReplicaStatistics(NamedTuple):
     unaligned: int = 0
     """The number of partitions whose replicas differ from those that the metadata ring assigns."""
     snapshot_rows: int = 0
+    copy_problems: Sequence[str] = ()
+    """One text for each replica copy from this node that repeats or makes no progress."""
 
 
 NO_REPLICAS: Final = ReplicaStatistics(dict.fromkeys(STATES, 0), {}, 0, 0)

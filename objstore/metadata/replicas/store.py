@@ -18,12 +18,11 @@ import asyncio
 import contextlib
 import threading
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
 from itertools import takewhile
 from math import inf
 from pathlib import Path
 from queue import Empty, SimpleQueue
-from time import monotonic, perf_counter
+from time import monotonic, perf_counter, sleep
 from typing import Final, TypeVar, cast
 
 import apsw
@@ -40,6 +39,7 @@ from objstore.metadata.replicas.events import (
     Report,
     Resume,
     SnapshotRead,
+    SnapshotRoundSent,
 )
 from objstore.metadata.replicas.log import LogEnd, log_ends
 from objstore.metadata.replicas.machine import ReplicaMachine
@@ -48,6 +48,7 @@ from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.applier import Answer
 from objstore.metadata.sqlite.file import identity_of, open_catalog_writer
 from objstore.metadata.sqlite.reader import CatalogReader
+from objstore.metadata.sqlite.row_changes import RowChanges
 from objstore.metadata.sqlite.wal_limiter import WalLimiter
 from objstore.metadata.state_machine.commands import GROWING, Command, CommandResult, weight_of
 from objstore.model.errors import DriveUnavailable, ObjstoreError, SlowDown, StorageFull
@@ -75,7 +76,11 @@ IDLE_S: Final = 0.02
 Leaders then send their commit index, and followers apply the committed log entries that they have collected.
 """
 FULL_RETRY_S: Final = 0.5
-_SENT_ONCE: Final = (Bootstrap, Force, Resume, SnapshotRead)
+CLEANUP_S: Final = 0.1
+"""How often a writer thread that is never idle does one step of cleanup."""
+COPY_WAL_BYTES: Final = 64 * MIB
+"""The size of the WAL from which snapshot transfers wait for each other between their rounds, so that it can be reset."""
+_SENT_ONCE: Final = (Bootstrap, Force, Resume, SnapshotRead, SnapshotRoundSent)
 
 _Future = asyncio.Future[CommandResult]
 
@@ -124,7 +129,9 @@ class ReplicaStore:
         self.log_ends = log_ends(self._connection)
         """The last log position and the membership of each partition at the time when the catalog file was opened."""
         self.reader = CatalogReader(path)
-        self.copies = SnapshotSender(path, replica, transport, self.post)
+        self.copies = SnapshotSender(
+            self, transport, RowChanges(self._connection), self._machine.history.snapshot_indexes
+        )
         self._queue: SimpleQueue[Event | None] = SimpleQueue()
         self._deferred: list[Event] = []
         """The events that were set aside while the drive was full. The writer thread processes them before the queued events."""
@@ -141,6 +148,7 @@ class ReplicaStore:
         self._is_closing = False
         self._cleanup_at = 0.0
         """The earliest time to retry a cleanup (deleting old log entries and Raft snapshot rows) that failed on a full drive."""
+        self._cleaned_at = 0.0
         self._outgoing: dict[ReplicaId, list[tuple[PartitionId, Message]]] = {}
         self._results: list[tuple[object, Answer]] = []
         self._reports: list[Report] = []
@@ -157,18 +165,19 @@ class ReplicaStore:
         """Set the clock with which leaders timestamp log entries. A cluster needs one, because its nodes' clocks differ."""
         self._machine.clock = clock
 
-    def retain_for(self, replicas: frozenset[ReplicaId]) -> None:
+    def retain_for(self, replicas: frozenset[ReplicaId], *, is_drive_low: bool) -> None:
         """Set the offline replicas for which this store retains log entries, so that they can catch up when they return.
 
-        If a replica drops out of that set, wake the writer thread so that it deletes the entries that are no longer needed.
+        If fewer entries may be retained now, wake the writer thread so that it deletes the others.
         """
         history = self._machine.history
-        is_over = not history.retained_for <= replicas
-        history.retained_for = replicas
+        is_over = not history.retained_for <= replicas or is_drive_low > history.is_drive_low
+        history.retained_for, history.is_drive_low = replicas, is_drive_low
         if is_over:
-            self.post(
-                InspectLogs(lambda _logs: None)
-            )  # wake the writer thread, so that it runs the cleanup
+            self.post(InspectLogs(lambda _logs: None))
+
+    def staged_digest(self, partition: PartitionId) -> bytes:
+        return self._machine.installer.digest(partition)
 
     @property
     def growth_bytes(self) -> int:
@@ -369,9 +378,24 @@ class ReplicaStore:
     def report(self, report: Report) -> None:
         self._reports.append(report)
 
-    def copy(self, partition: PartitionId, target: ReplicaId, point: Snapshot) -> None:
-        self._flush_messages()
-        self.copies.start(partition, target, point)
+    def copy(self, partition: PartitionId, target: ReplicaId) -> None:
+        self.copies.request(partition, target)
+
+    # --- SnapshotSource, called on the writer thread
+
+    def log_of(self, partition: PartitionId) -> PartitionLog | None:
+        return self._machine.log_of(partition)
+
+    def snapshot_point(self, partition: PartitionId) -> Snapshot | None:
+        self._machine.catch_up(partition)
+        self._work(_now())
+        return self._machine.snapshot_point(partition)
+
+    def shrink_wal(self, *, can_reset: bool) -> bool:
+        is_large = self.stats.wal_bytes > COPY_WAL_BYTES
+        if is_large and can_reset:
+            self._wal.restart()
+        return is_large
 
     # --- writer thread
 
@@ -390,6 +414,7 @@ class ReplicaStore:
         """Close the catalog file without SQLite's final checkpoint. After a failure, the next open then recovers from the WAL."""
         self.busy_since = None
         with contextlib.suppress(apsw.Error):
+            self.copies.close_readers()
             close_writer(self._connection)
         self._ballast.close()
 
@@ -404,15 +429,19 @@ class ReplicaStore:
             now = _now()
             self.busy_since = monotonic()
             for event in events:
-                machine.take(event, now)
-                if isinstance(event, SnapshotRead):
-                    self.copies.ended(
-                        event.partition, event.target, partial(self._snapshot_point, now)
-                    )
+                if isinstance(event, SnapshotRead | SnapshotRoundSent):
+                    self.copies.round_ended(event)
+                if not isinstance(event, SnapshotRoundSent):
+                    machine.take(event, now)
             machine.handle_timers(now)
             self._work(now)
+            if self.busy_since > self._cleaned_at + CLEANUP_S:
+                self._clean_up()
+            self.copies.advance()
             self._wal.checkpoint_if_due(self._has_events)
             self.busy_since = None
+            if (pause_s := self.copies.pause_s) and any(type(e) is Proposal for e in events):
+                sleep(pause_s)
 
     def _apply_backlog(self) -> None:
         """Apply all committed log entries before closing, to speed up the next start. Give up if the drive is full."""
@@ -420,11 +449,6 @@ class ReplicaStore:
             while self._machine.is_behind:
                 self._machine.catch_up()
                 self._machine.work(_now())
-
-    def _snapshot_point(self, now: Instant, partition: PartitionId) -> Snapshot | None:
-        self._machine.catch_up(partition)
-        self._work(now)
-        return self._machine.snapshot_point(partition)
 
     def _work(self, now: Instant) -> None:
         more = True
@@ -544,18 +568,26 @@ class ReplicaStore:
 
     @property
     def _is_cleanup_due(self) -> bool:
-        return self._machine.has_cleanup and monotonic() >= self._cleanup_at
+        return self._machine.has_cleanup(_now()) and monotonic() >= self._cleanup_at
+
+    def _clean_up(self) -> None:
+        try:
+            if self._is_cleanup_due:
+                self._machine.clean_up(_now())
+                self._work(_now())
+        except apsw.FullError:
+            self._cleanup_at = monotonic() + (0.0 if self._wal.free_space() else FULL_RETRY_S)
+        self._cleaned_at = monotonic()
 
     def _run_maintenance(self) -> None:
         self.busy_since = monotonic()
         if self._is_cleanup_due:
-            try:
-                self._machine.clean_up()
-            except apsw.FullError:
-                self._cleanup_at = monotonic() + (0.0 if self._wal.free_space() else FULL_RETRY_S)
+            self._clean_up()
+            self._wal.checkpoint_if_due(self._has_events)
         elif self._machine.has_idle_work:
             self._machine.use_idle_time(_now())
             self._work(_now())
+            self.copies.advance()
         else:
             self._wal.maintain(self._has_events)
         self.busy_since = None

@@ -1,4 +1,4 @@
-"""Bounded log retention for offline replicas."""
+"""Bounded log retention for offline and lagging replicas."""
 
 from __future__ import annotations
 
@@ -8,13 +8,14 @@ import apsw
 import pytest
 
 from objstore.consensus import Entry, Epoch, HardState, Membership, Ready, ReplicaId
+from objstore.consensus.progress import PROBE, SNAPSHOT
 from objstore.metadata.replicas import history, log
 from objstore.metadata.replicas.history import LogHistory
 from objstore.metadata.replicas.log import ReplicaLog
 from objstore.model.names import PartitionId
 
 A, B, C = map(ReplicaId, "abc")
-P = PartitionId(3)
+P, NOW = PartitionId(3), 1_000_000
 
 
 @pytest.fixture
@@ -28,7 +29,7 @@ def kept():
         partition=P,
         compact_to=8,
         added_bytes=100,
-        log=SimpleNamespace(membership=Membership((A, B))),
+        log=SimpleNamespace(membership=Membership((A, B)), followers=list),
     )
     return tables, replica
 
@@ -51,7 +52,7 @@ def test_log_entries_are_retained_for_offline_replicas_up_to_a_size_limit(
     tables, replica = kept
     kept_log = LogHistory(A, tables)
     kept_log.retained_for = frozenset(missed)
-    kept_log.compact(replica)
+    kept_log.compact(replica, NOW)
     assert first_held(tables) == expected
 
 
@@ -61,11 +62,48 @@ def test_retained_log_entries_are_deleted_in_batches(kept, monkeypatch):
     tables, replica = kept
     kept_log = LogHistory(A, tables)
     kept_log.retained_for = frozenset([B])
-    kept_log.compact(replica)
-    assert not kept_log.has_surplus
+    kept_log.compact(replica, NOW)
+    assert not kept_log.has_surplus(NOW)
     kept_log.retained_for = frozenset()
     held = []
-    while kept_log.has_surplus:
-        kept_log.shorten()
+    while kept_log.has_surplus(NOW):
+        kept_log.shorten(NOW)
         held.append(first_held(tables))
     assert held == [3, 6, 8]
+
+
+@pytest.mark.parametrize(
+    ("follower", "snapshot_index", "bytes_max", "expected"),
+    [
+        ((PROBE, 2, NOW), None, 1_000, 0),
+        ((PROBE, 8, NOW), None, 1_000, 8),
+        ((PROBE, 2, 1), None, 1_000, 8),
+        ((PROBE, 2, NOW), None, 99, 8),
+        ((SNAPSHOT, 0, NOW), None, 1_000, 8),
+        ((SNAPSHOT, 0, NOW), 5, 99, 0),
+        ((SNAPSHOT, 0, NOW), 8, 1_000, 8),
+        ((SNAPSHOT, 0, NOW), 5, 49, 8),
+    ],
+    ids=[
+        "slow",
+        "in sync",
+        "silent",
+        "too much",
+        "queued",
+        "copying",
+        "later round",
+        "twice too much",
+    ],
+)
+def test_leader_retains_the_entries_that_a_follower_will_need(
+    kept, monkeypatch, follower, snapshot_index, bytes_max, expected
+):
+    monkeypatch.setattr(history, "RETAINED_BYTES_MAX", bytes_max)
+    tables, replica = kept
+    progress = SimpleNamespace(state=follower[0], match=follower[1], heard_at=follower[2])
+    replica.log.followers = lambda: [(B, progress)]
+    kept_log = LogHistory(A, tables)
+    if snapshot_index is not None:
+        kept_log.snapshot_indexes[P, B] = snapshot_index
+    kept_log.compact(replica, NOW)
+    assert first_held(tables) == expected

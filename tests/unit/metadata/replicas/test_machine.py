@@ -6,8 +6,10 @@ import pytest
 
 from objstore.consensus import Entry, EntryKind, Epoch, Membership, ReplicaId, Snapshot
 from objstore.consensus.messages import AppendReply, AppendRequest, InstallSnapshot
+from objstore.metadata.replicas import snapshot_installer
 from objstore.metadata.replicas.events import Bootstrap, Damaged, Deliver, Stage
 from objstore.metadata.replicas.machine import ReplicaMachine
+from objstore.metadata.sqlite import partition_rows
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.sqlite.partition_rows import Slice, staged
 from objstore.model.instant import Instant
@@ -186,11 +188,11 @@ def test_newer_snapshot_transfer_replaces_the_older_one(machine, effects, connec
 def test_cleanup_of_old_snapshot_rows_keeps_those_of_a_new_transfer(machine, effects, connection):
     Copy(machine, A, 0).send(shard(1), objects(b"left"))
     again = ReplicaMachine(connection, B, effects)
-    assert again.has_cleanup
+    assert again.has_cleanup(NOW)
     copy = Copy(again, A, 0)
     copy.send(shard(1), objects(b"a"), end_of_copy(5))
-    while again.has_cleanup:
-        again.clean_up()
+    while again.has_cleanup(NOW):
+        again.clean_up(NOW)
     deliver(again, InstallSnapshot(A, B, Epoch(1), Snapshot(5, 1, ALL)))
     assert (cursor_of(connection), keys_of(connection)) == (5, "a")
 
@@ -205,9 +207,63 @@ def test_snapshot_can_be_installed_while_rows_replaced_by_the_previous_one_await
         deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(index, 1, ALL)))
     assert {report.membership for report in effects.reports} == {ALL}
     assert (cursor_of(connection), keys_of(connection)) == (13, "13")
-    while machine.has_cleanup:
-        machine.clean_up()
+    while machine.has_cleanup(NOW):
+        machine.clean_up(NOW)
     assert connection.execute("SELECT count(*) FROM objects").get == 1
+
+
+def garbage(numbers):
+    return Slice("gc", b"", [(number, 0, 0, b"extent") for number in numbers])
+
+
+def garbage_of(connection):
+    return [
+        n for (n,) in connection.execute("SELECT sequence FROM gc WHERE partition=?", (PARTITION,))
+    ]
+
+
+@pytest.mark.parametrize("steps_before_restart", range(1, 12, 2))
+def test_installation_of_long_queues_takes_small_steps_and_continues_after_a_restart(
+    machine, effects, connection, monkeypatch, steps_before_restart
+):
+    """Until the last step, the replica responds to nobody, and the file shows its old objects and log index."""
+    Copy(machine, A, 0).send(shard(1), objects(b"old"), garbage(range(40)), end_of_copy(4))
+    deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(4, 1, ALL)))
+    monkeypatch.setattr(snapshot_installer, "QUEUE_ROWS_MAX", 8)
+    monkeypatch.setattr(partition_rows, "PURGED_ROWS", 1)
+    Copy(machine, A, 1).send(shard(1), objects(b"new"), garbage(range(20, 70)), end_of_copy(9))
+    effects.sent.clear()
+    deliver(machine, InstallSnapshot(C, B, Epoch(2), Snapshot(9, 2, ALL)))
+    for step in range(100):
+        if step == steps_before_restart:
+            machine = ReplicaMachine(connection, B, effects)
+        deliver(machine, AppendRequest(C, B, Epoch(2), 9, 2, 9, 0, ()))
+        if effects.sent:
+            break
+        assert (cursor_of(connection), keys_of(connection)) == (4, "old")
+        assert Copy(machine, A, 2).answers == [False]
+        changes = connection.total_changes()
+        machine.clean_up(NOW)
+        assert connection.total_changes() - changes < 20
+    assert step > steps_before_restart
+    assert effects.sent == [AppendReply(B, C, Epoch(2), True, 9, 0, 0, 9)] * 2
+    assert (cursor_of(connection), keys_of(connection)) == (9, "new")
+    assert garbage_of(connection) == list(range(20, 70))
+    while machine.has_cleanup(NOW):
+        machine.clean_up(NOW)
+    assert connection.execute("SELECT group_concat(partition) FROM partitions").get == "7"
+
+
+def test_transfer_waits_until_the_rows_of_an_abandoned_one_are_deleted_in_steps(
+    machine, connection, monkeypatch
+):
+    monkeypatch.setattr(partition_rows, "PURGED_ROWS", 1)
+    Copy(machine, A, 0).send(shard(30), objects(*(b"%d" % number for number in range(30))))
+    assert Copy(machine, C, 0).answers == [False]
+    assert 0 < connection.execute("SELECT count(*) FROM objects").get < 30
+    while machine.has_cleanup(NOW):
+        machine.clean_up(NOW)
+    assert Copy(machine, C, 1).answers == [True]
 
 
 def test_follower_persists_a_log_entry_with_a_single_insert_in_full_sync_mode(machine, connection):

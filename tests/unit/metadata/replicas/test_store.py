@@ -269,7 +269,7 @@ def test_full_drive_delays_a_bootstrap_and_the_end_of_a_snapshot_transfer(tmp_pa
     async def scenario(group, client):
         store, ended = group.keeper.at(PARTITION), []
         other = next(one.replica for one in group.keeper.stores if one is not store)
-        store.copies.ended = lambda partition, target, _: ended.append((partition, target))
+        store.copies.round_ended = lambda event: ended.append((event.partition, event.target))
         drive.full.add(store.replica)
         await client.put(b"key", b"x")
         await until(lambda: store.is_full)

@@ -1,0 +1,111 @@
+"""One transfer of a partition's Raft snapshot, in rounds that each use one short read transaction.
+
+A round first corrects the rows that were sent earlier and have changed since, and then sends further rows for `ROUND_S`. After
+each round, the target has the sender's state of that moment for all keys sent so far. The round that reaches the last row
+therefore completes a snapshot at that round's log index, however long the whole transfer took.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from time import monotonic
+from typing import Final
+
+import apsw
+
+from objstore.metadata.replicas.snapshot_receiver import SnapshotReceiver
+from objstore.metadata.sqlite.partition_rows import (
+    CopyId,
+    PartitionScan,
+    Removal,
+    Slice,
+    SliceDigest,
+    verify,
+)
+from objstore.metadata.sqlite.row_changes import ChangedRows
+from objstore.model.errors import Corrupt, DriveUnavailable, InvariantError
+from objstore.model.names import PartitionId
+
+__all__ = ["SnapshotTransfer", "SourceError"]
+
+ROUND_S: Final = 1.0
+
+
+class SourceError(Exception):
+    """The local catalog file is damaged or unreadable, so a partition's Raft snapshot cannot be read from it."""
+
+    def __init__(self, cause: Exception) -> None:
+        super().__init__(str(cause))
+        self.cause = cause
+
+
+class SnapshotTransfer:
+    """The sender's state of one transfer. One thread at a time may call `send_round`."""
+
+    def __init__(
+        self,
+        partition: PartitionId,
+        copy: CopyId,
+        find_receiver: Callable[[], SnapshotReceiver | None],
+    ) -> None:
+        self.partition = partition
+        self.copy = copy
+        self.rounds = 0
+        self.sent_rows = 0
+        self.sent_at: float | None = None
+        """The monotonic time at which the target last stored rows."""
+        self.can_correct = True
+        """False if the target runs a release that cannot remove rows. All rounds must then use the same read transaction."""
+        self._find_receiver = find_receiver
+        self._scan = PartitionScan(partition)
+        self._digest = SliceDigest()
+
+    def send_round(self, connection: apsw.Connection, changed: ChangedRows) -> bool:
+        """Send one round from the connection's read transaction, and return whether the snapshot is complete.
+
+        `changed` has the rows that differ from the previous round's transaction. Raises `SourceError` or `ObjstoreError`.
+        """
+        self.rounds += 1
+        if self.rounds == 1 and not self._receiver.stage(self.partition, self.copy, None):
+            raise DriveUnavailable("the target is still deleting or installing an earlier copy")
+        for piece in _verified(self._scan.corrections(connection, changed)):
+            self._send(piece)
+        until = monotonic() + ROUND_S
+        for piece in _verified(self._scan.unread(connection)):
+            self._send(piece)
+            if monotonic() >= until and not self._scan.is_complete:
+                if self.rounds == 1:
+                    self.can_correct = self._receiver.can_remove(self.partition, self.copy)
+                return False
+        if self._receiver.digest(self.partition) != self._digest.value():
+            raise InvariantError(
+                "a received snapshot does not match its checksum", partition=self.partition
+            )
+        return True
+
+    @property
+    def _receiver(self) -> SnapshotReceiver:
+        receiver = self._find_receiver()
+        if receiver is None:
+            raise DriveUnavailable("the snapshot's target replica is out of service")
+        return receiver
+
+    def _send(self, piece: Slice) -> None:
+        """Send one batch, and wait until the receiver has written it, so that memory use is bounded."""
+        self._digest.add(piece)
+        if not self._receiver.stage(self.partition, self.copy, piece):
+            raise DriveUnavailable("a newer snapshot transfer replaced this one")
+        self.sent_at = monotonic()
+        if not isinstance(piece, Removal):
+            self.sent_rows += len(piece.rows)
+
+
+def _verified(pieces: Iterator[Slice]) -> Iterator[Slice]:
+    """Verify the checksums of all rows, so that damage is never replicated."""
+    try:
+        for piece in pieces:
+            if not isinstance(piece, Removal):
+                verify(piece)
+            yield piece
+    except (Corrupt, apsw.Error) as error:
+        raise SourceError(error) from error
