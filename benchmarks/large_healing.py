@@ -188,8 +188,8 @@ def _keep_series(store: LargeStore, name: str, monitor: Monitor, load: Workload)
 
 
 def _kill_and_restart(store: LargeStore, load: Workload, duration_s: float) -> None:
-    store.kill(1)
     load.exclude(1)
+    store.kill(1)
     time.sleep(duration_s / 60)
     store.launch(1)
     load.readmit(1)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import select
 import shutil
+import signal
 import subprocess
 import tempfile
 import time
@@ -22,7 +24,7 @@ from tests.kit.waiting import wait_until
 BUCKET = "large"
 MIB = 2**20
 CAP_BYTES_MIN = 384 * MIB
-"""A node and its etcd member need this much besides the page cache."""
+"""A lower cap leaves too little for the processes of a node."""
 _STARTED_S = time.monotonic()
 
 
@@ -126,6 +128,21 @@ class LargeStore(MixedCluster):
         self.wait_healed()
         self.client(0, attempts=5).create_bucket(Bucket=BUCKET)
 
+    def kill(self, *nodes: int) -> None:
+        """Also wait for the nodes' etcd members, which get SIGTERM from the kernel and still use their directories."""
+        handles = []
+        for node in nodes:
+            for pid in process_tree(self.processes[node].pid)[1:]:
+                with suppress(ProcessLookupError):
+                    handles.append(os.pidfd_open(pid))
+        super().kill(*nodes)
+        for handle in handles:
+            select.select([handle], [], [], 10 if self.processes else 0)
+            with suppress(ProcessLookupError):
+                signal.pidfd_send_signal(handle, signal.SIGKILL)
+            select.select([handle], [], [], 60)
+            os.close(handle)
+
     def erase(self, node: int) -> None:
         """Empty the drives of a node that is not running."""
         shutil.rmtree(self.directories(node)[0].parent)
@@ -156,15 +173,16 @@ class LargeStore(MixedCluster):
     def _cap_memory(self, catalog_bytes: int) -> None:
         limit = max(CAP_BYTES_MIN, catalog_bytes * self.setup.memory_percent // 100)
         outcome = "no memory cap"
-        if self.setup.memory_percent:
+        if self.setup.memory_percent and catalog_bytes <= limit:
+            outcome += f", because {limit // MIB:,} MiB would not be below that"
+        elif self.setup.memory_percent:
             try:
                 for node in range(len(self.nodes) + 1):  # The last one is for commands.
                     self._caps[node] = MemoryCap(limit, self.folder)
             except OSError as error:
                 outcome += f", because the machine refused ({error})"
             else:
-                relation = "below" if limit < catalog_bytes else "NOT below"
-                outcome = f"memory of each node and command capped at {limit // MIB:,} MiB, {relation} that"
+                outcome = f"memory of each node and command capped at {limit // MIB:,} MiB"
         text = f"{self.label}, {self.rows:,} rows: {catalog_bytes // MIB:,} MiB of catalog per node; {outcome}."
         say(f"  {text}")
         self.report.note(text[0].upper() + text[1:])
