@@ -18,7 +18,7 @@ after any delay, because the references to data older than T can only become few
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import product
@@ -51,6 +51,7 @@ from objstore.replication.locations import Drives, ShardLocations, located
 from objstore.service.ports import Ids
 from objstore.storage import Drive, ShardId
 from objstore.storage.format import DIRECTORIES_COUNT, PREFIX_BYTES, extent_hash
+from objstore.storage.offline_drive import OfflineDrive
 
 __all__ = ["Places", "SweepCleanup", "SweepReport", "SweepSettings", "Sweeper"]
 
@@ -102,6 +103,12 @@ class Places(Struct, frozen=True):
     control: ControlStore
     directories: Callable[[], Sequence[Path]] = tuple
     """Returns the data directories of this node that are in service."""
+    ring_slots: Callable[[], Iterable[DriveId]] = tuple
+
+    def all_drives(self) -> dict[DriveId, Drive]:
+        """`drives` lacks those of a node that has been offline since this node started, so they are taken from the ring."""
+        unknown = (slot for slot in self.ring_slots() if slot not in self.drives)
+        return {**{slot: OfflineDrive(slot, "drive is offline") for slot in unknown}, **self.drives}
 
 
 class SweepReport(Struct):
@@ -207,7 +214,7 @@ class Sweeper(Job):
         if self._is_failing and self._settings.is_coordinator():
             cause = "it fails with an error"
         elif count := len(self._skipped_drives()):
-            cause = f"it has skipped {count} of {len(self._places.drives)} drives"
+            cause = f"it has skipped {count} of {len(self._places.all_drives())} drives"
         else:
             return ""
         return f"the sweep for orphaned shards is incomplete, because {cause}: see `objstore-node status`"
@@ -215,7 +222,7 @@ class Sweeper(Job):
     def _skipped_drives(self) -> set[DriveId]:
         if not self._settings.is_coordinator():
             return set()
-        return (self._skipped | self._progress.skipped.keys()) & self._places.drives.keys()
+        return (self._skipped | self._progress.skipped.keys()) & self._places.all_drives().keys()
 
     def gauges(self) -> Iterator[Gauge]:
         yield Gauge(
@@ -241,7 +248,8 @@ class Sweeper(Job):
 
     async def sweep(self) -> SweepReport:
         """Run a sweep, or continue an unfinished one. It can be cancelled at any point."""
-        progress = self._progress = await self._saved_progress() or SweepProgress(self._limit())
+        saved = await self._saved_progress()
+        progress = self._progress = saved or SweepProgress(self._limit())
         self._offline = set()
         self._save_at_s = self._clock.monotonic_s() + self._settings.save_every_s
         await self._choose_retries()
@@ -253,7 +261,7 @@ class Sweeper(Job):
         # Mark first: once a partition acknowledges its fence, every earlier command has a known outcome.
         await self._guard.mark()
         await self._raise_fences()
-        references = await asyncio.to_thread(self._scratch.find, progress.before)
+        references = await asyncio.to_thread(self._scratch.find, saved.before) if saved else None
         if references is None:
             wanted = progress.pending.union(*progress.skipped.values())
             references = self._scratch.start(progress.before, wanted)
@@ -280,7 +288,7 @@ class Sweeper(Job):
 
     async def _end(self, references: References) -> None:
         report, progress = self.report, self._progress
-        report.skipped_drives = progress.skipped.keys() & self._places.drives.keys()
+        report.skipped_drives = progress.skipped.keys() & self._places.all_drives().keys()
         self._skipped = set(report.skipped_drives)
         if report.skipped_drives:
             progress.visited = progress.visited or self._clock.now()
@@ -317,12 +325,16 @@ class Sweeper(Job):
         progress = await load_progress(self._places.control)
         if progress is None or progress.before > self._limit():
             return None
+        if (
+            progress.saved < self.ended_at
+        ):  # That sweep is complete, but its item could not be deleted.
+            return None
         interval_ms = int(self._settings.every_s * MS_PER_SECOND)
         return progress if progress.is_current(self._clock.now(), interval_ms) else None
 
     async def _choose_retries(self) -> None:
         """After an incomplete attempt, make the skipped directories of the drives that respond pending again."""
-        progress, drives = self._progress, dict(self._places.drives)
+        progress, drives = self._progress, self._places.all_drives()
         progress.skipped = {slot: left for slot, left in progress.skipped.items() if slot in drives}
         if progress.visited and not progress.pending:
             for slot, directories in progress.skipped.items():
@@ -419,7 +431,7 @@ class Sweeper(Job):
         total = max(1, -(-count // self._settings.references_max))
         for share in (Share(number, total) for number in range(total)):
             load = partial(references.load, directory, share)
-            drives = dict(self._places.drives)
+            drives = self._places.all_drives()
             judge = partial(
                 judge_names,
                 referenced=await self._load(load) if count else HashSet(),
@@ -509,7 +521,7 @@ class Sweeper(Job):
         async with self._guard.unmoved(extent) as is_unmoved:
             if not is_unmoved:
                 return
-            drives = dict(self._places.drives)
+            drives = self._places.all_drives()
             place = located(self._places.homes, extent, shard.block)[shard.shard]
             if place is None or place not in drives:
                 return

@@ -33,6 +33,7 @@ from objstore.jobs.transitions import TransitionJob
 from objstore.jobs.usage_history import UsageSampler
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.model.instant import Instant
+from objstore.model.names import DriveId
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Gauge
 from objstore.server.backends.interface import Backend
@@ -129,7 +130,10 @@ def _sweeper(
         listed = backend.directories.listed
         return [one.directory for one in listed if one.drive and not one.drive.is_suspended]
 
-    places = Places(backend.drives, backend.rings, backend.control, directories)
+    def ring_slots() -> list[DriveId]:
+        return [member.drive for member in backend.rings.current.members]
+
+    places = Places(backend.drives, backend.rings, backend.control, directories, ring_slots)
     ids, clock = path.parts.ids, path.parts.clock
     return Sweeper(backend.job_catalog, places, ids, clock, settings=settings, guard=repairer.guard)
 

@@ -100,6 +100,7 @@ ADDED = {
         [pack(["d", [[[bytes(16), 0, 1, 2], [bytes(36), 3, 1, 2]]]])],
         [b""],
     ),
+    "drive.list-page": (BulkMethod, [pack(["d", 7, b"c"])], [pack([["name"], b"c"])]),
     "drive.trash-bytes": (BulkMethod, [pack(["d"])], [pack(7)]),
     "control.updates": (
         SizedMethod,

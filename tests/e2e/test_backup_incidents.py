@@ -18,6 +18,8 @@ from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
 from objstore.storage.layout import read_identity
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
+from objstore.storage.system import SYSTEM
+from objstore.storage.trash import Trash
 from objstore.testing import S3Server
 
 pytestmark = pytest.mark.system
@@ -95,7 +97,7 @@ def test_the_trash_is_not_purged_during_a_backup(server, tmp_path, monkeypatch):
             drive.close()
 
     def delete_and_purge():
-        shard.rename(store / "trash" / shard.name)
+        assert Trash(store, SYSTEM, print).add(shard, SystemClock().now())
         asyncio.run(purge())
 
     before_first_call(monkeypatch, take, "_save_shards", delete_and_purge)

@@ -5,6 +5,10 @@ from __future__ import annotations
 import boto3
 
 from objstore.integrity.copy_check import repair_copy
+from objstore.model.instant import Instant
+from objstore.storage.layout import SWEEP_NAME
+from objstore.storage.system import SYSTEM
+from objstore.storage.trash import Trash
 from objstore.testing import S3Server
 
 
@@ -17,5 +21,9 @@ def test_shards_in_the_trash_are_put_back_and_lost_ones_named(tmp_path):
     shard.rename(tmp_path / "d" / "trash" / shard.name)
     assert repair_copy([tmp_path / "d"]) == []
     assert shard.exists()
+    assert Trash(tmp_path / "d", SYSTEM, print).add(shard, Instant(0))
+    (scratch := tmp_path / "d" / SWEEP_NAME).mkdir()
+    assert repair_copy([tmp_path / "d"]) == []
+    assert (shard.exists(), scratch.exists()) == (True, False)
     shard.unlink()
     assert repair_copy([tmp_path / "d"]) == ["data/key"]

@@ -43,7 +43,7 @@ DAY_MS = 86_400_000
 KEY = ObjectKey(b"m")
 
 
-def sweeper_of(world, *, catalog=None, guard=None, directories=(), **settings):
+def sweeper_of(world, *, catalog=None, guard=None, directories=(), ring=(), **settings):
     homes = world.store._homes
     settings = {"age_s": 86_400.0, "every_s": 3_600.0, "slice_rows": 3, **settings}
     return Sweeper(
@@ -53,6 +53,7 @@ def sweeper_of(world, *, catalog=None, guard=None, directories=(), **settings):
             homes,
             world.plain_control,
             lambda: directories,
+            lambda: ring,
         ),
         world.ids,
         world.clock,

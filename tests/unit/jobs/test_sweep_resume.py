@@ -229,6 +229,14 @@ def test_an_offline_drive_does_not_stop_later_sweeps_of_the_others(run, drive):
     run(story, drives_count=3)
 
 
+def test_a_drive_that_is_known_only_from_the_ring_counts_as_skipped(run):
+    async def story(world):
+        sweeper = sweeper_of(world, ring=["d0", "never-seen"])
+        assert ((await sweeper.sweep()).skipped_drives, sweeper.ended_at) == ({"never-seen"}, 0)
+
+    run(story)
+
+
 def test_an_unreadable_partition_raises_a_notice_on_the_coordinator(run):
     async def story(world):
         role = [True]
