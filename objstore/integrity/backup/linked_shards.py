@@ -31,11 +31,16 @@ def link_to_sibling(drive: Path, shard_id: ShardId) -> bool:
 
 
 def remember_origin(drive: Path, shard_id: ShardId) -> None:
-    """Offer a verified shard to `link_to_sibling`. A failure only costs space."""
+    """Offer a verified shard to `link_to_sibling`. A failure only costs space.
+
+    It replaces an earlier sibling, which must have reached the filesystem's limit of links.
+    """
     if shard_id.origin != shard_id:
         with suppress(OSError):
             (drive / _ORIGINS_NAME).mkdir(exist_ok=True)
-            os.link(shard_path(drive, shard_id), drive / _ORIGINS_NAME / shard_id.origin.name)
+            remembered = drive / _ORIGINS_NAME / shard_id.origin.name
+            remembered.unlink(missing_ok=True)
+            os.link(shard_path(drive, shard_id), remembered)
 
 
 def forget_origins(drive: Path) -> None:
