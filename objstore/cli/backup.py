@@ -46,6 +46,14 @@ _NEW_CLUSTER: Final = (
     "This is a standalone store with a new ID. To make it a cluster again, create a new cluster secret, and start it with the "
     "cluster options as the first node of --join. The other nodes start with empty directories."
 )
+_ONE_COPY: Final = (
+    "The data has one copy, so the loss of any directory loses objects. The server adds redundancy in the background; "
+    "`objstore-node status` shows the progress."
+)
+_SEVERAL_MOMENTS: Final = (
+    "Note: this backup holds the partitions of a bucket at different moments, so it can have a write and lack an earlier one. "
+    "To save one moment, the backup command and all nodes need a release after 0.2.0."
+)
 _RESTORED_STEP: Final = f"start the server and {REPAIR_STEP}"
 _MISSING_STEP: Final = (
     f"{_RESTORED_STEP} To copy objects from another backup, restore it with --as-new. Backups made by earlier versions can "
@@ -57,7 +65,7 @@ _BACKUP_HELP: Final = """Back up a standalone store or a cluster, including all 
 Standalone store: list all its directories, including any whose disk has failed. Its server may be running.
 
 Cluster: omit the directories, and pass any running node and the cluster secret instead. The backup is read over
-the network from any machine, while clients keep writing, and holds one copy of the data.
+the network from any machine, while clients keep writing. It holds all buckets at one moment, and one copy of the data.
 
 Each backup is a self-contained folder below FOLDER, so you can remove any of them. Shards and catalog data that the previous
 backup has are hard-linked and verified, not copied. A backup contains the root credentials, so protect it like the store itself.
@@ -80,8 +88,8 @@ _RESTORE_HELP: Final = """Restore a store from a backup.
 Pass as many empty directories as the store had. The command verifies the catalog and all object data. Afterwards, start the
 server with these directories.
 
-The backup of a cluster needs one directory. It becomes a standalone store with a new ID, which can then be the first node of a
-new cluster.
+The backup of a cluster is spread over as many directories as you pass, one for each drive. It becomes a standalone store with a
+new ID, which can then be the first node of a new cluster.
 
 Exit code: 0 success; 1 the store was restored with the problems listed in the output; 2 nothing was restored.
 
@@ -189,6 +197,7 @@ def backup(
         f"{made.folder}: {counted(made.manifest.shards, 'shard')}, {made.copied_bytes / 1e6:,.1f} MB copied"
     )
     _describe_verification(made.manifest)
+    _describe_moment(made.manifest)
     _describe_keys([made.folder / drive.folder for drive in made.manifest.drives])
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     _report(SUPERSEDED_NOTE, made.manifest.superseded)
@@ -244,7 +253,7 @@ def _save_cluster(
     required=True,
     multiple=True,
     type=PATH,
-    help="Empty target directory. Repeat it for each directory that the store had.",
+    help="Empty target directory. Repeat it for each directory that the store had. A cluster backup takes any number.",
 )
 @click.option(
     "--as-new",
@@ -266,6 +275,9 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool) -> int:
     )
     if made.manifest.is_cluster:
         click.echo(_NEW_CLUSTER)
+        if len(dirs) > 1:
+            click.echo(_ONE_COPY)
+    _describe_moment(made.manifest)
     click.echo(paused_note(dirs))
     _describe_keys(dirs)
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
@@ -284,6 +296,11 @@ def _describe_verification(manifest: BackupManifest) -> None:
             f"Partly verified: the catalog, all new shards and a rotating {manifest.verified_percent}% of the others. "
             f"Linked from the previous backup without verification: {counted(manifest.unverified_shards, 'shard')}."
         )
+
+
+def _describe_moment(manifest: BackupManifest) -> None:
+    if manifest.is_cluster and not manifest.is_one_moment:
+        click.echo(_SEVERAL_MOMENTS)
 
 
 def _describe_keys(dirs: Sequence[Path]) -> None:

@@ -71,7 +71,7 @@ class WarehouseStatus(Struct, frozen=True, kw_only=True):
     bucket: str
     owner_account: str
     partitions: int
-    """With more than one, a cluster backup may hold the catalog and its files at different times."""
+    """The number of catalog partitions over which the bucket is spread."""
     uri: str
     credential_seconds: int
     clients: dict[str, str]

@@ -27,11 +27,7 @@ _ONE_PARTITION: Final = (
     b"<CreateBucketConfiguration><Tags><Tag><Key>objstore:partitions</Key><Value>1</Value></Tag></Tags>"
     b"</CreateBucketConfiguration>"
 )
-"""A cluster backup copies each partition at another time, so only then are the catalog and its files always consistent in it."""
-_SPREAD_WARNING: Final = (
-    "Warning: this bucket has several partitions, which a cluster backup copies at different times. Take a bucket snapshot "
-    "before each backup, or let this command create a new bucket."
-)
+"""Such a bucket is consistent even in a cluster backup that cannot read all partitions at one moment."""
 _OBJECT_ACTIONS: Final = (
     *("s3:GetObject", "s3:PutObject", "s3:DeleteObject"),
     *("s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"),
@@ -91,8 +87,6 @@ async def create(
             raise
         await client.bucket("PUT", bucket, body=_ONE_PARTITION)
         status = await client.api("PUT", _path(bucket), {"credential_seconds": seconds})
-    if status["partitions"] > 1:
-        echo(_SPREAD_WARNING, err=True)
     user = None if no_user else await _new_user(client, status)
     note = "Replace ACCESS_KEY and SECRET_KEY with the keys of a user who may use the bucket."
     if user is not None:

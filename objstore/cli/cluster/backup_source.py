@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Sequence
+import os
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from itertools import chain
 from pathlib import Path
 from typing import Final
-
-import msgspec
 
 from objstore import __version__
 from objstore.cli.cluster.connection import Given, call_node
@@ -25,21 +25,24 @@ from objstore.config.cluster_secret import read_secret_file
 from objstore.config.nodes import own_node
 from objstore.config.sources import load_settings
 from objstore.drives.cluster_drives import ClusterDrives
+from objstore.integrity.backup.cluster import ALL_PARTITIONS, Reading
 from objstore.integrity.backup.cluster_control import ControlExport
+from objstore.integrity.backup.cluster_spool import Spool
 from objstore.membership.control_backup import SavedControl, decode_saved
 from objstore.membership.recovery import fetch_saved
 from objstore.membership.root_keys import unseal_root_keys
-from objstore.metadata.nodes.export import EXPORT_PARTITION, ExportRequest
-from objstore.metadata.sqlite.partition_rows import Slice
+from objstore.metadata.nodes.export import CUT, EXPORT_PARTITION, HOLD, LED, RELEASE, ExportRequest
 from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.names import PartitionId
 from objstore.model.startup import StartupError
 from objstore.rpc.router import is_unknown_method
-from objstore.tasks import background
+from objstore.tasks import background, gather
 
 __all__ = ["RemoteCluster", "find_cluster"]
 
 ATTEMPTS: Final = 120
+CUTS_MAX: Final = 20
+"""How many cuts may fail before the partitions are read one by one."""
 RETRY_S: Final = 0.5
 _ETCD_ATTEMPTS: Final = 5
 """How many times a backup retries reading etcd while both etcd and some nodes are unreachable.
@@ -47,7 +50,6 @@ _ETCD_ATTEMPTS: Final = 5
 The retries give etcd time to elect a leader. After them, the backup uses a node's local mirror of etcd, which may be stale.
 """
 _FIRST_CONTACT_S: Final = 3.0
-_SLICE: Final = msgspec.msgpack.Decoder(Slice)
 _UNAVAILABLE_STEP: Final = "run `objstore-node cluster status`, start or upgrade the nodes that it lists, and back up again"
 
 
@@ -91,12 +93,63 @@ class RemoteCluster:
         keys = unseal_root_keys(content, self._secrets)
         return ControlExport(saved.cluster, content, keys, warning)
 
-    async def snapshot(self, partition: PartitionId) -> AsyncIterator[Sequence[Slice] | None]:
-        """Yield a consistent copy of a catalog partition in pages. Yield None before each attempt, to discard any earlier pages.
+    async def read_catalog(self, spool: Spool, partitions: Collection[PartitionId]) -> Reading:
+        failures = 0
+        for _ in range(ATTEMPTS):
+            led, errors = await LED.broadcast(self._reachable(), None)
+            if missing := set(ALL_PARTITIONS).difference(*led.values()):
+                if await self._has_old_node(errors):
+                    return await self._read_each(spool, partitions, Reading.OLD_NODES)
+            elif await self._read_cut([peer for peer in led if led[peer]], spool):
+                return Reading.CUT
+            elif (failures := failures + 1) == CUTS_MAX:
+                break
+            await self._pause()
+        if not failures:
+            what = f"no node serves partition {min(missing)} of the catalog"
+            raise self._unavailable(what, {peer.address: error for peer, error in errors.items()})
+        return await self._read_each(spool, partitions, Reading.NO_CUT)
 
-        Only the partition's leader serves the copy. Trying all nodes in turn is cheap, because the others reject the request at
-        once.
-        """
+    async def _has_old_node(self, errors: Mapping[Peer, ObjstoreError]) -> bool:
+        """Return whether a node can export partitions, but not take a cut. One that is still starting can do neither."""
+        for peer in (peer for peer, error in errors.items() if is_unknown_method(error)):
+            try:
+                request = ExportRequest(PartitionId(0), "invalid")
+                await EXPORT_PARTITION.call(peer, request, framed_bytes_max=0)
+            except ObjstoreError as error:
+                # A node that has started in between knows both now.
+                again = (await LED.broadcast([peer], None)).errors.values()
+                if not is_unknown_method(error) and any(map(is_unknown_method, again)):
+                    return True
+        return False
+
+    async def _read_cut(self, leaders: Sequence[Peer], spool: Spool) -> bool:
+        """Take a cut (`objstore.metadata.nodes.export`), and read all its files at once. Return whether that worked."""
+        cut, is_read = os.urandom(8).hex(), False
+        spool.discard(*ALL_PARTITIONS)
+        try:
+            held = (await HOLD.broadcast(leaders, cut)).responses
+            if sorted(chain(*held.values())) == list(ALL_PARTITIONS):
+                tokens, errors = await CUT.broadcast(held, cut)
+                if not errors:
+                    await gather(_drain(p, token, spool) for p in tokens for token in tokens[p])
+                    is_read = True
+        except ObjstoreError:
+            pass  # If it persists, the export of single partitions names the cause.
+        finally:
+            if not is_read:
+                await RELEASE.broadcast(leaders, cut)
+        return is_read
+
+    async def _read_each(
+        self, spool: Spool, partitions: Collection[PartitionId], reading: Reading
+    ) -> Reading:
+        for partition in partitions:
+            await self._read_partition(spool, partition)
+        return reading
+
+    async def _read_partition(self, spool: Spool, partition: PartitionId) -> None:
+        """Read one partition from its leader. Trying all nodes in turn is cheap, because the others refuse at once."""
         errors: dict[str, ObjstoreError] = {}
         damage: CorruptRecord | None = None
         for _ in range(ATTEMPTS):
@@ -105,9 +158,9 @@ class RemoteCluster:
                 try:
                     request = ExportRequest(partition)
                     page = await EXPORT_PARTITION.call(peer, request, framed_bytes_max=0)
-                    yield None
+                    spool.discard(partition)
                     while page.token:
-                        yield [_SLICE.decode(data) for data in page.slices]
+                        spool.add(partition, page.slices)
                         request = ExportRequest(partition, page.token)
                         page = await EXPORT_PARTITION.call(peer, request, framed_bytes_max=0)
                 except CorruptRecord as error:
@@ -203,3 +256,12 @@ class RemoteCluster:
     async def _dial(self) -> None:
         await self._stack.enter_async_context(self._peers)
         await self._peers.first_contact(_FIRST_CONTACT_S)
+
+
+async def _drain(peer: Peer, token: str, spool: Spool) -> None:
+    """Read the export of one catalog file of a cut."""
+    while token:
+        request = ExportRequest(PartitionId(0), token)
+        page = await EXPORT_PARTITION.call(peer, request, framed_bytes_max=0)
+        spool.add(page.partition, page.slices)
+        token = page.token

@@ -1,10 +1,10 @@
 """Backup of a running cluster, in the format of a standalone store with one drive.
 
-A pass takes a snapshot of each catalog partition, then exports the control store, then copies the data. In this order the export
-has every ring, bucket and feature level that the snapshots depend on.
+A pass reads a cut of all catalog partitions, then exports the control store, then copies the data. In this order the export
+has every ring, bucket and feature level that the cut depends on.
 
-Data that is deleted or moved after the snapshot is still read from the trash of its drives. If an extent cannot be read, the
-trash may have been purged, or a node may just have failed. The next pass therefore takes a new snapshot of that partition and
+Data that is deleted or moved after the cut is still read from the trash of its drives. If an extent cannot be read, the
+trash may have been purged, or a node may just have failed. The next pass therefore takes a new cut and
 copies what is missing. An object is reported only if that does not help.
 """
 
@@ -12,18 +12,22 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Collection, Sequence
+import tempfile
+from collections.abc import Collection, Iterable
 from contextlib import AbstractAsyncContextManager, closing
+from enum import Enum
 from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
 
+from objstore.cluster.drive_records import DriveRecord
 from objstore.config.root_keys import root_key_files
 from objstore.drives.cluster_drives import ClusterDrives
 from objstore.integrity.backup.catalog_chunks import pack_rows
 from objstore.integrity.backup.cluster_catalog import CatalogCopy
 from objstore.integrity.backup.cluster_control import ControlExport, write_control
 from objstore.integrity.backup.cluster_data import BlockSaver, Failures, single_copy
+from objstore.integrity.backup.cluster_spool import Spool
 from objstore.integrity.backup.file_errors import writing
 from objstore.integrity.backup.folder import (
     UNKNOWN_LOSS,
@@ -49,13 +53,25 @@ from objstore.replication.hedged_read import ReadTimes
 from objstore.replication.locations import Ways
 from objstore.storage.publish import create_file
 
-__all__ = ["ClusterSource", "create_cluster_backup"]
+__all__ = ["ALL_PARTITIONS", "ClusterSource", "Reading", "create_cluster_backup"]
 
 PASSES_MAX: Final = 10
 PAUSE_S: Final = 2.0
 """Before another pass, so that a restarting node can return."""
 _DRIVE_FOLDER: Final = "1"
-_ALL: Final = tuple(map(PartitionId, range(PARTITIONS_COUNT)))
+_NO_CUT: Final = (
+    "the partitions were read at different times, because nodes failed or responded too slowly in every attempt to read them "
+    "at one moment: run `objstore-node cluster status`, and back up again"
+)
+ALL_PARTITIONS: Final = tuple(map(PartitionId, range(PARTITIONS_COUNT)))
+
+
+class Reading(Enum):
+    """How the catalog was read."""
+
+    CUT = "all partitions at one moment"
+    OLD_NODES = "one partition at a time, because a node cannot take a cut"
+    NO_CUT = "one partition at a time, because every cut failed"
 
 
 class ClusterSource(Protocol):
@@ -69,8 +85,8 @@ class ClusterSource(Protocol):
 
     async def control(self) -> ControlExport: ...
 
-    def snapshot(self, partition: PartitionId) -> AsyncIterator[Sequence[Slice] | None]:
-        """Yield None at the start of each attempt, then its slices. The last attempt is a complete snapshot."""
+    async def read_catalog(self, spool: Spool, partitions: Collection[PartitionId]) -> Reading:
+        """Read a cut of all partitions. If that is impossible, read a separate snapshot of each of `partitions`."""
         ...
 
     def drives(self, cluster: str) -> AbstractAsyncContextManager[ClusterDrives]:
@@ -113,10 +129,10 @@ def _take(
         buckets = catalog.keep_buckets(control.buckets())
         forget_origins(target)
         if download.is_repeated:
-            download.saver.keep_only(catalog.extents(_ALL))
+            download.saver.keep_only(catalog.extents(ALL_PARTITIONS))
         catalog.finish(single_copy)
     drive = DriveId(os.urandom(8).hex())
-    write_control(target, control.user_items(buckets), drive)
+    write_control(target, control.user_items(buckets), [DriveRecord(drive, "")], {})
     for name, text in root_key_files(control.keys).items():
         with writing(target / name):
             create_file(target / name, text.encode())
@@ -132,6 +148,7 @@ def _take(
         superseded=tuple(losses.superseded),
         problems=warnings,
         is_cluster=True,
+        is_one_moment=download.reading is Reading.CUT,
         verified_percent=download.saver.rotation.percent,
         unverified_shards=download.saver.unverified,
         rotation_end=download.saver.rotation.end,
@@ -169,6 +186,7 @@ class _Download:
     ) -> None:
         self.saver = BlockSaver(target, (), self._show)
         self.warnings: list[str] = []
+        self.reading = Reading.CUT
         self.is_repeated = False
         """Snapshots were replaced, so some saved blocks may no longer be referenced."""
         self._source = source
@@ -185,35 +203,46 @@ class _Download:
             to = self.saver.target.parents[1]
             self.saver.earlier = _earlier_drives(to, cluster)
             self.saver.rotation = next_rotation(to, cluster, verify_percent)
-            control = await self._read_catalog(_ALL)
+            control, _ = await self._read_catalog(ALL_PARTITIONS)
             self._total = await asyncio.to_thread(self._count_blocks)
-            failures = await self._read_data(_ALL, control)
+            failures = await self._read_data(ALL_PARTITIONS, control)
             self.is_repeated = bool(failures)
             for _ in range(PASSES_MAX - 1):
                 if not failures:
                     break
                 await asyncio.sleep(PAUSE_S)
-                partitions = sorted({partition for partition, _ in failures})
+                failed = sorted({partition for partition, _ in failures})
                 try:
-                    control = await self._read_catalog(partitions)
+                    control, partitions = await self._read_catalog(failed)
                 except StartupError as error:  # what is saved so far is worth keeping
                     self.warnings.append(f"the cluster became unavailable: {error.causes[0]}")
                     break
                 before, failures = failures, await self._read_data(partitions, control)
                 if failures == before:
                     break
+        if self.reading is Reading.NO_CUT:
+            self.warnings.append(_NO_CUT)
         return control
 
-    async def _read_catalog(self, partitions: Collection[PartitionId]) -> ControlExport:
-        for done, partition in enumerate(partitions):
-            async for slices in self._source.snapshot(partition):
-                if slices is None:
-                    await asyncio.to_thread(self._catalog.begin, partition)
-                else:
-                    await asyncio.to_thread(self._catalog.add, partition, slices)
+    async def _read_catalog(
+        self, wanted: Collection[PartitionId]
+    ) -> tuple[ControlExport, Collection[PartitionId]]:
+        """Replace at least the `wanted` partitions. Return the control store, and the partitions that were replaced."""
+        with tempfile.TemporaryDirectory(dir=self.saver.target) as folder:
+            spool = Spool(Path(folder), partial(self._catalog_progress, 0, len(wanted)))
+            reading = await self._source.read_catalog(spool, wanted)
+            control = await self._source.control()
+            self.reading = reading
+            partitions = ALL_PARTITIONS if reading is Reading.CUT else wanted
+            for done, partition in enumerate(partitions):
+                await asyncio.to_thread(self._load, partition, spool.take(partition))
                 self._catalog_progress(done, len(partitions), self._catalog.size_bytes)
-            await asyncio.to_thread(self._catalog.install, partition)
-        return await self._source.control()
+        return control, partitions
+
+    def _load(self, partition: PartitionId, slices: Iterable[Slice]) -> None:
+        self._catalog.begin(partition)
+        self._catalog.add(partition, slices)
+        self._catalog.install(partition)
 
     async def _read_data(
         self, partitions: Collection[PartitionId], control: ControlExport
@@ -229,7 +258,9 @@ class _Download:
             return await self.saver.save(self._catalog.extents(partitions), reader_of)
 
     def _count_blocks(self) -> int:
-        return sum(single_copy(extent).blocks_count for _, extent in self._catalog.extents(_ALL))
+        return sum(
+            single_copy(extent).blocks_count for _, extent in self._catalog.extents(ALL_PARTITIONS)
+        )
 
     def _show(self, saved: int, copied_bytes: int) -> None:
         self._progress(saved, max(saved, self._total), copied_bytes)

@@ -12,6 +12,7 @@ from objstore.consensus import ReplicaId
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.sqlite.bucket_columns import versioning_in
 from objstore.metadata.sqlite.file import open_catalog_writer
+from objstore.metadata.sqlite.packed_records import unpacked
 from objstore.metadata.sqlite.partition_rows import Slice, SnapshotStage, doomed, verify
 from objstore.metadata.sqlite.reference_walk import ReferencePosition, read_references
 from objstore.metadata.sqlite.state import InlineIds
@@ -87,7 +88,7 @@ class CatalogCopy:
     def keep_buckets(self, buckets: Iterable[BucketRecord]) -> set[BucketId]:
         """Make the partitions of each bucket agree, remove all other buckets, and return the IDs of those that remain.
 
-        Partitions are read at different times, so their snapshots can show different steps of a bucket operation. A bucket that
+        A bucket operation changes its partitions one by one, so their snapshots can show different steps of it. A bucket that
         lacks a partition was created or deleted during the backup, and is removed.
         """
         kept = {bucket.bucket_id for bucket in buckets if self._reconcile(bucket)}
@@ -116,7 +117,7 @@ class CatalogCopy:
         self._connection.create_scalar_function("relocated", relocated, 2)
         for table in _CODECS:
             self._execute(
-                f"UPDATE {table} SET record=relocated(?, record) WHERE inline_id IS NULL",  # noqa: S608 - constants
+                f"UPDATE {table} SET record=relocated(?, {unpacked(table)}) WHERE inline_id IS NULL",  # noqa: S608 - constants
                 (table,),
             )
         self.commit()

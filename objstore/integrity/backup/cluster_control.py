@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -22,7 +22,7 @@ from objstore.integrity.scrub.findings import SUPERSEDED
 from objstore.model.names import BucketId, DriveId, NodeId
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
-from objstore.placement import DATA_PARTITIONS, ONE_ZONE, Member, Ring, assign
+from objstore.placement import DATA_PARTITIONS, ONE_ZONE, Member, Ring, assign, with_weights
 from objstore.replication.data_rings import DataRings
 from objstore.service.registry import BUCKETS, configuration_prefix
 from objstore.service.targets import TARGETS
@@ -79,12 +79,18 @@ class ControlExport(NamedTuple):
         return {key: value for key, value in self.content.items() if key.startswith(prefixes)}
 
 
-def write_control(directory: Path, items: Mapping[str, bytes], drive: DriveId) -> None:
-    """Create the control store of a store with one drive and these items; blocks."""
-    member = Member(drive, NodeId("node-1"), ONE_ZONE)
-    ring = assign([member], None, partitions_count=DATA_PARTITIONS, width=1, version=1)
+def write_control(
+    directory: Path,
+    items: Mapping[str, bytes],
+    drives: Sequence[DriveRecord],
+    capacities: Mapping[DriveId, int],
+) -> Ring:
+    """Create the control store of a store with these items and one copy of its data, and return its data ring. Blocks."""
+    members = tuple(Member(drive.drive_id, NodeId("node-1"), ONE_ZONE) for drive in drives)
+    members = with_weights(members, capacities, width=1)
+    ring = assign(members, None, partitions_count=DATA_PARTITIONS, width=1, version=1)
     layout = {
-        DRIVES + drive: msgspec.json.encode(DriveRecord(drive, "")),
+        **{DRIVES + drive.drive_id: msgspec.json.encode(drive) for drive in drives},
         ring_key(DATA_RINGS, ring.version): ring.encode(),
     }
     with closing(open_control_writer(directory / CONTROL_FILE_NAME)) as connection:
@@ -97,3 +103,4 @@ def write_control(directory: Path, items: Mapping[str, bytes], drive: DriveId) -
                         f"INSERT INTO {table} (key, value, revision, digest) VALUES (?,?,?,?)",  # noqa: S608 - constants
                         row,
                     )
+    return ring

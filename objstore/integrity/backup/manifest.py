@@ -75,6 +75,8 @@ class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
     """The shard files that were linked without being read."""
     rotation_end: int = 0
     """The sum of `verified_percent` over this backup and all before it. The next backup's share starts there."""
+    is_one_moment: bool = False
+    """Whether all partitions of a cluster were saved at one moment. Not used for a standalone store, which always is."""
 
     @property
     def is_complete(self) -> bool:

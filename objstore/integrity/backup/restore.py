@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,6 +19,7 @@ from objstore.config.root_keys import STORE_KEY_FILE
 from objstore.config.text import printable
 from objstore.drives.store_key import RESET_FILE, inspect_store_key
 from objstore.integrity.backup.catalog_chunks import unpack_catalog
+from objstore.integrity.backup.cluster_restore import new_drives, spread_over
 from objstore.integrity.backup.file_errors import writing
 from objstore.integrity.backup.linked_shards import forget_origins, link_to_sibling, remember_origin
 from objstore.integrity.backup.manifest import (
@@ -39,8 +40,14 @@ from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError
 from objstore.model.names import DriveId
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
-from objstore.storage.format import parse_name
-from objstore.storage.layout import SHARDS_NAME, complete_drive, read_identity, replace_identity
+from objstore.storage.format import ShardId, parse_name
+from objstore.storage.layout import (
+    SHARDS_NAME,
+    complete_drive,
+    read_identity,
+    replace_identity,
+    shard_path,
+)
 from objstore.storage.store_mark import StoreMark, write_mark
 
 __all__ = ["Restored", "restore_backup"]
@@ -78,17 +85,10 @@ def restore_backup(
     try:
         for directory in directories:
             directory.mkdir(mode=0o750, exist_ok=True)
-        faults = {
-            drive.drive_id: unpack_catalog(
-                folder / drive.folder, directory, has_rows=manifest.is_cluster
-            )
-            for drive, directory in places.items()
-            if (folder / drive.folder / PACKS_NAME).exists()
-        }
-        for drive, directory in places.items():
-            for _ in _fill(folder / drive.folder, directory, damaged):
-                shards += 1
-                progress(shards, manifest.shards)
+        faults = _unpack_catalogs(folder, manifest, places)
+        for _ in _fill(folder, manifest, places, damaged):
+            shards += 1
+            progress(shards, manifest.shards)
         restored = _verified(
             Restored(manifest, shards, damaged, [], [], []), folder, places, faults
         )
@@ -113,17 +113,17 @@ def restore_backup(
 def _places(
     folder: Path, manifest: BackupManifest, directories: Sequence[Path]
 ) -> dict[SavedDrive, Path]:
-    """Assign a directory to each saved drive. Directories for drives that the backup lacks are optional and stay empty."""
+    """Assign a directory to each saved drive. Directories for drives that the backup lacks are optional and stay empty.
+
+    The backup of a cluster takes any number of directories.
+    """
     layout = read_layout([folder / drive.folder for drive in manifest.drives])
     saved = len(manifest.drives)
-    total = saved + (0 if layout is None else len(_absent(layout, manifest)))
+    total = saved + (0 if layout is None else len(_absent(layout, manifest.drives)))
     if len({os.path.realpath(directory) for directory in directories}) != len(directories):
         raise StartupError("a directory is listed twice", next_step="list each directory once")
-    if manifest.is_cluster and len(directories) > 1:
-        raise StartupError(
-            f"a cluster backup is restored into one directory, but --to lists {len(directories)}",
-            next_step="pass one empty directory; you can add more when you start the server",
-        )
+    if manifest.is_cluster:
+        return new_drives(manifest.drives[0], directories)
     if not saved <= len(directories) <= total:
         held = "" if saved == total else f" and holds {saved} of them"
         needed = str(saved) if saved == total else f"at least {saved} and at most {total}"
@@ -140,8 +140,8 @@ def _places(
     return dict(zip(manifest.drives, directories, strict=False))
 
 
-def _absent(layout: StoreLayout, manifest: BackupManifest) -> list[str]:
-    return layout.other_directories({drive.slot for drive in manifest.drives})
+def _absent(layout: StoreLayout, drives: Collection[SavedDrive]) -> list[str]:
+    return layout.other_directories({drive.slot for drive in drives})
 
 
 def _require_catalog(folder: Path, manifest: BackupManifest) -> None:
@@ -190,7 +190,7 @@ def _verified(
     warnings = [
         f"the backup lacks the store's directory {path}: to rebuild its data from the other directories, "
         "start the server with an empty filesystem mounted there, or with an empty directory at another path"
-        for path in _absent(layout, manifest)
+        for path in _absent(layout, places)
     ]
     if restored.shards < manifest.shards:
         warnings.append(
@@ -245,27 +245,55 @@ def _damaged_files(
     ]
 
 
-def _fill(source: Path, directory: Path, damaged: list[str]) -> Iterator[None]:
+def _unpack_catalogs(
+    folder: Path, manifest: BackupManifest, places: Mapping[SavedDrive, Path]
+) -> dict[DriveId, str]:
+    return {
+        drive.drive_id: unpack_catalog(source, places[drive], has_rows=manifest.is_cluster)
+        for drive in manifest.drives
+        if ((source := folder / drive.folder) / PACKS_NAME).exists()
+    }
+
+
+def _fill(
+    folder: Path, manifest: BackupManifest, places: Mapping[SavedDrive, Path], damaged: list[str]
+) -> Iterator[None]:
     """Copy the plain files and the shards; yields after each shard."""
+    is_spread = len(places) > len(manifest.drives)
+    for drive, directory in places.items():
+        skipped = {CONTROL_FILE_NAME} if is_spread else set()
+        if drive not in manifest.drives:
+            skipped.add(CATALOG_FILE_NAME)
+        _copy_files(folder / drive.folder, directory, skipped)
+        complete_drive(directory)
+    for drive in manifest.drives:
+        source = folder / drive.folder
+        directory_of = spread_over(source, places) if is_spread else None
+        for path in source.glob(f"{SHARDS_NAME}/*/*"):
+            if (shard_id := parse_name(path.name)) is not None:
+                directory = places[drive] if directory_of is None else directory_of(shard_id)
+                try:
+                    _restore_shard(path, directory, shard_id)
+                except Corrupt as error:
+                    damaged.append(f"{path}: {error}")
+                yield
+    for directory in places.values():
+        forget_origins(directory)
+
+
+def _copy_files(source: Path, directory: Path, skipped: Collection[str]) -> None:
     for path in source.iterdir():
-        if path.is_file():
+        if path.is_file() and path.name not in skipped:
             # The backup's own mode may be read-only, or open to everyone on a filesystem without modes.
             (directory / path.name).touch(mode=0o600)
             with writing(directory / path.name):
                 shutil.copyfile(path, directory / path.name)
-    complete_drive(directory)
-    for path in source.glob(f"{SHARDS_NAME}/*/*"):
-        shard_id = parse_name(path.name)
-        if shard_id is None:
-            continue
-        try:
-            if not link_to_sibling(directory, shard_id):
-                copy_shard(path, directory / path.relative_to(source), shard_id)
-                remember_origin(directory, shard_id)
-        except Corrupt as error:
-            damaged.append(f"{path}: {error}")
-        yield
-    forget_origins(directory)
+
+
+def _restore_shard(path: Path, directory: Path, shard_id: ShardId) -> None:
+    if not link_to_sibling(directory, shard_id):
+        copy_shard(path, shard_path(directory, shard_id), shard_id)
+        remember_origin(directory, shard_id)
 
 
 def _found(manifest: BackupManifest, places: Mapping[SavedDrive, Path], store: str) -> None:

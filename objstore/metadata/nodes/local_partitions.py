@@ -16,6 +16,7 @@ from objstore.consensus import ReplicaId
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.quorum_read import Claim, confirms
 from objstore.metadata.nodes.requests import Walk, arguments_decoder, position_bytes, position_of
+from objstore.metadata.nodes.write_hold import WriteHold
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.state_machine.commands import AnyCommand, Command, CommandResult
 from objstore.model.names import PartitionId
@@ -104,6 +105,7 @@ class LocalPartitions:
     def __init__(self, host: NodeHost, catalog: ReplicatedCatalog) -> None:
         self._host = host
         self.catalog = catalog
+        self.hold = WriteHold()
         catalog.retry_timeout_s = 0.0  # the caller retries
 
     def register(self, router: Router) -> None:
@@ -155,6 +157,7 @@ class LocalPartitions:
         )
 
     async def submit(self, partition: PartitionId, command: Command) -> CommandResult:
+        await self.hold.wait()
         return await self.catalog.submit_to(partition, command)
 
     async def _read(self, request: PartitionRequest) -> bytes:

@@ -68,7 +68,7 @@ class CatalogNode:
         self.availability.register(router)
         self.replication_status.register(router)
         CopyService(self._local_target).register(router)
-        PartitionExport(self.host).register(router)
+        PartitionExport(self.host, self._local_partitions.hold).register(router)
 
     async def close(self) -> None:
         """Cancel the RPCs in flight and stop the read thread. The caller must close the replica stores first."""

@@ -29,7 +29,8 @@ from objstore.integrity.store_reader import read_layout
 from objstore.membership.control_backup import encode_saved
 from objstore.membership.recovery import EXPORT, Piece
 from objstore.membership.root_keys import KEY, seal_keys_of
-from objstore.metadata.nodes.export import PartitionExport
+from objstore.metadata.nodes.export import EXPORT_PARTITION, PartitionExport
+from objstore.metadata.nodes.write_hold import WriteHold
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.model.errors import NotLeader
 from objstore.model.instant import Instant
@@ -44,8 +45,12 @@ __all__ = ["ClusterFront"]
 class ClusterFront:
     """The nodes run on a thread of their own for the length of the block."""
 
-    def __init__(self, directories: Sequence[Path], secret_file: Path) -> None:
+    def __init__(
+        self, directories: Sequence[Path], secret_file: Path, *, is_old: bool = False
+    ) -> None:
+        """`is_old` makes the nodes export only single partitions, as 0.2.0 does."""
         self.directories = directories
+        self.is_old = is_old
         self.is_etcd_down = False
         self.before_snapshot: Callable[[int], None] = lambda _partition: None
         """Called on the leader. It may raise an `ObjstoreError`."""
@@ -118,6 +123,12 @@ class ClusterFront:
             await self._nodes[number].enter_async_context(peers)
 
 
+class _Store:
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.promises: dict[int, object] = {}
+
+
 class _Node:
     """The handlers of one node. It is also their `NodeHost` and their `Drive`."""
 
@@ -125,7 +136,7 @@ class _Node:
         identity = read_identity(directory)
         assert identity is not None
         self.drive_id = identity.drive_id
-        self.path = Path()
+        self._stores: dict[Path, _Store] = {}
         self._cluster = identity.cluster_id
         self._front = front
         self._number = number
@@ -134,20 +145,27 @@ class _Node:
 
     def register(self, peers: Peers) -> None:
         this: Any = self
-        PartitionExport(this).register(peers.router)
+        export = PartitionExport(this, WriteHold())
+        if self._front.is_old:
+            peers.router.register(EXPORT_PARTITION, export._page)
+        else:
+            export.register(peers.router)
         DriveService({self.drive_id: this}).register(peers.router)
         peers.router.register(DIRECTORIES, self._directories)
         peers.router.register(EXPORT, self._export)
 
     async def check_leadership(self, partitions: Sequence[int]) -> None:
-        (partition,) = partitions
-        if partition % min(2, len(self._front.directories) - 1) != self._number:
-            raise NotLeader("another node leads")
-        self._front.before_snapshot(partition)
-        self.path = self._front.newest_catalog(partition)
+        for partition in partitions:
+            if not self.is_serving(partition):
+                raise NotLeader("another node leads")
+            self._front.before_snapshot(partition)
 
-    def at(self, _partition: int) -> Self:
-        return self
+    def is_serving(self, partition: int) -> bool:
+        return partition % min(2, len(self._front.directories) - 1) == self._number
+
+    def at(self, partition: int) -> _Store:
+        path = self._front.newest_catalog(partition)
+        return self._stores.setdefault(path, _Store(path))
 
     async def suspect(self, *_: object) -> bool:
         return False

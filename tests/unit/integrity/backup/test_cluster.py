@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
+import random
+import shutil
 from contextlib import ExitStack
 
 import boto3
@@ -14,18 +17,20 @@ from objstore.cli.backup import backup, restore
 from objstore.cli.cluster import backup_source
 from objstore.cli.cluster.backup_source import find_cluster
 from objstore.integrity.backup import cluster, cluster_data
+from objstore.integrity.backup.catalog_chunks import unpack_catalog
 from objstore.integrity.backup.cluster import create_cluster_backup
 from objstore.integrity.backup.manifest import backups_in
 from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.store_check import check_store
 from objstore.integrity.store_reader import read_layout
-from objstore.metadata.nodes import export
+from objstore.metadata.nodes import export, write_hold
 from objstore.metadata.partitioning import PARTITIONS_COUNT, partitions_of
 from objstore.model.errors import NotLeader
 from objstore.model.startup import StartupError
 from objstore.storage.layout import read_identity
 from objstore.testing import S3Server
 from tests.kit.fakes.cluster_front import ClusterFront
+from tests.kit.waiting import wait_until
 from tests.samples.write_stores import LARGE, contents_of, fill, go_on_with_upload
 
 BUCKET = "data"
@@ -68,7 +73,7 @@ def scene(request, tmp_path, monkeypatch):
         scene = Scene(stack, tmp_path, getattr(request, "param", 2))
         # Reading the empty partitions would take most of the time.
         (bucket_id,) = read_layout(scene.directories).buckets
-        monkeypatch.setattr(cluster, "_ALL", partitions_of(bucket_id, 1))
+        monkeypatch.setattr(cluster, "ALL_PARTITIONS", partitions_of(bucket_id, 1))
         yield scene
 
 
@@ -86,7 +91,7 @@ def once(action):
 
 @pytest.mark.parametrize("scene", [4], indirect=True)
 def test_erasure_coded_data_is_restored_as_one_copy_while_a_node_is_down(scene, monkeypatch):
-    monkeypatch.setattr(cluster, "_ALL", ALL_PARTITIONS)
+    monkeypatch.setattr(cluster, "ALL_PARTITIONS", ALL_PARTITIONS)
     monkeypatch.setattr(export, "PAGE_BYTES", 100)
     monkeypatch.setattr(cluster_data, "_BLOCK_BYTES_MAX", 2**20)
     fill(scene.client)
@@ -142,21 +147,25 @@ def test_data_that_is_overwritten_and_purged_after_the_snapshot_is_replaced(scen
 
 
 def test_buckets_that_come_and_go_during_the_backup_are_whole_or_absent(scene, monkeypatch):
-    monkeypatch.setattr(cluster, "_ALL", ALL_PARTITIONS)
+    monkeypatch.setattr(cluster, "ALL_PARTITIONS", ALL_PARTITIONS)
     scene.client.create_bucket(Bucket="deleted")
     scene.client.put_object(Bucket="deleted", Key="key", Body=b"inline")
     scene.put("key")
 
-    def change(partition):
-        if partition == 255:
-            scene.client.delete_object(Bucket="deleted", Key="key")
-            scene.client.delete_bucket(Bucket="deleted")
-            scene.client.create_bucket(Bucket="created")
+    def change():
+        scene.client.delete_object(Bucket="deleted", Key="key")
+        scene.client.delete_bucket(Bucket="deleted")
+        scene.client.create_bucket(Bucket="created")
 
-    scene.front.before_snapshot = change
-    contents = contents_of(scene.serve(scene.back_up()))
-    contents.pop("created", None)  # only if its partition is the last one
-    assert contents == {BUCKET: contents_of(scene.client)[BUCKET]}
+    read_catalog = backup_source.RemoteCluster.read_catalog
+
+    async def change_after_the_cut(*arguments):
+        reading = await read_catalog(*arguments)
+        await asyncio.to_thread(change)
+        return reading
+
+    monkeypatch.setattr(backup_source.RemoteCluster, "read_catalog", change_after_the_cut)
+    assert contents_of(scene.serve(scene.back_up())) == {BUCKET: contents_of(scene.client)[BUCKET]}
 
 
 def test_lost_data_is_reported_with_exit_code_1(scene, monkeypatch):
@@ -170,8 +179,6 @@ def test_lost_data_is_reported_with_exit_code_1(scene, monkeypatch):
     assert result.return_value == 1
     assert ("data/lost" in result.stderr, "data/intact" in result.stderr) == (True, False)
     ((folder, _),) = backups_in(scene.to)
-    result = run(restore, folder, "--to", scene.restored, "--to", scene.to / "other")
-    assert (result.return_value, "into one directory" in result.stderr) == (2, True)
     result = run(restore, folder, "--to", scene.restored)
     assert (result.return_value, "new cluster secret" in result.stdout) == (1, True)
 
@@ -188,6 +195,70 @@ def test_a_partition_without_a_leader_is_awaited_and_then_named(scene, monkeypat
     with pytest.raises(StartupError, match=r"(?s)partition \d+ .*too few replicas"):
         scene.back_up(keep=1)
     assert list(scene.to.iterdir()) == [first.folder]
+
+
+def test_nodes_of_an_older_release_are_read_one_partition_at_a_time(scene, tmp_path, monkeypatch):
+    monkeypatch.setattr("objstore.observability.logs.configure_logs", lambda _settings: None)
+    scene.put("key")
+    with ClusterFront(scene.directories, tmp_path / "old.key", is_old=True) as front:
+        options = [f"--{name.replace('_', '-')}={text}" for name, text in front.given.items()]
+        result = run(backup, "--to", scene.to, *options)
+    assert (result.return_value, "at different moments" in result.stdout) == (0, True)
+    ((_, manifest),) = backups_in(scene.to)
+    assert (manifest.is_one_moment, manifest.shards) == (False, 1)
+
+
+def test_a_backup_whose_cuts_all_expire_is_made_and_says_so(scene, monkeypatch):
+    monkeypatch.setattr(write_hold, "HOLD_S", 0)
+    monkeypatch.setattr(backup_source, "CUTS_MAX", 2)
+    scene.put("key")
+    made = scene.back_up()
+    assert (made.manifest.is_one_moment, made.manifest.shards) == (False, 1)
+    assert "read at different times" in made.warnings[0]
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("count", [2, 4])
+def test_a_backup_is_restored_onto_several_drives_and_regains_redundancy(scene, tmp_path, count):
+    bodies = {str(number): LARGE[number:200_000] for number in range(60)}
+    for key, body in bodies.items():
+        scene.put(key, body)
+    scene.put("inline", b"inline")
+    scene.client.copy_object(Bucket=BUCKET, Key="copy", CopySource=f"{BUCKET}/0")
+    made, places = scene.back_up(), [tmp_path / f"new-{number}" for number in range(count)]
+    result = run(restore, made.folder, *(f"--to={place}" for place in places))
+    assert (result.return_value, "has one copy" in result.stdout) == (0, True), result.stderr
+    held = [len(list(place.glob("shards/*/*"))) for place in places]
+    assert (min(held) > 0, sum(held)) == (True, made.manifest.shards)
+    assert check_store(places).is_whole
+    bodies |= {"inline": b"inline", "copy": bodies["0"]}
+    with S3Server(places, syncs=False) as server:
+        wait_until(lambda: b"\nobjstore_data_in_place 1" in server.get("/_/metrics")[1])
+    shutil.rmtree(places[-1])
+    with S3Server(places[:-1], syncs=False) as server:
+        client = server.client()
+        for key, body in bodies.items():
+            assert client.get_object(Bucket=BUCKET, Key=key)["Body"].read() == body
+
+
+def test_damage_to_the_saved_rows_is_reported_wherever_it_is(scene, tmp_path):
+    for number in range(20):
+        scene.put(str(number), b"inline" * 50)
+    folder, rng = scene.back_up().folder, random.Random(1)
+    files = {path: path.read_bytes() for path in sorted(folder.glob("1/catalog/*"))}
+    for turn in range(60):
+        for path, content in files.items():
+            path.write_bytes(content)
+        path = rng.choices(list(files), weights=list(map(len, files.values())))[0]
+        content = bytearray(files[path])
+        content[rng.randrange(rng.choice([min(60, len(content)), len(content)]))] ^= rng.randrange(
+            1, 256
+        )
+        path.write_bytes(content)
+        (tmp_path / str(turn)).mkdir()
+        assert unpack_catalog(folder / "1", tmp_path / str(turn), has_rows=True)
+    result = run(restore, folder, "--to", scene.restored)
+    assert (result.return_value, "catalog in the backup is damaged" in result.stderr) == (1, True)
 
 
 def test_saved_data_is_kept_if_the_cluster_fails_later(scene, monkeypatch):

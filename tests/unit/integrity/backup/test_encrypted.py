@@ -84,7 +84,7 @@ def test_a_backup_restores_after_rotation_and_needs_the_secret_key(
             front = stack.enter_context(ClusterFront(drives, tmp_path / "cluster.key"))
             source = [f"--{name.replace('_', '-')}={text}" for name, text in front.given.items()]
             (bucket_id,) = read_layout(drives).buckets
-            monkeypatch.setattr(cluster, "_ALL", partitions_of(bucket_id, 1))
+            monkeypatch.setattr(cluster, "ALL_PARTITIONS", partitions_of(bucket_id, 1))
         assert "That key is not in the backup" in run("backup", *source, "--to", tmp_path / "to")
     ((folder, _),) = backups_in(tmp_path / "to")
     assert "kms_secret_key_file" in run("restore", folder, "--to", restored)
