@@ -126,8 +126,8 @@ class HealCheckpoint(msgspec.Struct, array_like=True):
         return True
 
     def retry(self) -> None:
-        """Read the failed partitions of the last pass again."""
-        self.walk, self.waiting, self.waiting_lost = PartitionWalk(self.walk.failed), 0, 0
+        """Read the failed ranges of the last pass again."""
+        self.walk, self.waiting, self.waiting_lost = self.walk.retry(), 0, 0
 
     def progress(self) -> HealProgress:
         extents_left, bytes_left = self._sum_left()

@@ -236,7 +236,7 @@ class HealingJob(Job):
             if await self._goal() != state.goal:
                 return
             failed += await self._heal_round(state, await self._take_round(window))
-        walk.retry_later(failed, state.walk)
+        walk.retry_later(failed)
         state.advance(walk)
         if error is not None:
             raise error
@@ -265,7 +265,7 @@ class HealingJob(Job):
                 try:
                     await self._select(state, piece, window)
                 except ObjstoreError as raised:
-                    walk.retry_later([piece], state.walk)
+                    walk.retry_later([piece])
                     error = raised
         is_limited = self._throttle_percent < THROTTLE_DEFAULT
         if step_s and (is_limited or await self._nodes.throttle.is_busy()):

@@ -11,7 +11,7 @@ until it is deleted.
 
 A walk sees applied writes only. In a cluster the ring changes while writes are in flight, so one that the old ring placed can be
 committed behind the walk. After a move the catalog is therefore checked again, at doubling intervals, for as long as such a write
-can still be committed. The control store records the start of that period, so a new coordinator continues the checks.
+can still be committed. The control store records that period and the position of a long check, so a new coordinator continues it.
 """
 
 from __future__ import annotations
@@ -74,6 +74,7 @@ _IDLE_S_MAX: Final = 600.0
 _LOST_RETRY_S_MAX: Final = 30.0
 """An operator who has deleted the unrecoverable objects is waiting for the next attempt."""
 _POLL_S: Final = 1.0
+_SAVE_EVERY_S: Final = 2.0
 _COPY_STREAMS: Final = 2
 _NO_NODE: Final = NodeId("")
 replace = msgspec.structs.replace
@@ -87,6 +88,9 @@ class LateWriteWindow(msgspec.Struct, frozen=True, array_like=True):
     start: Instant
     is_closed: bool = False
     """A check that began after the period found no late write."""
+    walk: PartitionWalk | None = None
+    """The position of a check that is in progress."""
+    walk_started: Instant = Instant(0)
 
 
 _WINDOW_CODEC: Final = RecordCodec(LateWriteWindow, version=1)
@@ -192,19 +196,33 @@ class Rebalancer(HealingJob):
         window = await self._load_window(version, now)
         age_s = (now - window.start) / MS_PER_SECOND
         checked_age_s = (self._checked_at - window.start) / MS_PER_SECOND
-        if window.is_closed or age_s < min(max(_IDLE_S, 2 * checked_age_s), self._late_writes_s):
+        is_due = age_s >= min(max(_IDLE_S, 2 * checked_age_s), self._late_writes_s)
+        if window.is_closed or not (is_due or window.walk):
             return False
-        walk = PartitionWalk.start()
-        while walk.pending:
-            started_s, piece = monotonic(), await walk.read(self._catalog, min(walk.pending))
+        walk = window.walk or PartitionWalk.start()
+        started = window.walk_started if window.walk else now
+        return await self._check(window, walk, started)
+
+    async def _check(self, window: LateWriteWindow, walk: PartitionWalk, started: Instant) -> bool:
+        """Continue a check until it finds a late write or ends. A new ring ends it too."""
+        version, saved_s = window.ring_version, monotonic()
+        while walk.pending and self._ring_version() == version:
+            started_s = monotonic()
+            if started_s - saved_s >= _SAVE_EVERY_S:
+                window, saved_s = replace(window, walk=walk, walk_started=started), started_s
+                with suppress(ObjstoreError):  # The check continues while etcd is down.
+                    await self._save_window(window)
+            piece = await walk.read(self._catalog, min(walk.pending))
             for extent in (reference.extent for reference in piece.references):
                 if extent.ring_version < version and await self._urgency(extent):
                     return True
             if piece.references or piece.end is not None:
                 await self.throttle(monotonic() - started_s)
-        self._checked_at = now
-        if age_s >= self._late_writes_s:
-            await self._save_window(replace(window, is_closed=True))
+        if not walk.pending:
+            self._checked_at = started
+            is_closed = (started - window.start) / MS_PER_SECOND >= self._late_writes_s
+            if is_closed or window.walk:
+                await self._save_window(LateWriteWindow(version, window.start, is_closed))
         return False
 
     async def _load_window(self, version: int, now: Instant) -> LateWriteWindow:
@@ -242,8 +260,9 @@ class Rebalancer(HealingJob):
         self.progress = replace(earlier, superseded="")
         if (state := await self._load(goal)) is not None:
             await self._run(state)
-        # A restored catalog can be older than the checkpoint, so a resumed run is confirmed by a new one.
-        if state is None or state.is_complete:
+        # A restored catalog can be older than the checkpoint, so a resumed run is confirmed by a new one. A run that
+        # counted nothing is such a confirmation. Repeating it could go on forever, because a long walk is often interrupted.
+        if state is None or (state.is_complete and state.total[0]):
             state = HealCheckpoint(goal)
             await self._save(state)
             await self._run(state)

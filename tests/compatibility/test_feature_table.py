@@ -45,6 +45,12 @@ SAFE_TO_DROP = {
     "RestoreRun.plan",
     "RestoreRun.allows_data_loss",
     "RestoreRun.deletes_after_failures",
+    # The job then repeats work (docs/formats/control.md, docs/formats/scrub.md).
+    "PartitionWalk.pending_ranges",
+    "PartitionWalk.failed_ranges",
+    "LateWriteWindow.walk",
+    "LateWriteWindow.walk_started",
+    "PassRecord.file_position",
 }
 """Stored fields that are written at any level, although an older node drops them."""
 
