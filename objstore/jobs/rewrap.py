@@ -33,6 +33,7 @@ from objstore.model.instant import Clock, Instant
 from objstore.model.key_ids import key_name
 from objstore.model.names import ObjectKey, UploadId, VersionId
 from objstore.model.objects import BucketRecord
+from objstore.model.plural import counted
 from objstore.model.restore_window import KEPT, RETIRED
 from objstore.model.versioned import RecordCodec
 from objstore.observability.metrics import Gauge
@@ -140,7 +141,13 @@ class RewrapJob(Job):
         run = await last_rewrap(self._control)
         if not (run.is_running or run.ended):
             return None
-        return JobStatus(is_running=run.is_running, done=run.rewrapped, ended=run.ended)
+        skipped = f"{counted(run.failed, 'data key')} could not be rewrapped: {run.error}"
+        return JobStatus(
+            is_running=run.is_running,
+            done=run.rewrapped,
+            ended=run.ended,
+            error=skipped if run.failed else "",
+        )
 
     def gauges(self) -> Iterator[Gauge]:
         yield Gauge(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
+import json
 import os
 
 import pytest
@@ -234,6 +235,9 @@ def test_without_its_secret_key_a_node_serves_only_unencrypted_objects(opener, t
                 assert "encryption-error" in await Admin(web)("/minio/kms/v1/key/status")
                 await api(web, "POST", "/rewrap")
                 assert await rewrapped(web) == (0, 1)
+                jobs = json.loads((await web.ask("GET", "/_/api/v1/activity")).body)["other_jobs"]
+                (job,) = (job for job in jobs if job["name"] == "rewrap")
+                assert job["error"].startswith("1 data key could not be rewrapped")
         async with opener(tmp_path, kms=right) as web:
             assert (await web.ask("GET", "/box/secret")).body == BODY
             assert (await web.ask("GET", "/box/new")).status == 404
