@@ -11,10 +11,23 @@ from random import Random
 import anyio
 import pytest
 
-from objstore.integrity.scrub import replacement, replicas, report, rows, run, service, throttle
+from objstore.integrity.scrub import (
+    files,
+    replacement,
+    replicas,
+    report,
+    rows,
+    run,
+    service,
+    throttle,
+)
+from objstore.integrity.scrub.local import LocalScrub
+from objstore.integrity.scrub.state import read_state
 from objstore.integrity.store_check import check_store
 from objstore.metadata.sqlite.file import FORMAT, open_catalog_writer
+from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.model.errors import StorageFull
+from objstore.model.objects import Extent, Scheme
 from objstore.sqlite.format import extend
 from objstore.storage import shard_directory
 from objstore.storage.format import CHUNK_BYTES, PREFIX_BYTES
@@ -137,7 +150,7 @@ def test_the_list_is_bounded_and_a_damaged_page_makes_the_pass_incomplete(store,
             await client.put(str(number), BODY)
         for path in damage.shard_files(directories):
             path.unlink()
-        assert counts(await client.run()) == ("complete", 3, 0, 3)
+        assert counts(await client.run()) == ("incomplete", 3, 0, 3)
         assert len(await client.unrecoverable()) == 2
         for number in range(3):
             await web.ask("DELETE", f"/box/{number}")
@@ -322,6 +335,63 @@ def test_a_pass_can_be_paused_resumed_after_a_restart_and_cancelled(store, on_ve
 
     play(interrupt)
     play(resume)
+
+
+def test_a_pass_continues_a_catalog_file_at_its_offset_after_a_restart(store, monkeypatch):
+    play, _ = store(1)
+    monkeypatch.setattr(run, "_CHECKPOINT_S", 0.0)
+    monkeypatch.setattr(files, "_RANGE_BYTES", 4096)
+    monkeypatch.setattr(throttle, "_POLL_S", 1e-9)
+    monkeypatch.setattr(throttle, "pause_after", lambda *_, **__: 0.0)
+    offsets, hooks, check_file = [], {}, LocalScrub._check_file
+
+    async def counting(self, request):
+        offsets.append(request.offset)
+        if hook := hooks.pop(len(offsets), None):
+            await hook()
+        return await check_file(self, request)
+
+    async def interrupt(_web, client):
+        hooks[5] = lambda: client.command("pause")
+        await client.command("start")
+        await client.until(lambda status: status["state"] == "paused")
+
+    async def resume(_web, client):
+        await client.command("resume")
+        last = (await client.until(lambda status: status["state"] == "idle"))["last"]
+        assert last["result"] == "complete"
+
+    monkeypatch.setattr(LocalScrub, "_check_file", counting)
+    play(lambda _web, client: client.put("key", b"small"))  # Stopping moves the WAL into the file.
+    play(interrupt)
+    play(resume)
+    assert sorted(set(offsets)) == list(range(0, max(offsets) + 1, 4096))
+    assert 5 < len(offsets) <= len(set(offsets)) + 1, "at most the interrupted range is read again"
+
+
+def test_a_loss_that_another_job_cannot_list_schedules_a_pass(store, monkeypatch):
+    """Otherwise the alarm would end with the listed objects, and stay off until the next regular pass."""
+    play, _ = store(1)
+    monkeypatch.setattr(report, "FINDINGS_MAX", 1)
+    scrubs, initialize = [], service.Scrub.__init__
+    monkeypatch.setattr(
+        service.Scrub,
+        "__init__",
+        lambda self, parts: scrubs.append(self) or initialize(self, parts),
+    )
+
+    async def story(_web, client):
+        await client.run()
+        (scrub,) = scrubs
+        waits_ms = []
+        for key in (b"listed", b"unlisted"):
+            extent = Extent(bytes(16), 0, 10, 10, Scheme(1, 0), 1)
+            await scrub.report_loss(0, Reference(extent, bytes(16), key, "null"), "lost")
+            now, state = scrub.parts.clock.now(), await read_state(scrub.parts.control)
+            waits_ms.append(scrub.next_pass(state, now) - now)
+        assert waits_ms[1] <= DAY_MS < waits_ms[0]
+
+    play(story)
 
 
 def test_passes_follow_the_schedule_but_not_in_a_short_lived_server(store, monkeypatch):

@@ -71,7 +71,8 @@ class ReplicaScrub:
 
     async def check_file(self, survey: Survey, drive: DriveId) -> None:
         """Read a catalog file from its drive, and check its structure."""
-        file, offset = survey.files[drive], 0
+        file, position = survey.files[drive], self._record.file_position
+        offset = position[1] if position is not None and position[0] == drive else 0
         result = calls.FileResult(is_last=bool(file.damage), damage=file.damage)
         while not result.is_last:
             try:
@@ -81,6 +82,7 @@ class ReplicaScrub:
                 self.note_unverified(drive, f"{file.path}: {error.message}")
                 return
             offset += result.read_bytes
+            self._record.file_position = None if result.is_last else (drive, offset)
             await self._throttle.step(result.read_bytes)
         if result.damage and survey.ring is not None:
             self._mark(survey, drive, WHOLE_FILE, result.damage)

@@ -27,6 +27,7 @@ from objstore.model.objects import BucketRecord, Extent
 __all__ = ["Report"]
 
 _CAUSE_CHARS_MAX: Final = 300
+_LIST_IS_FULL: Final = "the list of unrecoverable objects is full, so only the log names the others"
 _log = structlog.get_logger("objstore.scrub")
 
 
@@ -43,6 +44,11 @@ class Report:
         self._superseded_list = Findings(parts.control, SUPERSEDED)
         self._superseded: dict[str, Finding] = {}
         self._buckets: dict[bytes, BucketRecord] = {}
+
+    @property
+    def has_overflowed(self) -> bool:
+        """Whether an unrecoverable object did not fit into the list."""
+        return _LIST_IS_FULL in self._record.skipped
 
     async def load(self) -> None:
         self._known = dict(await self._findings.page())
@@ -89,6 +95,8 @@ class Report:
         if listed is not None or len(self._known) < FINDINGS_MAX:
             await self._findings.put(name, finding)
             self._known[name] = finding
+        else:
+            record.skip(_LIST_IS_FULL)
         return True
 
     def _earlier(self, name: str, subject: Subject) -> list[Finding]:

@@ -94,8 +94,14 @@ class Scrub:
             part=lost.extent.part if lost.upload_id else 0,
         )
         is_listed = await cached[2].add(partition, subject, cause, data_id=lost.extent.data_id)
+        if cached[2].has_overflowed and not state.retry_after:
+            # The alarm ends when the listed objects are gone, so a pass has to list the others.
+            await change_state(self.parts.control, self._schedule_retry)
         self.unrecoverable_count = self.unrecoverable_count or await self._findings.count()
         return is_listed
+
+    def _schedule_retry(self, state: ScrubState) -> None:
+        state.retry_after = self.parts.clock.now()
 
     async def unrecoverable(
         self, after: str = "", limit: int = _PRUNE_BATCH

@@ -74,6 +74,8 @@ class PassRecord(Struct, array_like=True):
     """Catalog files that need replacing, with their damaged partitions. -1 stands for the file's structure."""
     lost_partitions: list[int] = []
     """Partitions with a row that is damaged in every replica. They cannot be copied to a new replica."""
+    file_position: tuple[DriveId, int] | None = None
+    """The catalog file that is being read, and the offset of its next range."""
 
     @property
     def percent(self) -> float:
@@ -102,7 +104,7 @@ class ScrubState(Struct, array_like=True):
     last_complete: Instant = Instant(0)
     """The end of the last complete pass over the whole store."""
     retry_after: Instant = Instant(0)
-    """The end of the last pass over the whole store if it was incomplete, otherwise 0."""
+    """The end of the last pass over the whole store if it was incomplete, or the time of an unlisted loss. Otherwise 0."""
     first_started: Instant = Instant(0)
 
     def start(self, now: Instant, bucket: BucketRecord | None = None) -> None:
