@@ -51,7 +51,9 @@ def scan_partition(connection: apsw.Connection, partition: PartitionId) -> Itera
     """
     try:
         verifier = RowVerifier(connection, partition)
-        for bucket_id, number in verifier.buckets():
+        for bucket_id, number in list(
+            verifier.buckets()
+        ):  # An open cursor would hold a transaction.
             scopes = [Scope(table, number, bucket_id) for table in TABLES if table.is_of_bucket]
             yield from _scan(connection, verifier, scopes)
         scopes = [Scope(table, partition, b"") for table in TABLES if not table.is_of_bucket]
@@ -101,7 +103,7 @@ def _current_scope(verifier: RowVerifier, scope: Scope) -> Scope | None:
     bucket_id, expected = scope.bucket_id, (verifier.partition, scope.bucket_id)
     if not bucket_id or verifier.execute(_BUCKET_OF_ROW, (scope.owner,)).get == expected:
         return scope
-    found = verifier.buckets(bucket_id, only=bucket_id)
+    found = list(verifier.buckets(only=bucket_id))
     return scope._replace(owner=found[0][1]) if found else None
 
 
