@@ -99,6 +99,7 @@ class ReplicaStores:
                 on_report=self._host.on_report,
                 on_failure=self._host.on_failure,
                 kept_bytes=BALLAST_BYTES,
+                permit=self.permit,
             )
         except (apsw.Error, ObjstoreError, OSError) as error:
             _log.error("replica_store_unusable", directory=data_dir.path, cause=str(error))

@@ -29,6 +29,8 @@ SERVICES = "services"
 VERSIONS = {"fadf873": "0.1.0", "d37f80e8": "0.1.0", "a852f77c": "0.2.0"}
 OPTIONS = {0: (), 1: ("--workers", "2"), 2: ()}
 SIZES = {"inline": 1_000, "extent": 300_000, "multipart": 200_000}
+LONG_METADATA = {"note": "n" * 1_000}
+"""An upgraded node must not pack these records, or it could not return to the release."""
 PART_BYTES_MIN = 5 * 2**20
 PAUSE_S = 0.75
 """Between rounds of the workload. It limits the data that each `cluster check` has to read."""
@@ -47,7 +49,7 @@ def body_of(key):
 def put(s3, key):
     body, target = body_of(key), {"Bucket": BUCKET, "Key": key}
     if "multipart" not in key:
-        s3.put_object(**target, Body=body)
+        s3.put_object(**target, Body=body, Metadata=LONG_METADATA)
         return
     target["UploadId"] = s3.create_multipart_upload(**target)["UploadId"]
     parts = []

@@ -45,6 +45,30 @@ def catalogs(store):
     return [path / "catalog.sqlite" for node in store.nodes for path in store.directories(node)]
 
 
+def query(path, statement):
+    with closing(open_catalog_reader(path)) as connection:
+        return connection.execute(statement).get
+
+
+def test_long_metadata_is_packed_in_every_replica_until_its_object_is_deleted(store):
+    """A cluster that never ran an older release raises its feature level for this."""
+    s3, metadata = store.client(0, attempts=5), {"note": Random(0).randbytes(1_000).hex()}
+    s3.create_bucket(Bucket="long")
+
+    def pieces():
+        return [query(path, "SELECT count(*) FROM log") for path in catalogs(store)]
+
+    def upload():
+        s3.put_object(Bucket="long", Key="k" * 300, Body=b"x", Metadata=metadata)
+        return pieces()
+
+    wait_until(upload, "packed records", accept=all)
+    for node in store.nodes:
+        assert store.client(node).head_object(Bucket="long", Key="k" * 300)["Metadata"] == metadata
+    s3.delete_object(Bucket="long", Key="k" * 300)
+    wait_until(pieces, "the release of the pieces", accept=lambda counts: not any(counts))
+
+
 def free_space_of(path):
     """Return the size of a catalog's free pages, and how much of that still has blocks."""
     with closing(open_catalog_reader(path)) as connection, connection:

@@ -334,3 +334,40 @@ def test_an_etag_from_another_store_is_not_damage(make_store):
     version = replace(VERSION_CODEC.decode(record), etag="0" * 32 + "-1")
     store.sql("UPDATE objects SET etag=?, record=?", version.etag, VERSION_CODEC.encode(version))
     assert check_store(store.directories).is_whole
+
+
+@pytest.mark.parametrize("count", [1, pytest.param(3, marks=pytest.mark.system)])
+def test_damaged_pieces_of_packed_records_are_repaired_or_can_be_removed(make_store, count):
+    """The first object is damaged in every replica, and the next two in one. The last stays intact."""
+    store, note = make_store(count), Random(2).randbytes(900).hex()
+    keys = ("lost", "garbled", "missing", "intact")
+
+    async def write(web, _client):
+        await web.ask("PUT", "/box")
+        for key in keys:
+            await web.ask("PUT", f"/box/{key}", headers=[("x-amz-meta-note", note)], body=BODY)
+
+    store.play(write)
+    piece = 'WHERE "index"=1 AND partition=(SELECT CAST(substr(record,3,16) AS INTEGER) FROM objects WHERE key=?)'
+    store.sql(f"UPDATE log SET payload=zeroblob(9) {piece}", b"lost")
+    with closing(apsw.Connection(str(store.directories[0] / "catalog.sqlite"))) as connection:
+        connection.execute(
+            f"UPDATE log SET payload=zeroblob(length(payload)) {piece}", (b"garbled",)
+        )
+        connection.execute(f"DELETE FROM log {piece}", (b"missing",))
+    assert not check_store(store.directories).is_whole
+    lost = keys[: 3 if count == 1 else 1]
+
+    async def remove(web, client):
+        await client.run()
+        assert {one["key"] for one in await client.unrecoverable()} == set(lost)
+        for key in lost:
+            assert (await web.ask("DELETE", f"/box/{key}")).status == 204
+        for key in keys[len(lost) :]:
+            assert (await web.ask("HEAD", f"/box/{key}")).headers["x-amz-meta-note"] == note
+            await client.put(key, b"short")
+        await assert_quiet(client)
+
+    store.play(remove)
+    assert store.sql("SELECT 1 FROM log") == []
+    assert check_store(store.directories).is_whole

@@ -20,6 +20,7 @@ CUSTOMER_HEADERS = {
     f"{SSE}-customer-key": b64encode(_CUSTOMER_KEY).decode(),
     f"{SSE}-customer-key-md5": md5_text(_CUSTOMER_KEY),
 }
+_NOTE = "x-amz-meta-note"
 _ENTRY = re.compile(r"<(?:Version|DeleteMarker)>(.*?)</(?:Version|DeleteMarker)>")
 _FIELD = re.compile(r"<(\w+)>([^<]*)</")
 
@@ -34,9 +35,17 @@ class Listed(NamedTuple):
     storage_class: str
 
 
+def note_of(body: bytes | None) -> str:
+    """Return the user metadata that goes with a content. Two thirds of all objects get enough for a packed catalog record."""
+    if not body:
+        return ""
+    digest = md5_text(body[:200])
+    return (digest * 80)[: (0, 700, 1_900)[sum(digest.encode()) % 3]]
+
+
 def headers_of(version: Version) -> dict[str, str]:
     """Return the headers that ask for the attributes of a version."""
-    headers = {}
+    headers = {_NOTE: note} if (note := note_of(version.body)) else {}
     if version.tag:
         headers["x-amz-tagging"] = f"keep={version.tag}"
     if version.storage_class != "STANDARD":
@@ -81,6 +90,11 @@ def read_version(client: Client, bucket: str, listed: Listed) -> Version:
     response = get_version(client, bucket, listed.key, listed.id)
     require(response.ok, READ_BACK, f"{listed} is listed, but reading it returns {response}")
     headers, tag, retention = response.headers, "", None
+    require(
+        headers.get(_NOTE, "") == note_of(response.body),
+        READ_BACK,
+        f"{listed} has other user metadata",
+    )
     if "x-amz-tagging-count" in headers:
         tags = client.s3("GET", f"/{bucket}/{listed.key}", tagging="", versionId=listed.id)
         tag = tags.element("Value")

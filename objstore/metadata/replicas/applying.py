@@ -57,7 +57,7 @@ class EntryApplier:
         connection: apsw.Connection,
         log: ReplicaLog,
         inline_ids: InlineIds,
-        permit: PackingPermit | None = None,
+        permit: PackingPermit | None,
     ) -> None:
         self._connection = connection
         self._log = log

@@ -79,6 +79,7 @@ from objstore.metadata.replicas.plan import keeps_quorum, next_change
 from objstore.metadata.replicas.settled import SettledReplicas
 from objstore.metadata.replicas.snapshot_installer import SnapshotInstaller
 from objstore.metadata.replicas.transaction import Transaction
+from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.model.errors import DriveUnavailable, InvariantError, ObjstoreError
 from objstore.model.instant import Clock, Instant
@@ -101,7 +102,11 @@ class ReplicaMachine:
     """Drives all partition replicas in one catalog file. Use it from one thread at a time."""
 
     def __init__(
-        self, connection: apsw.Connection, replica: ReplicaId, outlet: MachineOutput
+        self,
+        connection: apsw.Connection,
+        replica: ReplicaId,
+        outlet: MachineOutput,
+        permit: PackingPermit | None = None,
     ) -> None:
         self.replica = replica
         self._connection = connection
@@ -114,8 +119,8 @@ class ReplicaMachine:
         self.settled = SettledReplicas()
         self.history = LogHistory(replica, self._log)
         inline_ids = InlineIds(connection)
-        self._applier = EntryApplier(connection, self._log, inline_ids)
-        self.installer = SnapshotInstaller(connection, self._log, inline_ids)
+        self._applier = EntryApplier(connection, self._log, inline_ids, permit)
+        self.installer = SnapshotInstaller(connection, self._log, inline_ids, permit)
         self._replicas: dict[PartitionId, PartitionReplica] = {}
         self._damaged: dict[PartitionId, str] = {}
         self._dirty: dict[PartitionId, None] = {}

@@ -23,6 +23,7 @@ from objstore.metadata.replicas.applying import DamagedError
 from objstore.metadata.replicas.events import Stage
 from objstore.metadata.replicas.log import ReplicaLog
 from objstore.metadata.sqlite import statements as sql
+from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.metadata.sqlite.partition_rows import SliceDigest, SnapshotStage, doomed, staged
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.model.errors import InvariantError
@@ -46,10 +47,16 @@ class _Phase(IntEnum):
 class SnapshotInstaller:
     """Receives snapshots into one catalog file. Its writes become part of the caller's open transaction."""
 
-    def __init__(self, connection: apsw.Connection, log: ReplicaLog, inline_ids: InlineIds) -> None:
+    def __init__(
+        self,
+        connection: apsw.Connection,
+        log: ReplicaLog,
+        inline_ids: InlineIds,
+        permit: PackingPermit | None,
+    ) -> None:
         self._execute = connection.execute
         self._log = log
-        self._stage = SnapshotStage(connection, inline_ids)
+        self._stage = SnapshotStage(connection, inline_ids, permit)
         self._digests: dict[PartitionId, SliceDigest] = {}
         self._leftovers = dict.fromkeys(self._stage.leftovers())
         """The hidden partition numbers whose rows must be deleted."""

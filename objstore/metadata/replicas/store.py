@@ -47,6 +47,7 @@ from objstore.metadata.replicas.snapshot_sender import SnapshotSender
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.applier import Answer
 from objstore.metadata.sqlite.file import identity_of, open_catalog_writer
+from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.row_changes import RowChanges
 from objstore.metadata.sqlite.wal_limiter import WalLimiter
@@ -98,6 +99,7 @@ class ReplicaStore:
         on_failure: Callable[[ReplicaStore, Exception], None],
         vfs: str | None = None,
         kept_bytes: int = 0,
+        permit: PackingPermit | None = None,
     ) -> None:
         """Open the catalog file, and reserve `kept_bytes` of drive space for it in a ballast file. Raises `apsw.Error`."""
         self.path = path
@@ -122,7 +124,7 @@ class ReplicaStore:
         """The device and inode numbers of the catalog's files when they were opened, to detect their deletion or replacement."""
         free_pages = FreePages(self._connection, path)
         self._wal = WalLimiter(self._connection, self.stats, self._ballast, free_pages)
-        self._machine = ReplicaMachine(self._connection, replica, self)
+        self._machine = ReplicaMachine(self._connection, replica, self, permit)
         self.promises = self._machine.promises
         """For each partition, the latest vote (epoch, leader) that this store's replica has cast. Any thread may read this."""
         self.settled = self._machine.settled

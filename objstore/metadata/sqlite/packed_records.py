@@ -106,15 +106,15 @@ class RecordPacker:
         self._connection = connection
         self._permit = permit or PackingPermit(is_granted=False)
 
-    def pack(self, table: str, rows: Sequence[Row], *, key_at: int = 1) -> Sequence[Row]:
+    def pack(self, table: str, rows: Sequence[Row]) -> Sequence[Row]:
         """Return rows of `table` with their long records packed, and store the pieces. The caller must then write every row.
 
-        The record is the last value of a row. `key_at` is the position of the key, if the table has one.
+        The record is the last value of a row. If the table has the column `key`, that is the second value.
         """
         if table not in PACKED_TABLES:
             return rows
         has_key = table in _KEYED_TABLES
-        keys = [row[key_at] if has_key else b"" for row in rows]
+        keys = [row[1] if has_key else b"" for row in rows]
         long = [at for at, row in enumerate(rows) if len(row[-1]) + len(keys[at]) > PLAIN_BYTES_MAX]
         if not long:
             return rows

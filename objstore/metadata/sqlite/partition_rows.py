@@ -22,6 +22,7 @@ import xxhash
 
 from objstore.consensus import ReplicaId
 from objstore.metadata.sqlite.file import BASE_FORMAT, FORMAT
+from objstore.metadata.sqlite.packed_records import PackingPermit, RecordPacker
 from objstore.metadata.sqlite.partition_tables import (
     OF_BUCKET,
     OF_PARTITION,
@@ -247,10 +248,16 @@ class SnapshotStage:
     A former and a current leader may both send a snapshot of the same partition. The transfer that began last wins.
     """
 
-    def __init__(self, connection: apsw.Connection, inline_ids: InlineIds) -> None:
+    def __init__(
+        self,
+        connection: apsw.Connection,
+        inline_ids: InlineIds,
+        permit: PackingPermit | None = None,
+    ) -> None:
         self._connection = connection
         self._execute = connection.execute
         self._inline_ids = inline_ids
+        self._packer = RecordPacker(connection, permit)
         self._copies: dict[int, CopyId] = {}
 
     def begin(self, partition: int, copy: CopyId) -> None:
@@ -308,7 +315,7 @@ class SnapshotStage:
         insert = "INSERT OR REPLACE" if table.name in {"partitions", "shards"} else "INSERT"
         self._connection.executemany(
             f"{insert} INTO {table.name} ({', '.join(names)}) VALUES ({','.join('?' * len(names))})",
-            [(*local.values(), *row) for row in rows],
+            self._packer.pack(table.name, [(*local.values(), *row) for row in rows]),
         )
 
     def _remove(self, table: Table, owner: int, keys: Sequence[Key]) -> None:

@@ -2,7 +2,7 @@
 
 A table with a `shard` column is kept per bucket, and one with only a `partition` column per partition. That column is the table's
 *owner* column, and the rest of the primary key is the *key* of a row. Owners and row IDs are local to a file, so a copy of a
-partition carries the bucket ID and the inline bytes instead.
+partition carries the bucket ID and the inline bytes instead. It also carries every record in the plain form.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Any, Final, TypeAlias
 import apsw
 import msgspec
 
+from objstore.metadata.sqlite.packed_records import unpacked
 from objstore.sqlite.format import format_of
 
 __all__ = ["OF_BUCKET", "OF_PARTITION", "QUEUES", "TABLES", "Key", "Table", "present"]
@@ -64,9 +65,8 @@ class Table(msgspec.Struct, frozen=True, array_like=True):
     @property
     def select(self) -> str:
         """The query for the copied form of the rows, up to and including `WHERE`."""
-        columns = ", ".join(
-            "i.digest, i.data" if name == "inline_id" else f't."{name}"' for name in self.copied
-        )
+        resolved = {"inline_id": "i.digest, i.data", "record": unpacked(self.name, "t")}
+        columns = ", ".join(resolved.get(name, f't."{name}"') for name in self.copied)
         join = "LEFT JOIN inline i ON i.id=t.inline_id" if self.has_inline else ""
         return f"SELECT {columns} FROM {self.name} t {join} WHERE"  # noqa: S608 - constants
 

@@ -17,6 +17,7 @@ from time import perf_counter
 import apsw
 
 from objstore.metadata.sqlite.applier import COMMAND_FAULTS, REJECTIONS, Answer, Applier
+from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.metadata.state_machine.commands import Command
 from objstore.model.errors import InvariantError, ObjstoreError, StorageFull
@@ -53,6 +54,7 @@ class Transactor:
         self._full_errors = FullErrorTranslator(connection)
         self._stats = stats
         self._inline_ids = InlineIds(connection)
+        self._permit = PackingPermit(is_granted=True)
         self._appliers: dict[PartitionId, Applier] = {}
         self._unwritten: list[tuple[Applier, list[Command]]] = []
         self._results: Sequence[Answer | None] = ()
@@ -194,7 +196,7 @@ class Transactor:
         The epoch and the applied log index are incremented as in a leader election, so that the file can later become a replica.
         """
         try:
-            applier = Applier(self._connection, partition, self._inline_ids)
+            applier = Applier(self._connection, partition, self._inline_ids, permit=self._permit)
         except ObjstoreError as error:
             raise _PoisonError(position, error) from error
         applier.state.epoch += 1
