@@ -152,6 +152,10 @@ ADDED = {
         [pack([["usage", [1, 9], b"arguments"], [[1, 2, "r1"]]])],
         [pack([{"objects": 1}, [{1: ["r1", "r2", "r3"]}, {"r1": [1]}]])],
     ),
+    "led.partitions": (Method, [b""], [pack([0, 7])]),
+    "led.hold": (Method, [pack("cut")], [pack([0, 7])]),
+    "led.cut": (Method, [pack("cut")], [pack(["token"])]),
+    "led.release": (Method, [pack("cut")], [b""]),
     "led.export": (
         SizedMethod,
         [pack({"partition": 7, "token": ""})],
