@@ -28,7 +28,7 @@ COVERAGE_PERCENT_MIN := 93
 unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHONWARNINGS CDPATH
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: always help run cluster test test-fast test-bytecode test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs docs-site pictures vendor clients client-programs clients-all etcd fresh-machines clean
+.PHONY: always help run cluster test test-fast test-bytecode test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale bench-large sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs docs-site pictures vendor clients client-programs clients-all etcd fresh-machines clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
@@ -150,6 +150,9 @@ bench: setup ## Run the end-to-end benchmarks and write to results/ (ARGS="--rou
 
 bench-scale: setup ## Measure how one large request delays others, at 1x and 10x size (ARGS="--case complete")
 	PYTHONPATH=. $(BIN)/python benchmarks/scale_bench.py $(ARGS)
+
+bench-large: setup ## Measure healing, housekeeping and backups at millions of objects (ARGS="--soak-minutes 60")
+	$(BIN)/python -m benchmarks.large_bench $(ARGS)
 
 sim: setup ## Replay one simulated schedule (SEED=n; ARGS=--trace prints every event)
 	$(BIN)/python -m tests.kit.log_simulation --seed $(SEED) $(ARGS)

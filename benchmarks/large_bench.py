@@ -1,6 +1,6 @@
 """Healing, housekeeping and backups of large stores, at two sizes a factor of ten apart.
 
-    python -m benchmarks.large_bench                       # everything except the soak
+    python -m benchmarks.large_bench                       # all parts except the last two
     python -m benchmarks.large_bench --soak-minutes 60     # then a soak on the larger cluster
     python -m benchmarks.large_bench --only soak
     python -m benchmarks.large_bench --only sweep,expire --rows 100000,1000000
@@ -10,6 +10,7 @@
     repair          3 directories    CPU time per object, with a queue of --cluster-rows
     cluster-backup  three nodes      as backup
     replace         three nodes      a node is replaced under 100 PUT/s
+    sweep-extents   one directory    as sweep, in another store whose objects all refer to shards
     soak            three nodes      mixed load with a kill, a new drive and a fourth node
 
 The results go to results/large-TIME.json. The exit code is 1 if a target is missed or a part fails, and the node logs of that
@@ -45,7 +46,8 @@ from benchmarks.large_load import Workload
 from benchmarks.large_store import Figure, LargeStore, Report, Setup, say
 from tests.kit.machines.mixed_cluster import CURRENT
 
-PARTS = ("backup", "sweep", "expire", "repair", "cluster-backup", "replace", "soak")
+PARTS = ("backup", "sweep", "expire", "repair", "cluster-backup", "replace")
+OPTIONAL_PARTS = ("sweep-extents", "soak")
 RATIO_MAX = 1.5
 SHARD_EVERY = 50
 CLUSTER_SHARD_EVERY = 1_000
@@ -79,6 +81,10 @@ class Run:
             for rows in self._options.rows:
                 with self._store("standalone", rows) as store:
                     self._measure_standalone(store)
+        if "sweep-extents" in self._parts:
+            for rows in self._options.rows:
+                with self._store("extents", rows) as store:
+                    self._measure_extent_sweep(store)
         if "repair" in self._parts:
             for rows in self._options.cluster_rows:
                 with self._store("repair", rows, drives=3) as store:
@@ -101,6 +107,16 @@ class Run:
         if "expire" in self._parts:
             measure_expiration(store)
 
+    def _measure_extent_sweep(self, store: LargeStore) -> None:
+        self.report.note(
+            f"Sweep of extents: no object is inline, but only one in {SHARD_EVERY} has its shard file."
+        )
+        store.label = "one directory, extents"
+        store.create()
+        cost = SweepCost(store, "sweep of extents")
+        store.fill(Contents(store.rows, shard_every=1, files_below=store.rows // SHARD_EVERY))
+        cost.measure()
+
     def _measure_cluster(self, store: LargeStore, *, has_soak: bool) -> None:
         store.create()
         backup = BackupCost(store) if "cluster-backup" in self._parts else None
@@ -111,12 +127,23 @@ class Run:
             with self._part(f"cluster-backup, {store.rows:,} rows"):
                 backup.measure()
         load = Workload(store)
-        if "replace" in self._parts and not measure_replacement(store, load):
-            store.wait_healed()  # The soak needs full redundancy.
+        is_healed = "replace" not in self._parts or measure_replacement(
+            store, load, is_load_kept=self._options.load_until_healed
+        )
         if has_soak:
+            if not is_healed:
+                store.wait_healed()
+            self._set_throttle(store)
             print(self.table(), flush=True)
             self.save()
             soak(store, load, 60 * self._options.soak_minutes)
+
+    def _set_throttle(self, store: LargeStore) -> None:
+        if percent := self._options.soak_throttle:
+            result = store.command("cluster", "throttle", str(percent))
+            if result.exit_code:
+                raise RuntimeError(result.output)
+            self.report.note(f"Soak: with `cluster throttle {percent}`.")
 
     @contextmanager
     def _part(self, name: str) -> Iterator[None]:
@@ -196,8 +223,8 @@ def sizes(text: str) -> list[int]:
 
 def parts(text: str) -> set[str]:
     chosen = set(text.split(","))
-    if not chosen <= set(PARTS):
-        raise argparse.ArgumentTypeError(f"choose from {','.join(PARTS)}")
+    if not chosen <= {*PARTS, *OPTIONAL_PARTS}:
+        raise argparse.ArgumentTypeError(f"choose from {','.join(PARTS + OPTIONAL_PARTS)}")
     return chosen
 
 
@@ -206,10 +233,22 @@ def parse_arguments() -> argparse.Namespace:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     add = parser.add_argument
-    add("--only", type=parts, default=set(PARTS) - {"soak"}, metavar="PART,...")
+    add("--only", type=parts, default=set(PARTS), metavar="PART,...")
     add("--rows", type=sizes, default="1000000,10000000", help="default: %(default)s")
     add("--cluster-rows", type=sizes, default="400000,4000000", help="default: %(default)s")
     add("--soak-minutes", type=float, help="adds the soak; default with --only soak: 60")
+    add(
+        "--soak-throttle",
+        type=int,
+        choices=range(1, 101),
+        metavar="PERCENT",
+        help="run `cluster throttle` before the soak",
+    )
+    add(
+        "--load-until-healed",
+        action="store_true",
+        help="replace: keep the load also during the rebuild of shards",
+    )
     add("--directory", type=Path, default=CURRENT / "results", help="on a disk with 30 GB free")
     add(
         "--memory-percent",

@@ -112,8 +112,8 @@ def _wait(store: LargeStore, probe: Callable[[], float], least: float, every_s: 
 class SweepCost:
     """Create it while the store is empty, to measure the fixed cost of a sweep."""
 
-    def __init__(self, store: LargeStore) -> None:
-        self._store = store
+    def __init__(self, store: LargeStore, name: str = "sweep") -> None:
+        self._store, self._name = store, name
         self._idle_rate = _idle_rate(store)
         store.stop(0)
         self._fixed_s = self._sweep()[0]
@@ -130,15 +130,15 @@ class SweepCost:
         return store.used_s() - before_s - self._idle_rate * seconds, seconds
 
     def measure(self) -> None:
-        store, rows = self._store, self._store.rows
-        say("sweep")
+        store, rows, name = self._store, self._store.rows, self._name
+        say(name)
         store.report.note(
             "Sweep: one whole sweep, per object of the store, minus idle time and minus a sweep of the empty store."
         )
         used_s, seconds = self._sweep()
         store.stop(0)
-        store.report.add(f"sweep: {CPU_PER_OBJECT}", rows, 1e6 * (used_s - self._fixed_s) / rows)
-        store.report.add("sweep: seconds", rows, seconds)
+        store.report.add(f"{name}: {CPU_PER_OBJECT}", rows, 1e6 * (used_s - self._fixed_s) / rows)
+        store.report.add(f"{name}: seconds", rows, seconds)
 
 
 def _measure_sample(

@@ -6,8 +6,9 @@ import os
 import threading
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+from http.client import HTTPException
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
@@ -22,6 +23,7 @@ SOAK_REQUESTS_PER_S = 40
 WAL_MIB_MAX = 512
 WAIT_S_MAX = 2
 COPIES_MAX = 1.2
+WHOLE_FOR_S = 20
 SAMPLE_S = 2.0
 WAL_POLL_S = 0.2
 STEADY_SHARE = 0.2
@@ -78,7 +80,8 @@ class Monitor:
             self.samples += latest
             if self.elapsed_s >= report_at_s:
                 report_at_s += 60
-                self._report(latest)
+                # A slow node must not interrupt the sampling.
+                threading.Thread(target=self._report, args=(latest,), daemon=True).start()
 
     def _wal_mib(self, node: int) -> float:
         with suppress(OSError):
@@ -106,8 +109,20 @@ class Monitor:
         )
         say(
             f"  {len(timings)} requests, {sum(each.has_failed for each in timings)} failed, "
-            f"longest {_longest(timings):.2f} s; {', '.join(columns)}"
+            f"longest {_longest(timings):.2f} s; {', '.join(columns)}{self._healing()}"
         )
+
+    def _healing(self) -> str:
+        with suppress(OSError, HTTPException):
+            copied = self._store.metric("objstore_metadata_snapshot_rows")
+            jobs = self._store.admin(self._load.nodes[0], "activity")["jobs"]
+            running = (
+                f"; {job['name']}: {job['done'] or 0} done, {job['left'] or '?'} left"
+                for job in jobs
+                if job["is_running"] and job["name"] in ("repair", "rebuild", "move")
+            )
+            return f"; {copied:,.0f} rows copied{''.join(running)}"
+        return ""
 
     def peak(self, name: str, node: int | None = None) -> float:
         samples = (each for each in self.samples if node in (None, each.node))
@@ -118,9 +133,9 @@ def _longest(timings: Sequence[Timing]) -> float:
     return max((each.seconds for each in timings), default=0.0)
 
 
-def _heal(store: LargeStore, name: str, timeout_s: float = 0) -> bool:
+def _heal(store: LargeStore, name: str, started_s: float, timeout_s: float = 0) -> bool:
     """Wait for the end of healing, and report its duration."""
-    started_s, is_healed = time.monotonic(), True
+    is_healed = True
     try:
         store.wait_healed(timeout_s)
     except TimeoutError as error:
@@ -131,26 +146,53 @@ def _heal(store: LargeStore, name: str, timeout_s: float = 0) -> bool:
     return is_healed
 
 
-def measure_replacement(store: LargeStore, load: Workload) -> bool:
+def _wait_for_catalog(store: LargeStore, started_s: float) -> None:
+    """Wait until all catalog replicas have been voters for `WHOLE_FOR_S`, and report when that began."""
+    whole_s = time.monotonic()
+    while (now_s := time.monotonic()) < whole_s + WHOLE_FOR_S:
+        store.require_running()
+        if not store.is_catalog_whole():
+            whole_s = now_s
+            if now_s > started_s + store.setup.timeout_s:
+                break
+        time.sleep(SAMPLE_S)
+    name, seconds = "replacement: seconds to copy the catalog under load", whole_s - started_s
+    store.report.judge(Figure(name, store.rows, seconds, "ends", now_s > whole_s))
+
+
+def measure_replacement(store: LargeStore, load: Workload, *, is_load_kept: bool) -> bool:
     """Kill a node under load, and start an empty one at its address. Return whether healing ended."""
     say("replacement of a node")
+    end = "`cluster wait` returns"
+    if not is_load_kept:
+        end = f"{WHOLE_FOR_S} s after the catalog is copied. The rebuild of shards finishes WITHOUT load"
     store.report.note(
-        f"Replacement: {REPLACEMENT_PUTS_PER_S} PUT/s of {PUT_BYTES:,} bytes through the two other nodes, "
-        "from before the kill until `cluster wait` returns. "
-        "A request's time counts from its scheduled start. Copies are per object at the end."
+        f"Replacement: {REPLACEMENT_PUTS_PER_S} PUT/s of {PUT_BYTES:,} bytes through the two other nodes, from before "
+        f"the kill until {end}. A request's time counts from its scheduled start. Copies are per object at the end."
     )
     monitor, puts = Monitor(store, load), {partial(load.put, size=PUT_BYTES): 1.0}
     load.exclude(2)
     copied_before = store.metric("objstore_metadata_snapshot_rows")
-    with monitor.running(), load.running(puts, REPLACEMENT_PUTS_PER_S):
+    with monitor.running(), ExitStack() as clients:
+        clients.enter_context(load.running(puts, REPLACEMENT_PUTS_PER_S))
         time.sleep(3)
         store.kill(2)
         time.sleep(5)
         store.erase(2)
         replaced_s = time.monotonic()
         store.launch(2)
-        is_healed = _heal(store, "replacement")
+        _wait_for_catalog(store, replaced_s)
+        if not is_load_kept:
+            clients.close()
+        is_healed = _heal(store, "replacement", replaced_s)
     load.readmit(2)
+    _report_replacement(store, load, monitor, replaced_s, copied_before)
+    return is_healed
+
+
+def _report_replacement(
+    store: LargeStore, load: Workload, monitor: Monitor, replaced_s: float, copied_before: float
+) -> None:
     rows, add = store.rows, store.report.add
     copied = store.metric("objstore_metadata_snapshot_rows") - copied_before
     copies = copied / (rows + sum(not each.has_failed for each in load.timings))
@@ -169,7 +211,6 @@ def measure_replacement(store: LargeStore, load: Workload) -> bool:
     add("replacement: failed requests", rows, load.failures.total(), at_most=0)
     add("replacement: peak memory of a node, MiB", rows, monitor.peak("memory_mib"))
     _keep_series(store, f"replacement-{rows}", monitor, load)
-    return is_healed
 
 
 def _keep_series(store: LargeStore, name: str, monitor: Monitor, load: Workload) -> None:
@@ -241,7 +282,7 @@ def soak(store: LargeStore, load: Workload, duration_s: float) -> None:
                 run_until(share * duration_s)
                 say(f"soak: {name}")
                 event(store, load, duration_s)
-                if not (is_healed := _heal(store, f"soak, {name}", duration_s - monitor.elapsed_s)):
+                if not (is_healed := _heal(store, f"soak, {name}", time.monotonic(), duration_s)):
                     break
             steady_s = monitor.elapsed_s
             if is_healed:
@@ -307,4 +348,8 @@ def _verify(store: LargeStore, load: Workload) -> None:
     listed = load.verify_filled()
     report.judge(Figure("soak: filled objects listed", rows, listed, "all", listed == rows))
     report.add("soak: lost objects and wrong responses", rows, len(load.wrong), at_most=0)
+    queues = (
+        f'objstore_repair_queue_extents{{redundancy="{each}"}}' for each in ("reduced", "none")
+    )
+    report.add("soak: extents left in the repair queue", rows, store.metric(*queues), at_most=0)
     report.series["soak"]["wrong"] = load.wrong[:1000]
