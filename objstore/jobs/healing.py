@@ -40,7 +40,7 @@ from objstore.jobs.heal_checkpoint import (
 from objstore.jobs.heal_progress import HealProgress, RateMeter, cost_of
 from objstore.jobs.heal_throttle import THROTTLE_DEFAULT, HealThrottle
 from objstore.jobs.job import Job, JobStatus, Pause, Scope
-from objstore.jobs.partition_walk import SLICE_ROWS, PartitionWalk, ReferenceWalk, Slice
+from objstore.jobs.partition_walk import PartitionWalk, ReferenceWalk, Slice
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.limits import MIB
@@ -55,8 +55,10 @@ __all__ = ["Found", "HealingJob", "HealingNodes", "LossReport"]
 
 _WINDOW_EXTENTS: Final = 512
 _WINDOW_READ_S: Final = 0.25
-_ROW_S: Final = 50e-6
-"""The work of reading and assessing a catalog row. The elapsed time is no measure, because under load it is mostly waiting."""
+_REFERENCE_S: Final = 50e-6
+"""The work of reading and assessing an extent. The elapsed time is no measure, because under load it is mostly waiting."""
+_FULL_SLICE_S: Final = 0.5e-3
+"""The work of reading a full slice of rows without extents, such as those of inline objects."""
 _COUNTING_READS: Final = 16
 _SAVE_EVERY_S: Final = 2.0
 _IDLE_ROUND_S: Final = 1.0
@@ -261,7 +263,8 @@ class HealingJob(Job):
                 if isinstance(piece, ObjstoreError):
                     error = piece
                     continue
-                step_s += _ROW_S * (len(piece.references) if piece.end is None else SLICE_ROWS)
+                step_s += _REFERENCE_S * len(piece.references)
+                step_s += 0.0 if piece.end is None else _FULL_SLICE_S
                 try:
                     await self._select(state, piece, window)
                 except ObjstoreError as raised:
