@@ -6,9 +6,11 @@ import random
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
+import apsw
 import pytest
 
 from objstore.cli.cluster.backup_source import find_cluster
+from objstore.integrity.backup import snapshot
 from objstore.integrity.backup.cluster import create_cluster_backup
 from objstore.integrity.backup.create import create_backup
 from objstore.integrity.backup.restore import restore_backup
@@ -75,3 +77,19 @@ def test_a_backup_adds_what_changed_and_leaves_out_what_was_deleted(tmp_path, co
         keys = [one["Key"] for one in client.list_objects_v2(Bucket="data")["Contents"]]
         found = {key: client.get_object(Bucket="data", Key=key)["Body"].read() for key in keys}
     assert found == {key: body for key, body in bodies.items() if key not in doomed}
+
+
+def test_the_temporary_copy_of_a_catalog_has_no_blocks_for_deallocated_pages(tmp_path):
+    store, copy = tmp_path / "store", tmp_path / "copy"
+    with S3Server([store], syncs=False):
+        copy.mkdir()
+    with closing(apsw.Connection(str(store / "catalog.sqlite"))) as connection:
+        connection.pragma(
+            "secure_delete", "ON"
+        )  # Free pages read as zeros, as deallocated ones do.
+        connection.execute("CREATE TABLE gone AS SELECT randomblob(40e6); DROP TABLE gone")
+    snapshot.copy_databases({"drive": (store, copy)})
+    status = (copy / "catalog.sqlite").stat()
+    assert status.st_blocks * 512 < status.st_size / 4
+    with closing(apsw.Connection(str(copy / "catalog.sqlite"))) as connection:
+        assert connection.pragma("integrity_check") == "ok"

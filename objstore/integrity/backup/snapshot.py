@@ -19,6 +19,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from functools import partial
+from itertools import groupby
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -26,13 +27,13 @@ import apsw
 
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.consensus import decode_membership
-from objstore.machine import ThreadPool
+from objstore.machine import ThreadPool, give_back
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.names import DriveId
 from objstore.model.startup import StartupError
 from objstore.service.registry import BUCKETS
-from objstore.sqlite.file import open_reader
+from objstore.sqlite.file import PAGE_BYTES, open_reader
 
 __all__ = ["Replica", "copy_databases", "is_one_moment"]
 
@@ -182,10 +183,13 @@ def _copy(source: apsw.Connection, path: Path) -> None:
     os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, stat.S_IRUSR | stat.S_IWUSR))
     with closing(apsw.Connection(str(path))) as target:
         try:
+            has_holes, scanned_bytes = source.pragma("freelist_count") > _PAGES, 0
             target.pragma("synchronous", "OFF")  # The whole backup is synced before its manifest.
             with target.backup("main", source, "main") as backup:
                 while not backup.done:
                     backup.step(_PAGES)
+                    if has_holes:
+                        scanned_bytes = _release_zeros(path, scanned_bytes)
             source.execute("COMMIT")
             # Produce a single file, without a WAL that could get separated from it.
             target.pragma("journal_mode", "DELETE")
@@ -193,6 +197,24 @@ def _copy(source: apsw.Connection, path: Path) -> None:
             raise
         except apsw.Error as error:
             raise _copy_error(error, source, target) from error
+
+
+def _release_zeros(path: Path, start: int) -> int:
+    """Deallocate the pages of zeros from an offset to the end of a file, and return that end.
+
+    The server deallocates free pages, so a copy that wrote them all could need far more space than the store.
+    """
+    zeros = bytes(PAGE_BYTES)
+    with path.open(
+        "r+b"
+    ) as file:  # Closing it drops SQLite's locks, but no other process uses the copy.
+        file.seek(start)
+        for is_zero, pages in groupby(iter(partial(file.read, PAGE_BYTES), b""), zeros.__eq__):
+            size_bytes = sum(map(len, pages))
+            if is_zero:
+                give_back(file.fileno(), start, size_bytes)
+            start += size_bytes
+    return start
 
 
 def _copy_error(error: apsw.Error, source: apsw.Connection, target: apsw.Connection) -> OSError:
