@@ -12,11 +12,13 @@ from __future__ import annotations
 import base64
 import hashlib
 import io
+import tempfile
 import zipfile
 from base64 import b64encode
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from ipaddress import ip_address
+from pathlib import Path
 from typing import Final
 from urllib.parse import quote, urlencode
 
@@ -44,6 +46,8 @@ from objstore.importer.bucket_policy import translate_policy
 from objstore.importer.iam_export import read_export
 from objstore.importer.listing import parse_page
 from objstore.importer.records import ItemError
+from objstore.integrity.backup.catalog_chunks import unpack_catalog
+from objstore.integrity.backup.packs import MAP_NAME, PACKS_NAME, Chunk, read_chunks, save_chunks
 from objstore.model.checksum import ChecksumAlgorithm
 from objstore.model.distinguished_names import dn_key, normalized_dn, readable_dn
 from objstore.model.encryption import (
@@ -689,6 +693,16 @@ def fuzz_distinguished_name(data: bytes) -> None:
     assert readable_dn(normal).isprintable()
     assert normalized_dn(readable_dn(normal)) == normal
     assert dn_key(normal) == key == key.lower()
+
+
+def fuzz_backup_catalog(data: bytes) -> None:
+    """The catalog of a backup: any run of rows is restored or reported, and so is any map."""
+    with tempfile.TemporaryDirectory() as name:
+        drive = Path(name)
+        save_chunks([Chunk(0, data)], drive / PACKS_NAME, None)
+        unpack_catalog(drive, drive, has_rows=True)
+        (drive / PACKS_NAME / MAP_NAME).write_bytes(data)
+        list(read_chunks(drive / PACKS_NAME, lambda _: None))
 
 
 PARSERS: Final[dict[str, Callable[[bytes], None]]] = {

@@ -17,7 +17,8 @@ import pytest
 HERE = Path(__file__).resolve().parent
 CORPUS = HERE / "corpus"
 PARSERS = (
-    "authorization", "aws_chunked", "checksums", "ciphertext", "copy_source", "dates", "distinguished_name", "document",
+    "authorization", "aws_chunked", "backup_catalog", "checksums",
+    "ciphertext", "copy_source", "dates", "distinguished_name", "document",
     "feed_token", "form", "forwarded",
     "headers", "iceberg", "import_settings", "import_source", "key_file", "lifecycle", "metadata",
     "minio_body", "minio_policy", "minio_target", "notification", "object_lock", "outbound", "presigned", "ranges",

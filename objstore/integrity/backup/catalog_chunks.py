@@ -37,7 +37,7 @@ _RELEASED_PAGES: Final = 4_096
 _SLICES: Final = msgspec.msgpack.Decoder(list[Slice])
 _ROW_ERRORS: Final = (
     *(msgspec.DecodeError, Corrupt, LookupError, TypeError, ValueError, OverflowError),
-    *(apsw.ConstraintError, apsw.BindingsError, apsw.MismatchError),
+    *(apsw.ConstraintError, apsw.BindingsError, apsw.MismatchError, RecursionError),
 )
 """What a damaged run of rows can cause, or an intact one whose bucket was in a damaged run."""
 

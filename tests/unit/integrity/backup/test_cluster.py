@@ -120,6 +120,16 @@ def test_the_next_backup_links_unchanged_data(scene):
     assert (len(inodes), inode in inodes) == (2, True)
 
 
+def test_objects_with_long_metadata_are_restored(scene):
+    bodies, metadata = {"inline": b"inline", "large": LARGE}, {"note": "long" * 400}
+    for key, body in bodies.items():
+        scene.client.put_object(Bucket=BUCKET, Key=key, Body=body, Metadata=metadata)
+    client = scene.serve(scene.back_up())
+    for key, body in bodies.items():
+        found = client.get_object(Bucket=BUCKET, Key=key)
+        assert (found["Body"].read(), found["Metadata"]) == (body, metadata)
+
+
 def test_a_damaged_block_of_the_previous_backup_is_read_again(scene):
     scene.put("key")
     (old,) = scene.back_up().folder.glob("1/shards/*/*")
