@@ -12,7 +12,7 @@ from objstore.consensus import ReplicaId
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.sqlite.bucket_columns import versioning_in
 from objstore.metadata.sqlite.file import open_catalog_writer
-from objstore.metadata.sqlite.packed_records import unpacked
+from objstore.metadata.sqlite.packed_records import PackingPermit, unpacked
 from objstore.metadata.sqlite.partition_rows import Slice, SnapshotStage, doomed, verify
 from objstore.metadata.sqlite.reference_walk import ReferencePosition, read_references
 from objstore.metadata.sqlite.state import InlineIds
@@ -43,7 +43,8 @@ class CatalogCopy:
         self._execute = self._connection.execute
         self._connection.pragma("journal_mode", "OFF")
         self._connection.pragma("synchronous", "OFF")
-        self._stage = SnapshotStage(self._connection, InlineIds(self._connection))
+        permit = PackingPermit(is_granted=True)  # A restored store is standalone.
+        self._stage = SnapshotStage(self._connection, InlineIds(self._connection), permit)
         self._execute("BEGIN")
 
     @property

@@ -38,7 +38,7 @@ PACKED_TABLES: Final = (*_KEYED_TABLES, "changes", "finished")
 """The tables whose records grow with keys and metadata. `record` is their last column."""
 
 PLAIN_BYTES_MAX: Final = 600
-"""A record stays plain if it has at most this size together with its row's key."""
+"""A record stays plain if its size plus twice that of its row's key is at most this. Packing gains most from a long key."""
 _ROW_BYTES_MAX: Final = 800
 """The size above which a row's record moves to pieces. Five such rows fit a page."""
 _LOCAL_BYTES_MAX: Final = 1_002
@@ -115,7 +115,9 @@ class RecordPacker:
             return rows
         has_key = table in _KEYED_TABLES
         keys = [row[1] if has_key else b"" for row in rows]
-        long = [at for at, row in enumerate(rows) if len(row[-1]) + len(keys[at]) > PLAIN_BYTES_MAX]
+        long = [
+            at for at, row in enumerate(rows) if len(row[-1]) + 2 * len(keys[at]) > PLAIN_BYTES_MAX
+        ]
         if not long:
             return rows
         if not self._permit.is_granted:
