@@ -6,13 +6,16 @@ from contextlib import suppress
 from itertools import count
 
 import pytest
+from msgspec.structs import replace
 
 from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata.state_machine import commands as c
+from objstore.model.bucket_replication import Replication
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.changes import FeedSettings
 from objstore.model.errors import BucketNotEmpty, OperationAborted
 from tests.kit.catalogues.commands import CommandKit, bucket_record
+from tests.kit.replication_sites import prefix_rule
 from tests.unit.service.test_spread_buckets import Crash, Process, recover
 
 KEYS = [b"key-%d" % number for number in range(7)]
@@ -89,5 +92,31 @@ def test_bucket_that_is_reopened_between_batches_has_correct_usage(run):
         usage = await process.catalog.usage(bucket)
         assert 0 < usage.uploads == rows(world, "uploads") < len(KEYS)
         assert usage.part_bytes == 10 * usage.uploads
+
+    run(story)
+
+
+def test_only_new_settings_without_deletions_purge_tombstones(run):
+    async def story(world):
+        await FeatureGate(world.plain_control).finalize()
+        bucket, process = bucket_record(), Process(world)
+        kit, rules = CommandKit(bucket.bucket_id), Replication("", (prefix_rule(""),))
+        settings = BucketSettings(
+            2, feed=FeedSettings(60), replication=rules, tracks_replication=True
+        )
+        assert await process.registry.publish(bucket, 1, settings)
+        pending = tuple((key, "null") for key in KEYS)
+        await process.write(
+            bucket, kit.make(c.MarkDeletions, destination="d", pending=pending), b"k"
+        )
+        with pytest.raises(OperationAborted):
+            await process.registry.apply_settings(bucket, BucketSettings(1), 1)
+        await process.registry.apply_settings(bucket, replace(settings, revision=3), 1)
+        assert rows(world, "tombstones") == len(KEYS)
+        with pytest.raises(Crash):
+            await Process(world, commands=1).registry.apply_settings(bucket, BucketSettings(4), 1)
+        assert rows(world, "tombstones") == len(KEYS) - 3
+        await process.registry.apply_settings(bucket, BucketSettings(4), 1)
+        assert rows(world, "tombstones") == 0
 
     run(story)
