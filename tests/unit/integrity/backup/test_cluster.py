@@ -147,7 +147,8 @@ def test_data_that_is_overwritten_and_purged_after_the_snapshot_is_replaced(scen
         scene.put("key", LARGE[::-1])
         for path in old:
             path.unlink(missing_ok=True)
-            (path.parents[2] / "trash" / path.name).unlink(missing_ok=True)
+            for trashed in path.parents[2].glob(f"trash/dated/*/{path.name}"):
+                trashed.unlink(missing_ok=True)
 
     scene.front.before_read = once(overwrite)
     made = scene.back_up()
