@@ -169,7 +169,7 @@ class FilledStore:
             self.s3("PUT", f"/{name}", versioning, versioning="")
             self.s3("PUT", f"/{name}", replication, replication="")
             self.admin("PUT", f"buckets/{name}/change-feed", retention_seconds=86_400 * 7)
-            self.set_lifecycle(name, 2)
+            self.set_lifecycle(name, 2 if name == "versioned" else 30)
         for name in ("versioned", "plain"):
             self.admin("PUT", "restore-window", bucket=name, seconds=86_400)
         self.clock.advance(SECOND)

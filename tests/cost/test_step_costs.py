@@ -95,15 +95,15 @@ def measure(home: Path, size: int) -> Meter:
     return meter
 
 
-def growing(small: Meter, large: Meter) -> dict[str, str]:
+def growing(small: Meter, large: Meter) -> list[tuple[str, str]]:
     """Return the steps that cost more in the larger store, with the figures."""
-    return {
-        subject: f"{action}: {before} -> {steps}"
+    return [
+        (subject, f"{action}: {before} -> {steps}")
         for action, costs in large.costs.items()
         for subject, steps in costs.items()
         if (before := small.costs[action].get(subject)) is not None
         and steps > GROWTH_MAX * before + SLACK_STEPS
-    }
+    ]
 
 
 def job_names(base: type[Job] = Job) -> Iterator[str]:
@@ -151,7 +151,7 @@ def test_every_step_costs_the_same_in_a_larger_store(tmp_path):
     """This is one test, so that parallel workers do not each fill the stores."""
     small, large = measure(tmp_path, SMALL), measure(tmp_path, LARGE)
     found = growing(small, large)
-    assert any(_KNOWN_SCAN in subject for subject in found), "the meter no longer detects a scan"
-    problems = [f"{costs}: {subject}" for subject, costs in found.items() if not may_grow(subject)]
+    assert any(_KNOWN_SCAN in subject for subject, _ in found), "the meter no longer detects a scan"
+    problems = [f"{costs}: {subject}" for subject, costs in found if not may_grow(subject)]
     if problems := [*problems, *gaps(large)]:
         pytest.fail("\n".join(problems))
