@@ -57,8 +57,8 @@ _WINDOW_EXTENTS: Final = 512
 _WINDOW_READ_S: Final = 0.25
 _REFERENCE_S: Final = 50e-6
 """The work of reading and assessing an extent. The elapsed time is no measure, because under load it is mostly waiting."""
-_FULL_SLICE_S: Final = 0.5e-3
-"""The work of reading a full slice of rows without extents, such as those of inline objects."""
+_FULL_SLICE_S: Final = 5e-3
+"""The work of reading a full slice of rows without extents: 4,096 inline objects."""
 _COUNTING_READS: Final = 16
 _SAVE_EVERY_S: Final = 2.0
 _IDLE_ROUND_S: Final = 1.0

@@ -75,6 +75,7 @@ from objstore.sqlite.format import format_of
 
 __all__ = ["BucketPartitionView", "CatalogReader"]
 
+_SPARSE_BATCHES_MAX: Final = 16
 _NO_BLOCKS: Final = Extent(DataId(bytes(16)), 0, 0, 1, Scheme(1, 0), 1)
 
 
@@ -461,8 +462,19 @@ class CatalogReader:
     def readable(
         self, partition: PartitionId, after: ReferencePosition | None, limit: int
     ) -> tuple[list[Reference], ReferencePosition | None]:
-        """Return a batch of the extents of object versions and parts, each with its owner, and the next scan position."""
-        return read_references(self._execute, partition, after, limit, with_garbage=False)
+        """Return a batch of the extents of object versions and parts, each with its owner, and the next scan position.
+
+        Where few rows have extents, a batch covers more rows. Otherwise a walk over inline objects would mostly wait for RPCs.
+        """
+        found: list[Reference] = []
+        for _ in range(_SPARSE_BATCHES_MAX):
+            more, after = read_references(
+                self._execute, partition, after, limit, with_garbage=False
+            )
+            found += more
+            if after is None or len(found) >= limit // 4:
+                break
+        return found, after
 
     def references(
         self, partition: PartitionId, after: ReferencePosition | None, limit: int

@@ -174,3 +174,19 @@ def test_rebalance_ends_although_every_walk_is_interrupted(run, monkeypatch):
         assert max(Counter(reads).values()) == 3
 
     run(story, drives_count=3, scheme=OLD)
+
+
+def test_slices_cover_more_rows_where_few_have_extents(run):
+    """Each slice can be an RPC, and most rows of a large store can be inline objects."""
+
+    async def story(world):
+        bucket = await world.bucket()
+        for number in range(400):
+            await world.put(bucket, b"%03d" % number, BODY if number % 100 == 99 else b"inline")
+        walk, slices = PartitionWalk.start(), []
+        while walk.pending:
+            slices.append(await walk.read(world.catalog, min(walk.pending)))
+        assert sum(len(piece.references) for piece in slices) == 4
+        assert sum(piece.end is not None for piece in slices) == 8
+
+    run(story)
