@@ -9,8 +9,9 @@ from objstore.metadata.replicas.log import ReplicaLog, log_ends
 from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.applier import Applier
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_writer
-from objstore.metadata.sqlite.partition_rows import PartitionScan, SnapshotStage, doomed, staged
+from objstore.metadata.sqlite.partition_rows import PartitionScan
 from objstore.metadata.sqlite.row_changes import RowChanges
+from objstore.metadata.sqlite.snapshot_stage import SnapshotStage, doomed, staged
 from objstore.metadata.sqlite.state import InlineIds
 from tests.cost.filled_store import HOT, PARTITION, FilledStore
 from tests.cost.meter import Meter

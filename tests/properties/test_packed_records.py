@@ -10,9 +10,10 @@ import pytest
 from objstore.metadata.sqlite.applier import Applier
 from objstore.metadata.sqlite.file import BASE_FORMAT, PACKED_FORMAT, open_catalog_writer
 from objstore.metadata.sqlite.packed_records import PACKED_TABLES, PackingPermit, unpacked
-from objstore.metadata.sqlite.partition_rows import SnapshotStage, digest_of, doomed, read_slices
+from objstore.metadata.sqlite.partition_rows import digest_of, read_slices
 from objstore.metadata.sqlite.reference_walk import read_references
 from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
+from objstore.metadata.sqlite.snapshot_stage import SnapshotStage, doomed
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.metadata.state_machine.commands import (
     AbortUpload,

@@ -13,8 +13,9 @@ from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.sqlite.bucket_columns import versioning_in
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.sqlite.packed_records import PackingPermit, unpacked
-from objstore.metadata.sqlite.partition_rows import Slice, SnapshotStage, doomed, verify
+from objstore.metadata.sqlite.partition_rows import Slice, verify
 from objstore.metadata.sqlite.reference_walk import ReferencePosition, read_references
+from objstore.metadata.sqlite.snapshot_stage import SnapshotStage, doomed
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.metadata.state_machine.bucket_partitions import versioning_rank
 from objstore.metadata.state_machine.records import PART_CODEC, VERSION_CODEC

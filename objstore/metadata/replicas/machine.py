@@ -190,7 +190,7 @@ class ReplicaMachine:
 
     def has_cleanup(self, now: Instant) -> bool:
         """Return whether `clean_up` has work: obsolete log entries, or the rows of a received Raft snapshot."""
-        return self.installer.has_cleanup or self.history.has_surplus(now)
+        return self.installer.has_cleanup(now) or self.history.has_surplus(now)
 
     @property
     def is_behind(self) -> bool:
@@ -386,7 +386,7 @@ class ReplicaMachine:
         for found in bootstraps:
             found.done()
         for stage in staging:
-            self.installer.confirm(stage)
+            self.installer.confirm(stage, now)
         for replica, ready in readies:
             self._finish_ready(replica, ready, now)
         for replica in applied.values():

@@ -24,9 +24,11 @@ from objstore.metadata.replicas.events import Stage
 from objstore.metadata.replicas.log import ReplicaLog
 from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.packed_records import PackingPermit
-from objstore.metadata.sqlite.partition_rows import SliceDigest, SnapshotStage, doomed, staged
+from objstore.metadata.sqlite.partition_rows import SliceDigest
+from objstore.metadata.sqlite.snapshot_stage import SnapshotStage, doomed, staged
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.model.errors import InvariantError
+from objstore.model.instant import Instant
 from objstore.model.names import PartitionId
 
 __all__ = ["SnapshotInstaller"]
@@ -35,6 +37,8 @@ QUEUE_ROWS_MAX: Final = 10_000
 """The length of a queue up to which a snapshot is installed in one transaction."""
 BATCHES_MAX: Final = 8
 """How many batches of rows one step deletes or renumbers."""
+ABANDONED_MS: Final = 600_000
+"""How long the rows of a transfer are kept after its last batch, if they are not installed."""
 _MARKERS: Final = -2_000_000
 """The marker of an installation in steps is the row of `partitions` with this number minus that of the partition."""
 
@@ -58,6 +62,7 @@ class SnapshotInstaller:
         self._log = log
         self._stage = SnapshotStage(connection, inline_ids, permit)
         self._digests: dict[PartitionId, SliceDigest] = {}
+        self._heard_at: dict[PartitionId, Instant] = {}
         self._leftovers = dict.fromkeys(self._stage.leftovers())
         """The hidden partition numbers whose rows must be deleted."""
         self._emptied: PartitionId | None = None
@@ -88,13 +93,15 @@ class SnapshotInstaller:
                 self._leftovers.pop(staged(partition), None)
                 self._stage.begin(partition, stage.copy)
 
-    def confirm(self, stage: Stage) -> None:
+    def confirm(self, stage: Stage, now: Instant) -> None:
         """Tell the sender whether its batch was stored. Call this after the commit."""
         is_stored = self._stage.accepts(stage.partition, stage.copy)
-        if is_stored and stage.piece is None:
-            self._digests[stage.partition] = SliceDigest()
-        elif is_stored and stage.piece is not None:
-            self._digests[stage.partition].add(stage.piece)
+        if is_stored:
+            self._heard_at[stage.partition] = now
+            if stage.piece is None:
+                self._digests[stage.partition] = SliceDigest()
+            else:
+                self._digests[stage.partition].add(stage.piece)
         stage.done(is_stored)
 
     def digest(self, partition: PartitionId) -> bytes:
@@ -113,6 +120,7 @@ class SnapshotInstaller:
         if not is_long or self._error(partition, snapshot):
             return False
         self._stage.cancel(partition)
+        self._heard_at.pop(partition, None)
         self.installing[partition] = (snapshot, vote)
         return True
 
@@ -121,6 +129,7 @@ class SnapshotInstaller:
         if cause := self._error(partition, snapshot):
             raise DamagedError(partition, InvariantError(cause))
         self._stage.install(partition)
+        self._heard_at.pop(partition, None)
         self._leftovers[doomed(partition)] = None
 
     def _error(self, partition: PartitionId, snapshot: Snapshot) -> str:
@@ -132,8 +141,12 @@ class SnapshotInstaller:
 
     # --- work in steps
 
-    @property
-    def has_cleanup(self) -> bool:
+    def has_cleanup(self, now: Instant) -> bool:
+        """Cancel the transfers that their senders have abandoned, and return whether `clean_up` has work."""
+        for partition in [p for p, at in self._heard_at.items() if now - at > ABANDONED_MS]:
+            del self._heard_at[partition]
+            self._stage.cancel(partition)
+            self._leftovers[staged(partition)] = None
         return bool(self.installing or self._leftovers)
 
     def clean_up(self) -> None:

@@ -9,9 +9,10 @@ from objstore.consensus.messages import AppendReply, AppendRequest, InstallSnaps
 from objstore.metadata.replicas import snapshot_installer
 from objstore.metadata.replicas.events import Bootstrap, Damaged, Deliver, Stage
 from objstore.metadata.replicas.machine import ReplicaMachine
-from objstore.metadata.sqlite import partition_rows
+from objstore.metadata.sqlite import snapshot_stage
 from objstore.metadata.sqlite.file import open_catalog_writer
-from objstore.metadata.sqlite.partition_rows import Slice, staged
+from objstore.metadata.sqlite.partition_rows import Slice
+from objstore.metadata.sqlite.snapshot_stage import staged
 from objstore.model.instant import Instant
 from objstore.model.names import PartitionId
 
@@ -230,7 +231,7 @@ def test_installation_of_long_queues_takes_small_steps_and_continues_after_a_res
     Copy(machine, A, 0).send(shard(1), objects(b"old"), garbage(range(40)), end_of_copy(4))
     deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(4, 1, ALL)))
     monkeypatch.setattr(snapshot_installer, "QUEUE_ROWS_MAX", 8)
-    monkeypatch.setattr(partition_rows, "PURGED_ROWS", 1)
+    monkeypatch.setattr(snapshot_stage, "PURGED_ROWS", 1)
     Copy(machine, A, 1).send(shard(1), objects(b"new"), garbage(range(20, 70)), end_of_copy(9))
     effects.sent.clear()
     deliver(machine, InstallSnapshot(C, B, Epoch(2), Snapshot(9, 2, ALL)))
@@ -257,13 +258,25 @@ def test_installation_of_long_queues_takes_small_steps_and_continues_after_a_res
 def test_transfer_waits_until_the_rows_of_an_abandoned_one_are_deleted_in_steps(
     machine, connection, monkeypatch
 ):
-    monkeypatch.setattr(partition_rows, "PURGED_ROWS", 1)
+    monkeypatch.setattr(snapshot_stage, "PURGED_ROWS", 1)
     Copy(machine, A, 0).send(shard(30), objects(*(b"%d" % number for number in range(30))))
     assert Copy(machine, C, 0).answers == [False]
     assert 0 < connection.execute("SELECT count(*) FROM objects").get < 30
     while machine.has_cleanup(NOW):
         machine.clean_up(NOW)
     assert Copy(machine, C, 1).answers == [True]
+
+
+def test_rows_of_a_transfer_are_deleted_when_its_sender_stays_silent(machine, connection):
+    copy = Copy(machine, A, 0)
+    copy.send(shard(2), objects(b"a"))
+    assert not machine.has_cleanup(NOW + snapshot_installer.ABANDONED_MS)
+    later = NOW + snapshot_installer.ABANDONED_MS + 1
+    while machine.has_cleanup(later):
+        machine.clean_up(later)
+    copy.send(objects(b"b"))
+    assert copy.answers[-1] is False
+    assert connection.execute("SELECT count(*) FROM objects").get == 0
 
 
 def test_follower_persists_a_log_entry_with_a_single_insert_in_full_sync_mode(machine, connection):

@@ -21,9 +21,10 @@ from objstore.metadata.replicas import (
 from objstore.metadata.replicas.events import InspectLogs
 from objstore.metadata.replicas.leader_balance import LeaderBalance
 from objstore.metadata.replicas.snapshot_receiver import LocalReceiver
-from objstore.metadata.sqlite import partition_rows
+from objstore.metadata.sqlite import partition_rows, snapshot_stage
 from objstore.metadata.sqlite.file import open_catalog_reader
-from objstore.metadata.sqlite.partition_rows import Removal, digest_of, staged
+from objstore.metadata.sqlite.partition_rows import Removal, digest_of
+from objstore.metadata.sqlite.snapshot_stage import staged
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.model.errors import DriveUnavailable
 from tests.kit.catalogues.commands import CommandKit, bucket_record
@@ -212,7 +213,7 @@ def test_stalled_follower_catches_up_from_the_log(tmp_path):
 
 def test_snapshot_with_long_queues_is_installed_in_steps_under_writes(tmp_path, monkeypatch):
     monkeypatch.setattr(snapshot_installer, "QUEUE_ROWS_MAX", 5)
-    monkeypatch.setattr(partition_rows, "PURGED_ROWS", 2)
+    monkeypatch.setattr(snapshot_stage, "PURGED_ROWS", 2)
 
     async def scenario():
         async with open_bucket(tmp_path) as bucket:

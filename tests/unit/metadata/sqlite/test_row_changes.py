@@ -11,9 +11,10 @@ import pytest
 
 from objstore.metadata.sqlite import partition_rows
 from objstore.metadata.sqlite.file import FORMAT, open_catalog_writer
-from objstore.metadata.sqlite.partition_rows import PartitionScan, SnapshotStage, read_slices
+from objstore.metadata.sqlite.partition_rows import PartitionScan, read_slices
 from objstore.metadata.sqlite.partition_tables import OF_BUCKET, OF_PARTITION, present
 from objstore.metadata.sqlite.row_changes import RowChanges
+from objstore.metadata.sqlite.snapshot_stage import SnapshotStage
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.sqlite.format import extend, format_of
 

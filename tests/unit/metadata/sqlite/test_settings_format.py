@@ -12,13 +12,9 @@ from objstore.integrity.scrub import rows as scrub_rows
 from objstore.metadata import CatalogStore, SqlCatalog
 from objstore.metadata.sqlite import row_scan, statements
 from objstore.metadata.sqlite.file import open_catalog_reader, open_catalog_writer
-from objstore.metadata.sqlite.partition_rows import (
-    SnapshotStage,
-    digest_of,
-    doomed,
-    read_slices,
-)
+from objstore.metadata.sqlite.partition_rows import digest_of, read_slices
 from objstore.metadata.sqlite.schema import METADATA
+from objstore.metadata.sqlite.snapshot_stage import SnapshotStage, doomed
 from objstore.metadata.sqlite.state import InlineIds, SqlState
 from objstore.metadata.state_machine.apply import apply
 from objstore.metadata.state_machine.commands import (
