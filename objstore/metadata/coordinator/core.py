@@ -332,7 +332,7 @@ class Coordinator:
             leaders = {partition: picture.leader_of(partition) for partition in self._members}
             voters = {
                 partition: [v for v in members.voters if v in picture.wanted[partition]]
-                # A new leader would start the copy to a learner over.
+                # The leader that sends a copy to a learner can slow down writes for it.
                 if not members.learners
                 else []
                 for partition, members in self._members.items()

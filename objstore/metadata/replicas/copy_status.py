@@ -14,7 +14,7 @@ __all__ = ["CopyStatus", "copies_notice"]
 
 STALLED_S: Final = 60.0
 TRANSFERS_MAX: Final = 2
-"""How many transfers a copy may take before it is a problem. One leader change or restart explains a second transfer."""
+"""How many transfers a copy may take before it is a problem. One restart explains a second transfer."""
 
 
 @dataclass(slots=True)

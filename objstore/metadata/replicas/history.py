@@ -5,7 +5,8 @@ up to a size limit, for three kinds of replica:
 
 * one that was recently offline, on all other replicas;
 * a follower that is slow or stalled, on the leader;
-* one that receives a snapshot, on the leader, from the log index of that snapshot on.
+* one that receives a snapshot, on the leader, from the log index of that snapshot on. If another replica may be the sender, the
+  leader does not know that index, and keeps the entries of the last minute.
 """
 
 from __future__ import annotations
@@ -33,6 +34,8 @@ LOW_DRIVE_BYTES_MAX: Final = 16 * MIB
 """The same limit for a drive that is at its reserve."""
 SILENT_MS_MAX: Final = 600_000
 """How long a leader retains entries for a follower that does not respond."""
+RECENT_MS: Final = 60_000
+"""How long a leader retains entries for a follower that has not responded yet, or awaits a snapshot from another sender."""
 
 
 class _Span(NamedTuple):
@@ -40,6 +43,7 @@ class _Span(NamedTuple):
 
     last_index: int
     size_bytes: int
+    dropped_at: Instant
 
 
 class LogHistory:
@@ -59,7 +63,7 @@ class LogHistory:
     def compact(self, replica: PartitionReplica, now: Instant) -> None:
         """Compact a replica's log in the open transaction, as far as no other replica needs its entries."""
         _, spans = self._surplus.get(replica.partition, (replica, deque()))
-        spans.append(_Span(replica.compact_to, replica.added_bytes))
+        spans.append(_Span(replica.compact_to, replica.added_bytes, now))
         self._surplus[replica.partition] = (replica, spans)
         self._surplus_bytes += replica.added_bytes
         self._shorten(replica.partition, now)
@@ -94,18 +98,20 @@ class LogHistory:
         if self._surplus_bytes > 2 * bytes_max:
             return True
         has_space, last_index = self._surplus_bytes <= bytes_max, spans[0].last_index
+        is_recent = now - spans[0].dropped_at < RECENT_MS
         peers = replica.log.membership.peers_of(self._replica)
         if has_space and not self.retained_for.isdisjoint(peers):
             return False
         for peer, progress in replica.log.followers():
             snapshot_index = self.snapshot_indexes.get((partition, peer))
+            is_responsive = progress.heard_at and now - progress.heard_at < SILENT_MS_MAX
             if snapshot_index is not None:
-                needed_after = max(snapshot_index, progress.match)
-            elif has_space and progress.state is not SNAPSHOT and progress.heard_at:
-                needed_after = progress.match
+                is_needed = is_responsive and snapshot_index < last_index
+            elif progress.state is SNAPSHOT or not progress.heard_at:
+                is_needed = has_space and is_recent
             else:
-                continue
-            if needed_after < last_index and now - progress.heard_at < SILENT_MS_MAX:
+                is_needed = has_space and is_responsive
+            if is_needed and progress.match < last_index:
                 return False
         return True
 

@@ -195,6 +195,8 @@ class ReplicaHost:
         from the damaged file.
         """
         self._condemned_until[replica] = monotonic() + CONDEMNED_S
+        if store := self._stores.get(replica):
+            store.copies.distrusted_until = self._condemned_until[replica]
         self._wake.set()
 
     def _is_condemned(self, replica: ReplicaId) -> bool:

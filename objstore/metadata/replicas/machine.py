@@ -364,7 +364,7 @@ class ReplicaMachine:
                 self.history.compact(replica, now)
         # Stage after installing, so that a new transfer cannot overwrite a snapshot that is about to be installed.
         for stage in self._staging:
-            self.installer.store(stage)
+            self.installer.store(stage, now)
         self._transaction.commit()
 
     def _roll_back(self) -> None:
@@ -559,8 +559,13 @@ class ReplicaMachine:
         replica = self._replicas.get(event.partition)
         if replica is None:
             return
+        epoch, leader = self.promises.get(event.partition, (Epoch(0), self.replica))
         if event.snapshot is None:
             replica.log.report_snapshot_failed(event.target, now)
+        elif leader not in {self.replica, event.target}:
+            # A snapshot is committed state, so a former leader can deliver it for the current one, which gets the response.
+            request = InstallSnapshot(leader, event.target, epoch, event.snapshot)
+            self._outlet.send(event.partition, request)
         else:
             replica.log.send_snapshot(event.target, event.snapshot, now)
         self._mark_dirty(replica)

@@ -15,6 +15,7 @@ import apsw
 from objstore.consensus import (
     HardState,
     Ready,
+    ReplicaId,
     Snapshot,
     decode_membership,
     encode_membership,
@@ -24,7 +25,7 @@ from objstore.metadata.replicas.events import Stage
 from objstore.metadata.replicas.log import ReplicaLog
 from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.packed_records import PackingPermit
-from objstore.metadata.sqlite.partition_rows import SliceDigest
+from objstore.metadata.sqlite.partition_rows import Removal, SliceDigest
 from objstore.metadata.sqlite.snapshot_stage import SnapshotStage, doomed, staged
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.model.errors import InvariantError
@@ -39,6 +40,8 @@ BATCHES_MAX: Final = 8
 """How many batches of rows one step deletes or renumbers."""
 ABANDONED_MS: Final = 600_000
 """How long the rows of a transfer are kept after its last batch, if they are not installed."""
+RESERVED_MS: Final = 15_000
+"""How long after its last batch a transfer of several rounds keeps other senders from replacing it."""
 _MARKERS: Final = -2_000_000
 """The marker of an installation in steps is the row of `partitions` with this number minus that of the partition."""
 
@@ -63,6 +66,8 @@ class SnapshotInstaller:
         self._stage = SnapshotStage(connection, inline_ids, permit)
         self._digests: dict[PartitionId, SliceDigest] = {}
         self._heard_at: dict[PartitionId, Instant] = {}
+        self._long_senders: dict[PartitionId, ReplicaId] = {}
+        """The sender of each transfer that has more than one round, which its first `Removal` shows."""
         self._leftovers = dict.fromkeys(self._stage.leftovers())
         """The hidden partition numbers whose rows must be deleted."""
         self._emptied: PartitionId | None = None
@@ -78,7 +83,7 @@ class SnapshotInstaller:
 
     # --- receiving
 
-    def store(self, stage: Stage) -> None:
+    def store(self, stage: Stage, now: Instant) -> None:
         """Store a batch of rows, or begin a transfer.
 
         A transfer can begin only when the rows of earlier ones are gone, so a file holds a partition at most twice.
@@ -86,12 +91,18 @@ class SnapshotInstaller:
         partition = stage.partition
         if stage.piece is not None:
             self._stage.add(partition, stage.copy, stage.piece)
-        elif partition not in self.installing:
+        elif partition not in self.installing and not self._is_reserved(stage, now):
             remaining = [n for n in (staged(partition), doomed(partition)) if self._purge(n)]
             self._leftovers |= dict.fromkeys(remaining)
             if not remaining:
                 self._leftovers.pop(staged(partition), None)
                 self._stage.begin(partition, stage.copy)
+
+    def _is_reserved(self, stage: Stage, now: Instant) -> bool:
+        """Return whether a former leader is still sending a long transfer, which a new leader must not start over."""
+        heard_at, sender = self._heard_at.get(stage.partition), stage.copy[0]
+        is_other = self._long_senders.get(stage.partition, sender) != sender
+        return is_other and heard_at is not None and now - heard_at < RESERVED_MS
 
     def confirm(self, stage: Stage, now: Instant) -> None:
         """Tell the sender whether its batch was stored. Call this after the commit."""
@@ -100,8 +111,11 @@ class SnapshotInstaller:
             self._heard_at[stage.partition] = now
             if stage.piece is None:
                 self._digests[stage.partition] = SliceDigest()
+                self._long_senders.pop(stage.partition, None)
             else:
                 self._digests[stage.partition].add(stage.piece)
+            if isinstance(stage.piece, Removal):
+                self._long_senders[stage.partition] = stage.copy[0]
         stage.done(is_stored)
 
     def digest(self, partition: PartitionId) -> bytes:

@@ -9,11 +9,11 @@ A copy converges with bounded resources:
 * The WAL is reset between rounds once it is large.
 * The log is retained only from the start of the latest round until the target has caught up.
 * If clients change the partition about as fast as it is sent, the writer pauses between its commits.
+* A transfer continues when its sender stops leading, because a stall of one second can change the leader.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -30,7 +30,11 @@ from objstore.consensus import PartitionLog, ReplicaId, Role, Snapshot
 from objstore.machine import ThreadPool
 from objstore.metadata.replicas.copy_status import CopyStatus
 from objstore.metadata.replicas.events import Event, SnapshotRead, SnapshotRoundSent
-from objstore.metadata.replicas.snapshot_transfer import SnapshotTransfer, SourceError
+from objstore.metadata.replicas.snapshot_transfer import (
+    SnapshotTransfer,
+    SourceError,
+    TargetBusyError,
+)
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.row_changes import ChangedRows, RowChanges
@@ -47,6 +51,7 @@ It waits only if an earlier transfer of the partition also found damage. The wai
 """
 RETRY_S: Final = 0.1
 """The delay before any other failure is reported, after which the leader starts the transfer again."""
+BUSY_RETRY_S: Final = 0.5
 PAUSE_S_MIN: Final = 0.002
 PAUSE_S_MAX: Final = 0.128
 """The longest pause of the writer after a commit, while a transfer cannot keep up with the changes."""
@@ -79,6 +84,10 @@ class SnapshotSource(Protocol):
         """Apply the partition's committed entries, and return the metadata of a snapshot of that state."""
         ...
 
+    def cancel_snapshot(self, partition: PartitionId, target: ReplicaId) -> None:
+        """Tell the partition's log that the snapshot which it requested will not be sent."""
+        ...
+
     def shrink_wal(self, *, can_reset: bool) -> bool:
         """Return whether the WAL is large. If so and `can_reset` is set, try to reset it."""
         ...
@@ -88,6 +97,8 @@ class SnapshotSource(Protocol):
 class _Running:
     transfer: SnapshotTransfer
     reader: apsw.Connection
+    target_index: int
+    """How much of the log the target had when the snapshot was requested."""
     point: Snapshot | None = None
     is_sending: bool = False
     rows_before: int = 0
@@ -111,13 +122,16 @@ class SnapshotSender:
         self._changes = changes
         self._snapshot_indexes = snapshot_indexes
         self._threads = ThreadPool(TRANSFERS_MAX, thread_name_prefix="snapshot")
-        self._waiting: deque[_Copy] = deque()
+        self._waiting: dict[_Copy, int] = {}
+        """The queued transfers, each with its `_Running.target_index`."""
         self._running: dict[_Copy, _Running] = {}
         self._unfinished: dict[_Copy, CopyStatus] = {}
         self._abandoned: dict[_Copy, CopyStatus] = {}
         self._damaged: dict[PartitionId, ThreadEvent] = {}
         """The partitions in which a Raft snapshot transfer found damage. Each has an event that is set when a row is repaired."""
         self._ended_rows = 0
+        self.distrusted_until = 0.0
+        """Until this monotonic time, the file counts as damaged and only a leader continues a transfer. Any thread may set it."""
 
     # --- any thread
 
@@ -149,9 +163,9 @@ class SnapshotSender:
 
     def request(self, partition: PartitionId, target: ReplicaId) -> None:
         """Queue the transfer of a partition's Raft snapshot to `target`, unless it is queued or running."""
-        copy = (partition, target)
-        if copy not in self._running and copy not in self._waiting:
-            self._waiting.append(copy)
+        copy, log = (partition, target), self._source.log_of(partition)
+        if log is not None and copy not in self._running:
+            self._waiting[copy] = log.known_durable(target)
             self._snapshot_indexes.pop(copy, None)
 
     def round_ended(self, event: SnapshotRoundSent | SnapshotRead) -> None:
@@ -174,7 +188,8 @@ class SnapshotSender:
             if not (running.is_sending or (must_wait and running.transfer.can_correct)):
                 self._start_round(copy, running)
         while self._waiting and len(self._running) < TRANSFERS_MAX and not must_wait:
-            self._start(self._waiting.popleft())
+            copy = next(iter(self._waiting))
+            self._start(copy, self._waiting.pop(copy))
 
     def close_readers(self) -> None:
         """Close the connections that no thread is using. The others close when their threads release them."""
@@ -205,8 +220,18 @@ class SnapshotSender:
             if not is_leader:
                 self._abandoned[copy] = status
 
-    def _start(self, copy: _Copy) -> None:
-        if not self._is_wanted(copy):
+    def _may_send(self, copy: _Copy, target_index: int, *, has_begun: bool) -> bool:
+        """Return whether a transfer should send a round. If the target has advanced without it, the leader probes it again."""
+        log, target = self._source.log_of(copy[0]), copy[1]
+        if log is not None and log.role is Role.LEADER and log.known_durable(target) > target_index:
+            self._source.cancel_snapshot(*copy)
+            return False
+        if log is not None and log.role is not Role.LEADER and has_begun:
+            return target in log.membership.members and monotonic() >= self.distrusted_until
+        return self._is_wanted(copy)
+
+    def _start(self, copy: _Copy, target_index: int) -> None:
+        if not self._may_send(copy, target_index, has_begun=False):
             return
         (partition, target), now = copy, monotonic()
         if copy not in self._unfinished:
@@ -217,7 +242,9 @@ class SnapshotSender:
                 self._unfinished[copy].transfers = earlier.transfers
         copy_id = (self._source.replica, next(_NUMBERS))
         transfer = SnapshotTransfer(partition, copy_id, partial(self._transport.target, target))
-        self._running[copy] = _Running(transfer, open_catalog_reader(self._source.path))
+        self._running[copy] = _Running(
+            transfer, open_catalog_reader(self._source.path), target_index
+        )
         self._start_round(copy, self._running[copy])
 
     def _start_round(self, copy: _Copy, running: _Running) -> None:
@@ -225,17 +252,20 @@ class SnapshotSender:
         changed: ChangedRows = {}
         if transfer.can_correct:
             running.point = self._source.snapshot_point(transfer.partition)
-        if running.point is None or not self._is_wanted(copy):
-            self._unfinished[copy].error = "the partition's leader has changed"
+        has_begun = transfer.rounds > 0 and transfer.can_correct
+        if not (running.point and self._may_send(copy, running.target_index, has_begun=has_begun)):
+            self._unfinished[copy].error = "the partition's leader or members have changed"
             self._end(copy, is_sent=False)
             return
         if transfer.can_correct:
             changed = self._changes.take(number, transfer.partition)
             # The first read establishes the transaction's snapshot.
             running.reader.execute("BEGIN; SELECT 1 FROM partitions LIMIT 1").fetchall()
-            self._snapshot_indexes[copy] = running.point.index
         else:
             self._changes.stop(number)
+        # Until the target has accepted this transfer, it may be receiving an older state from another sender.
+        if transfer.rounds:
+            self._snapshot_indexes[copy] = running.point.index
         changed_rows = sum(map(len, changed.values()))
         if 2 * changed_rows > transfer.sent_rows - running.rows_before:
             running.pause_s = min(PAUSE_S_MAX, max(PAUSE_S_MIN, 2 * running.pause_s))
@@ -274,6 +304,9 @@ class SnapshotSender:
                 event = SnapshotRoundSent(partition, target)
                 if transfer.can_correct:
                     running.reader.execute("COMMIT")
+        except TargetBusyError:
+            status.progress_at = monotonic()
+            sleep(BUSY_RETRY_S)
         except SourceError as error:
             status.error = f"this replica is damaged: {error}"
             if repaired is None:

@@ -26,7 +26,7 @@ from objstore.metadata.sqlite.row_changes import ChangedRows
 from objstore.model.errors import Corrupt, DriveUnavailable, InvariantError
 from objstore.model.names import PartitionId
 
-__all__ = ["SnapshotTransfer", "SourceError"]
+__all__ = ["SnapshotTransfer", "SourceError", "TargetBusyError"]
 
 ROUND_S: Final = 1.0
 
@@ -37,6 +37,10 @@ class SourceError(Exception):
     def __init__(self, cause: Exception) -> None:
         super().__init__(str(cause))
         self.cause = cause
+
+
+class TargetBusyError(Exception):
+    """The target is still receiving, installing or deleting another copy of the partition."""
 
 
 class SnapshotTransfer:
@@ -63,11 +67,12 @@ class SnapshotTransfer:
     def send_round(self, connection: apsw.Connection, changed: ChangedRows) -> bool:
         """Send one round from the connection's read transaction, and return whether the snapshot is complete.
 
-        `changed` has the rows that differ from the previous round's transaction. Raises `SourceError` or `ObjstoreError`.
+        `changed` has the rows that differ from the previous round's transaction. Raises `SourceError`, `TargetBusyError` or
+        `ObjstoreError`.
         """
         self.rounds += 1
         if self.rounds == 1 and not self._receiver.stage(self.partition, self.copy, None):
-            raise DriveUnavailable("the target is still deleting or installing an earlier copy")
+            raise TargetBusyError
         for piece in _verified(self._scan.corrections(connection, changed)):
             self._send(piece)
         until = monotonic() + ROUND_S

@@ -393,6 +393,9 @@ class ReplicaStore:
         self._work(_now())
         return self._machine.snapshot_point(partition)
 
+    def cancel_snapshot(self, partition: PartitionId, target: ReplicaId) -> None:
+        self._machine.take(SnapshotRead(partition, target, None), _now())
+
     def shrink_wal(self, *, can_reset: bool) -> bool:
         is_large = self.stats.wal_bytes > COPY_WAL_BYTES
         if is_large and can_reset:

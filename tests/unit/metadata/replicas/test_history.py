@@ -78,8 +78,9 @@ def test_retained_log_entries_are_deleted_in_batches(kept, monkeypatch):
         ((PROBE, 2, NOW), None, 1_000, 0),
         ((PROBE, 8, NOW), None, 1_000, 8),
         ((PROBE, 2, 1), None, 1_000, 8),
+        ((PROBE, 0, 0), None, 1_000, 0),
         ((PROBE, 2, NOW), None, 99, 8),
-        ((SNAPSHOT, 0, NOW), None, 1_000, 8),
+        ((SNAPSHOT, 0, NOW), None, 1_000, 0),
         ((SNAPSHOT, 0, NOW), 5, 99, 0),
         ((SNAPSHOT, 0, NOW), 8, 1_000, 8),
         ((SNAPSHOT, 0, NOW), 5, 49, 8),
@@ -88,6 +89,7 @@ def test_retained_log_entries_are_deleted_in_batches(kept, monkeypatch):
         "slow",
         "in sync",
         "silent",
+        "not heard yet",
         "too much",
         "queued",
         "copying",
@@ -107,3 +109,13 @@ def test_leader_retains_the_entries_that_a_follower_will_need(
         kept_log.snapshot_indexes[P, B] = snapshot_index
     kept_log.compact(replica, NOW)
     assert first_held(tables) == expected
+
+
+def test_leader_retains_only_recent_entries_for_a_snapshot_from_another_sender(kept):
+    tables, replica = kept
+    replica.log.followers = lambda: [(B, SimpleNamespace(state=SNAPSHOT, match=0, heard_at=NOW))]
+    kept_log = LogHistory(A, tables)
+    kept_log.compact(replica, NOW)
+    assert not kept_log.has_surplus(NOW + history.RECENT_MS - 1)
+    kept_log.shorten(NOW + history.RECENT_MS)
+    assert first_held(tables) == 8

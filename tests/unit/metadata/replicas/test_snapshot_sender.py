@@ -144,6 +144,38 @@ def test_new_replica_needs_one_transfer_with_a_bounded_log_and_wal(tmp_path, mon
     assert max(wal_bytes) < 500_000
 
 
+@pytest.mark.parametrize("is_sender_damaged", [False, True])
+def test_copy_survives_a_change_of_leader_unless_its_sender_is_damaged(
+    tmp_path, monkeypatch, is_sender_damaged
+):
+    monkeypatch.setattr(snapshot_sender, "BUSY_RETRY_S", 0.02)
+    monkeypatch.setattr(snapshot_installer, "RESERVED_MS", 100 if is_sender_damaged else 600_000)
+
+    async def scenario():
+        async with open_bucket(tmp_path) as bucket:
+            first, loop = bucket.leader, asyncio.get_running_loop()
+            second = next(one for one in bucket.keeper.stores if one is not first)
+
+            async def change_leader():
+                await bucket.keeper._assign({PARTITION: second.replica})
+                if is_sender_damaged:
+                    bucket.keeper.condemn(first.replica)
+                await until(lambda: None in pieces[1:])
+
+            def change_leader_once(piece):
+                if len(pieces) == 20 and piece is not None:
+                    asyncio.run_coroutine_threadsafe(change_leader(), loop).result()
+
+            pieces = write_during_transfer(monkeypatch, bucket, after_each=change_leader_once)
+            bucket.add_replica()
+            await bucket.converge()
+            assert bucket.leader is second
+            sender, other = (second, first) if is_sender_damaged else (first, second)
+            assert other.copies.copied_rows < OBJECTS / 2 < sender.copies.copied_rows
+
+    asyncio.run(scenario())
+
+
 def test_replica_of_an_earlier_release_gets_one_state_without_removals(tmp_path, monkeypatch):
     """It computes the digest from the rows that it has stored."""
 
