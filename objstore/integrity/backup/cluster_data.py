@@ -104,13 +104,15 @@ class BlockSaver:
         if path.exists():
             await asyncio.sleep(0)  # lets heartbeats through
             return
-        is_saved, is_unverified = await asyncio.to_thread(self._reuse_previous, shard_id, path)
+        block_size = single_copy(extent).block_size
+        offset = shard_id.block * block_size
+        length = min(block_size, extent.size - offset)
+        is_saved, is_unverified = await asyncio.to_thread(
+            self._reuse_previous, shard_id, length, path
+        )
         self.unverified += is_unverified
         if not is_saved:
-            block_size = single_copy(extent).block_size
-            offset = shard_id.block * block_size
             block, start = divmod(offset, extent.block_size)
-            length = min(block_size, extent.size - offset)
             try:
                 data = await reader.read(block, start=start, length=length)
             except (Corrupt, Unavailable):
@@ -124,7 +126,7 @@ class BlockSaver:
         self.saved += 1
         self.on_saved(self.saved, self.copied_bytes)
 
-    def _reuse_previous(self, shard_id: ShardId, path: Path) -> tuple[bool, bool]:
+    def _reuse_previous(self, shard_id: ShardId, length: int, path: Path) -> tuple[bool, bool]:
         """Take a block from a linked copy in this backup, or else from the previous backup.
 
         Return whether that worked, and whether its verification was skipped.
@@ -132,7 +134,7 @@ class BlockSaver:
         path.parent.mkdir(parents=True, exist_ok=True)
         if link_to_sibling(self.target, shard_id):
             return True, False
-        if link_unless_due(next(iter(self.earlier), None), path, shard_id, self.rotation):
+        if link_unless_due(next(iter(self.earlier), None), path, shard_id, length, self.rotation):
             return True, True
         return self._reuse(self.earlier[:1], shard_id, path), False
 

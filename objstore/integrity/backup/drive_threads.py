@@ -22,19 +22,19 @@ class DriveThreads:
     def __init__(
         self,
         drives: Iterable[DriveId],
-        work: Callable[[DriveId, ShardId], None],
+        work: Callable[[DriveId, ShardId, int], None],
         on_progress: Callable[[], None],
     ) -> None:
         self._work = work
         self._on_progress = on_progress
         self._threads = {drive: ThreadPoolExecutor(1) for drive in drives}
-        self._batches: dict[DriveId, list[ShardId]] = {drive: [] for drive in self._threads}
+        self._batches: dict[DriveId, list[tuple[ShardId, int]]] = {d: [] for d in self._threads}
         self._queued: dict[DriveId, deque[Future[None]]] = {d: deque() for d in self._threads}
         self._is_closed = False
 
-    def add(self, drive: DriveId, shard_id: ShardId) -> None:
+    def add(self, drive: DriveId, shard_id: ShardId, payload_bytes: int) -> None:
         """Queue a shard. Blocks while the drive's queue is full."""
-        self._batches[drive].append(shard_id)
+        self._batches[drive].append((shard_id, payload_bytes))
         if len(self._batches[drive]) == _BATCH:
             self._submit(drive)
             self._shorten(drive, _QUEUED_BATCHES_MAX)
@@ -60,7 +60,7 @@ class DriveThreads:
             self._queued[drive].popleft().result()
             self._on_progress()
 
-    def _run(self, drive: DriveId, batch: list[ShardId]) -> None:
-        for shard_id in batch:
+    def _run(self, drive: DriveId, batch: list[tuple[ShardId, int]]) -> None:
+        for shard_id, payload_bytes in batch:
             if not self._is_closed:
-                self._work(drive, shard_id)
+                self._work(drive, shard_id, payload_bytes)

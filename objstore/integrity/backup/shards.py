@@ -25,9 +25,10 @@ from objstore.integrity.extent_check import DriveFindings, ExtentCheck
 from objstore.model.errors import Corrupt, CorruptShard, ShardMissing
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent
+from objstore.replication.coding import shard_bytes
 from objstore.replication.data_rings import DataRings
 from objstore.sqlite.file import NO_SPACE
-from objstore.storage.format import ShardId
+from objstore.storage.format import PREFIX_BYTES, ShardId
 from objstore.storage.layout import shard_path
 from objstore.storage.open_shards import verify_file
 from objstore.storage.trash import trash_paths
@@ -58,10 +59,10 @@ class ShardSaver:
     """Damaged shards that were left out of extents which can still be read."""
     _counting: threading.Lock = field(default_factory=threading.Lock)
 
-    def try_save(self, home: DriveId, shard_id: ShardId) -> None:
+    def try_save(self, home: DriveId, shard_id: ShardId, payload_bytes: int) -> None:
         """Save a shard if any source is intact. Different drives may be saved from different threads."""
         try:
-            self._save(set(), home, shard_id)
+            self._save(set(), home, shard_id, payload_bytes)
         except ShardMissing:
             self.has_gaps = True
 
@@ -73,13 +74,23 @@ class ShardSaver:
             self.degraded |= damaged
         return is_readable
 
-    def visit(self, extent: Extent, action: Callable[[DriveId, ShardId], None]) -> bool:
-        """Call `action` for each shard on the saved drives. Return whether it succeeded for enough to read the extent."""
+    def visit(self, extent: Extent, action: Callable[[DriveId, ShardId, int], None]) -> bool:
+        """Call `action` for each shard on the saved drives, with its payload size.
+
+        Return whether it succeeded for enough shards to read the extent.
+        """
+
+        def act(home: DriveId, shard_id: ShardId) -> None:
+            block_bytes = min(extent.block_size, extent.size - shard_id.block * extent.block_size)
+            action(home, shard_id, shard_bytes(extent.scheme, block_bytes))
+
         check = ExtentCheck(extent, self.rings)
-        check.run(dict.fromkeys(self.targets, DriveFindings()), action)
+        check.run(dict.fromkeys(self.targets, DriveFindings()), act)
         return check.is_readable
 
-    def _save(self, damaged: set[ShardId], home: DriveId, shard_id: ShardId) -> None:
+    def _save(
+        self, damaged: set[ShardId], home: DriveId, shard_id: ShardId, payload_bytes: int
+    ) -> None:
         """Save a shard where the catalog will look for it. Raises `ShardMissing` if no source is intact."""
         drive = self.targets[home]
         target = shard_path(drive, shard_id)
@@ -89,7 +100,9 @@ class ShardSaver:
         previous = self.earlier[0].get(home) if self.earlier else None
         copied_bytes, is_unverified = 0, False
         if not link_to_sibling(drive, shard_id):
-            is_unverified = link_unless_due(previous, target, shard_id, self.rotation)
+            is_unverified = link_unless_due(
+                previous, target, shard_id, payload_bytes, self.rotation
+            )
             if not is_unverified:
                 copied_bytes = self._save_verified(damaged, home, shard_id, target)
             remember_origin(drive, shard_id)
@@ -128,13 +141,21 @@ class ShardSaver:
 
 
 def link_unless_due(
-    previous: Path | None, target: Path, shard_id: ShardId, rotation: Rotation
+    previous: Path | None, target: Path, shard_id: ShardId, payload_bytes: int, rotation: Rotation
 ) -> bool:
-    """Link a shard from a drive of the previous backup without reading it. Return False if it is new or must be verified."""
+    """Link a shard from a drive of the previous backup without reading it.
+
+    Return False if the shard is new, must be verified, or has the wrong size there.
+    """
     if previous is None or rotation.is_due(shard_id):
         return False
+    source = shard_path(previous, shard_id)
     try:
-        return link(shard_path(previous, shard_id), target)
+        size = source.stat().st_size
+    except OSError:
+        return False
+    try:
+        return size == PREFIX_BYTES + payload_bytes and link(source, target)
     except FileNotFoundError:
         return False
 
