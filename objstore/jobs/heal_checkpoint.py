@@ -71,7 +71,10 @@ class HealCheckpoint(msgspec.Struct, array_like=True):
     waiting_lost: int = 0
     """The waiting extents that are unrecoverable. A rebalance retries them until they are deleted."""
     abandoned: int = 0
-    """The unrecoverable extents that a rebuild has skipped in this run. A retry can count one again."""
+    """The unrecoverable extents that a rebuild has skipped in the finished windows of this run.
+
+    A retry or a later pass can count one again if the coordinator has restarted or changed since it was found.
+    """
 
     @property
     def has_only_lost(self) -> bool:

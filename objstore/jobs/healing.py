@@ -165,6 +165,9 @@ class HealingJob(Job):
     async def _before_round(self, state: HealCheckpoint) -> None:
         """A job can wait here."""
 
+    def _after_window(self, state: HealCheckpoint) -> None:
+        """A job can change the checkpoint here, so that the change is saved together with the new position."""
+
     def register(self, router: Router) -> None:
         router.register(self.method, self._serve)
 
@@ -240,6 +243,7 @@ class HealingJob(Job):
             failed += await self._heal_round(state, await self._take_round(window))
         walk.retry_later(failed)
         state.advance(walk)
+        self._after_window(state)
         if error is not None:
             raise error
 

@@ -8,6 +8,7 @@ shards left is added to the list of unrecoverable objects and not retried.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -20,7 +21,7 @@ from objstore.jobs.healing import Found, HealingJob, HealingNodes, LossReport
 from objstore.jobs.job import JobState, JobStatus, Pause
 from objstore.jobs.partition_walk import ReferenceWalk
 from objstore.model.errors import DriveUnavailable, ObjstoreError, UnreadableData
-from objstore.model.names import DriveId
+from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent
 from objstore.replication.locations import located
 from objstore.replication.parallel import in_parallel
@@ -36,6 +37,7 @@ _PROPAGATION_S: Final = 0.5
 itself reports the shards that went to the old drive."""
 _IDLE_S: Final = 1.0
 _IDLE_S_MAX: Final = 60.0
+_LOSSES_MAX: Final = 10_000
 _log = structlog.get_logger("objstore.rebuild")
 
 
@@ -46,6 +48,17 @@ async def mark_for_rebuild(control: ControlStore, slot: DriveId) -> None:
 
 async def marked_for_rebuild(control: ControlStore) -> list[DriveId]:
     return [DriveId(item.key.removeprefix(_PREFIX)) for item in await control.list(_PREFIX)]
+
+
+@dataclass
+class _Losses:
+    """The unrecoverable extents of a run. Passes, retries and interrupted windows find the same ones again."""
+
+    goal: Goal
+    count: int
+    """The value of `abandoned` in the checkpoint that includes `counted`."""
+    counted: set[tuple[DataId, int]] = field(default_factory=set)
+    in_window: set[tuple[DataId, int]] = field(default_factory=set)
 
 
 class Rebuilder(HealingJob):
@@ -69,6 +82,7 @@ class Rebuilder(HealingJob):
         self._data = data
         self._on_loss = on_loss
         self._online: Mapping[DriveId, DriveId] = {}
+        self._losses = _Losses(Goal(), 0)
         self.blocks_done = 0
         """Blocks checked or rebuilt since the start."""
         self.interval_s = _IDLE_S
@@ -97,6 +111,9 @@ class Rebuilder(HealingJob):
             _log.info("rebuild_started", slot=slot)
         await self.pause(_PROPAGATION_S)
         state = await self._load(goal) or HealCheckpoint(goal)
+        if (self._losses.goal, self._losses.count) != (goal, state.abandoned):
+            self._losses = _Losses(goal, state.abandoned)
+        self._losses.in_window.clear()
         await self._run(state)
         if not state.is_complete or await self._goal() != goal:
             missed = max(1, state.waiting, state.walk.partitions_left)
@@ -177,9 +194,16 @@ class Rebuilder(HealingJob):
             _log.warning("rebuild_waits", data_id=extent.data_id.hex(), cause=failure.cause)
         return failure
 
-    async def _lose(self, state: HealCheckpoint, found: Found, failure: Failure) -> None:
+    async def _lose(self, state: HealCheckpoint, found: Found, failure: Failure) -> None:  # noqa: ARG002 - part of the interface
         await self._on_loss(found.slice.partition, found.reference, failure.cause)
-        state.abandoned += 1
-        _log.error(
-            "rebuild_lost", data_id=found.reference.extent.data_id.hex(), cause=failure.cause
-        )
+        extent = found.reference.extent
+        self._losses.in_window.add((extent.data_id, extent.part))
+        _log.error("rebuild_lost", data_id=extent.data_id.hex(), cause=failure.cause)
+
+    def _after_window(self, state: HealCheckpoint) -> None:
+        """Count the window's losses only now, because a restart repeats an unfinished window."""
+        losses = self._losses
+        state.abandoned = losses.count = losses.count + len(losses.in_window - losses.counted)
+        if len(losses.counted) < _LOSSES_MAX:
+            losses.counted |= losses.in_window
+        losses.in_window.clear()

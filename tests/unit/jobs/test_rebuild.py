@@ -205,6 +205,44 @@ def test_what_is_lost_is_not_waited_for(world, story):
     story(scenario)
 
 
+def missed_in(logs):
+    return [each["missed"] for each in logs if each["event"] == "rebuild_ended"]
+
+
+@pytest.mark.parametrize("pauses_count", [2, 3, 4])
+def test_a_lost_extent_counts_once_after_a_restart(world, story, monkeypatch, pauses_count):
+    """The first pause precedes the run. Each other one follows a round and a saved checkpoint."""
+    monkeypatch.setattr("objstore.jobs.healing._SAVE_EVERY_S", 0)
+
+    async def pause(seconds):
+        await world.pause(seconds)
+        if len(world.pauses) == pauses_count:
+            raise SystemError("killed")
+
+    async def scenario(control, restarted):
+        world.answers = {(2, 0): UnreadableData("too few intact shards are left")}
+        with pytest.raises(SystemError):
+            await Rebuilder(control, world, world, world.report_loss, pause=pause).work()
+        with capture_logs() as logs:
+            await restarted.work()
+        assert missed_in(logs) == [1]
+
+    story(scenario)
+
+
+def test_a_lost_extent_counts_once_if_its_slice_is_retried(world, story):
+    async def scenario(_control, rebuilder):
+        world.extents_of = {0: [extent_of(0), extent_of(2)]}
+        world.answers = {(0, 0): DriveUnavailable("busy"), (2, 0): UnreadableData("too few")}
+        await rebuilder.work()
+        del world.answers[0, 0]
+        with capture_logs() as logs:
+            await rebuilder.work()
+        assert (len(world.lost), missed_in(logs)) == (2, [1])
+
+    story(scenario)
+
+
 def test_what_was_deleted_meanwhile_is_not_called_lost(world, story):
     """An operator who reads that looks for a backup."""
 
