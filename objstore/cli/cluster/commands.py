@@ -55,12 +55,18 @@ _HELP_OF_WAIT = """Wait until all nodes are ready, the rebalance is finished, an
 Run it between the steps of an upgrade or a replacement. It prints what it is waiting for. A cluster of one or two nodes,
 without a witness, never reaches this state. With tolerance 2, it waits until two nodes can be lost.
 
+It does not wait for the repair of objects that were written during an outage, and prints a note if repairs may be left.
+
 Exit code: 0 that state was reached; 1 the timeout expired, or `scrub list` has unrecoverable objects; 2 the settings are invalid.
 
 \b
 Example:
   objstore-node cluster wait --timeout 600
 """
+_REPAIRS_NOTE = (
+    "Note: objects that were written during an outage may still lack full redundancy. "
+    "This command does not wait for their repair. The metric objstore_repair_queue_extents of each node shows what is left."
+)
 _HELP_OF_CHECK = """Verify the metadata and the object data on all nodes.
 
 Compares the catalog replicas, reads every shard and verifies its checksum. It names the objects that cannot be read. It changes
@@ -263,7 +269,11 @@ def status(config: Path | None, *, is_json: bool, **given: str | None) -> int:
 )
 @node_options
 def wait(config: Path | None, *, is_json: bool, timeout: float | None, **given: str | None) -> int:
-    from objstore.cli.cluster.wait import DataLoss, wait_until_settled  # noqa: PLC0415
+    from objstore.cli.cluster.wait import (  # noqa: PLC0415
+        DataLoss,
+        RepairsPossible,
+        wait_until_settled,
+    )
 
     def report(reason: str) -> None:
         click.echo(f"Waiting: {reason}", err=True)
@@ -272,6 +282,8 @@ def wait(config: Path | None, *, is_json: bool, timeout: float | None, **given: 
         reason = wait_until_settled(given, os.environ, config, timeout, report)
     except StartupError as error:
         return print_startup_error(error, "objstore-node cluster wait could not run:")
+    if isinstance(reason, RepairsPossible):
+        click.echo(_REPAIRS_NOTE, err=True)
     if is_json:
         echo_json(json.dumps({"is_settled": not reason, "reason": reason}))
     else:

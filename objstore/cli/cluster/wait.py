@@ -1,6 +1,7 @@
 """`objstore-node cluster wait`: polls a node until the cluster is ready, balanced and fault tolerant.
 
 An operator runs it between the steps of a procedure, such as a rolling upgrade, to learn when the next step is safe.
+It does not wait for the repair queue, whose entries can be blocked indefinitely, for example by a full drive.
 """
 
 from __future__ import annotations
@@ -13,14 +14,14 @@ from typing import Final
 import msgspec
 
 from objstore.cli.cluster.connection import Given, dial_node
-from objstore.cli.cluster.status import query_status
+from objstore.cli.cluster.status import ClusterStatus, query_status
 from objstore.cli.errors import NodeUnavailable, UnknownOutcome
 from objstore.jobs.rebalance_progress import loss_advice
 from objstore.membership.changes import CHANGE, ChangeRequest
 from objstore.membership.redundancy import line_of
 from objstore.rpc.client import Client
 
-__all__ = ["DataLoss", "wait_until_settled"]
+__all__ = ["DataLoss", "RepairsPossible", "wait_until_settled"]
 
 _POLL_S: Final = 1.0
 _PAIR: Final = 2
@@ -38,6 +39,12 @@ class DataLoss(str):
     __slots__ = ()
 
 
+class RepairsPossible(str):
+    """An empty reason: the cluster is settled, but its repair queue is not known to be empty."""
+
+    __slots__ = ()
+
+
 def wait_until_settled(
     given: Given,
     environ: Mapping[str, str],
@@ -45,7 +52,7 @@ def wait_until_settled(
     timeout_s: float | None,
     report: Callable[[str], None],
 ) -> str:
-    """Poll a node until the cluster is ready, balanced and fault tolerant. Then return an empty string.
+    """Poll a node until the cluster is ready, balanced and fault tolerant. Then return an empty string or `RepairsPossible`.
 
     On a timeout, return the reason why the cluster is not in that state. If objects are unrecoverable, return a `DataLoss`.
     While waiting, call `report` with each new reason. Raises `StartupError` if the settings are invalid.
@@ -90,4 +97,12 @@ async def _unsettled(node: Client) -> str:
         return line_of(safety)
     if status.fault_tolerance is not None and not status.fault_tolerance.is_reached:
         return "the cluster does not survive two losses yet; `objstore-node cluster status` shows what limits it"
-    return DataLoss(status.loss)
+    return _outcome(status)
+
+
+def _outcome(status: ClusterStatus) -> str:
+    """Return the result for a cluster that leaves nothing to wait for."""
+    if status.loss:
+        return DataLoss(status.loss)
+    is_repaired = status.fault_tolerance is not None and not status.fault_tolerance.is_lower_bound
+    return "" if is_repaired else RepairsPossible()

@@ -18,8 +18,10 @@ from objstore.jobs.heal_progress import HEALING, HealingStatus
 from objstore.jobs.rebalance_progress import MoveProgress
 from objstore.membership.changes import CHANGE, Outlook
 from objstore.membership.diagnosis import Diagnosis
+from objstore.membership.fault_tolerance import FAULT_TOLERANCE
 from objstore.membership.redundancy import SAFETY, Redundancy
 from objstore.model.errors import InvalidArgument, Unavailable
+from objstore.model.fault_tolerance import FaultTolerance, LossLimit, LossLimits
 from objstore.observability.health import Readiness
 from objstore.rpc.router import Router
 from tests.kit.fakes.peer_nodes import listening, node
@@ -117,8 +119,9 @@ def test_wait_command_prints_what_it_is_waiting_for_until_the_cluster_is_healthy
     steps.insert(0, steps[0])
     assert run(router, "wait", "--timeout", "0") == (1, "Timed out: no response from b:1\n")
     code, output = run(router, "wait")
-    offline, rebalance, redundancy, done = output.splitlines()
+    offline, rebalance, redundancy, note, done = output.splitlines()
     assert (code, done) == (0, "The cluster is settled.")
+    assert "repair" in note, "this node cannot report its repair queue"
     assert "b:1" in offline
     assert "rebalance" in rebalance
     assert "0% of the catalog" in redundancy
@@ -156,6 +159,25 @@ def test_wait_command_reports_data_loss_if_only_unrecoverable_objects_block_the_
     )
     code, output = run(router, "wait", "--timeout", "0")
     assert (code, output.split(":")[0]) == (1, result)
+
+
+@pytest.mark.parametrize("has_repairs", [True, False])
+def test_wait_command_says_that_it_has_not_waited_for_repairs(run, has_repairs):
+    numbers = dict.fromkeys(("ring_version", "moves_bytes", "takes_s", "pace"), 1)
+    one = LossLimit(1, ("data",))
+    limits = dict.fromkeys(
+        ("no_data_loss", "reads", "writes"), LossLimits(nodes=one, drives=one, zones=None)
+    )
+    router = responding(
+        [
+            (SAFETY, Redundancy(catalogue=1, data=1)),
+            (VIEWS, []),
+            (FAULT_TOLERANCE, FaultTolerance(tolerance=1, is_lower_bound=has_repairs, **limits)),
+            (CHANGE, Outlook(scheme="", nodes=(), is_in_place=True, move=None, **numbers)),
+        ]
+    )
+    code, output = run(router, "wait", "--timeout", "0")
+    assert (code, "does not wait for their repair" in output) == (0, has_repairs)
 
 
 @pytest.mark.parametrize("is_in_place", [True, False])
