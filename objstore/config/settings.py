@@ -376,7 +376,8 @@ class StorageSettings:
     sweep_age_s: float = shared(
         Kind.SECONDS,
         "Minimum age of orphaned shard files that the sweep removes, counted from the start of their write. A standalone "
-        "server also removes those from before its last start.",
+        "server also removes those from before its last start. This also limits the duration of an upload: "
+        "a PutObject or UploadPart request that takes longer can fail with 409 `OperationAborted`.",
         default=float(_DAY_S),
         danger="An upload or part that takes longer than this is rejected when it finishes.",
         least=1,
