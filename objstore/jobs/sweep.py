@@ -217,7 +217,7 @@ class Sweeper(Job):
             cause = f"it has skipped {count} of {len(self._places.all_drives())} drives"
         else:
             return ""
-        return f"the sweep for orphaned shards is incomplete, because {cause}: see `objstore-node status`"
+        return f"the sweep for orphaned shards is incomplete, because {cause}; the status of the job `sweep` has details"
 
     def _skipped_drives(self) -> set[DriveId]:
         if not self._settings.is_coordinator():
