@@ -156,6 +156,7 @@ class Sweeper(Job):
         self._due_s = self._opened_s + min(_FIRST_S_MAX, settings.every_s)
         self._scratch = SweepScratch(places.directories)
         self._progress = SweepProgress(Instant(0))
+        self._one_at_a_time = asyncio.Lock()
         self._save_at_s = 0.0
         self._retry_s = _RETRY_S
         self._offline: set[DriveId] = set()
@@ -248,6 +249,10 @@ class Sweeper(Job):
 
     async def sweep(self) -> SweepReport:
         """Run a sweep, or continue an unfinished one. It can be cancelled at any point."""
+        async with self._one_at_a_time:
+            return await self._attempt()
+
+    async def _attempt(self) -> SweepReport:
         saved = await self._saved_progress()
         progress = self._progress = saved or SweepProgress(self._limit())
         self._offline = set()

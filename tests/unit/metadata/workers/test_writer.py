@@ -10,6 +10,7 @@ import pytest
 
 from objstore.metadata.state_machine.commands import (
     AnyCommand,
+    CloseShard,
     Command,
     CopyVersion,
     Done,
@@ -58,6 +59,7 @@ def test_worker_can_send_every_command_type_to_the_main_process() -> None:
         *Command.__subclasses__(),
         *PutVersion.__subclasses__(),
         *CopyVersion.__subclasses__(),
+        *CloseShard.__subclasses__(),
     }
 
 
