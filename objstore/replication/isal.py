@@ -9,6 +9,7 @@ from __future__ import annotations
 import functools
 import importlib.util
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final
 
@@ -48,16 +49,18 @@ def combine(
     ffi, library = _library()
     size = len(shards[0])
     made = [take(size) for _ in wanted]
-    given = [ffi.from_buffer(shard) for shard in shards]
-    taken = [ffi.from_buffer(shard) for shard in made]
-    library.ec_encode_data(
-        size,
-        scheme.k,
-        len(wanted),
-        _tables(scheme, sources, wanted),
-        ffi.new("unsigned char *[]", [ffi.cast("unsigned char *", shard) for shard in given]),
-        ffi.new("unsigned char *[]", [ffi.cast("unsigned char *", shard) for shard in taken]),
-    )
+    with ExitStack() as stack:
+        # Python 3.11 crashes if its garbage collector finds a memoryview that is still exported, as in a frame of a traceback.
+        given = [stack.enter_context(ffi.from_buffer(shard)) for shard in shards]
+        taken = [stack.enter_context(ffi.from_buffer(shard)) for shard in made]
+        library.ec_encode_data(
+            size,
+            scheme.k,
+            len(wanted),
+            _tables(scheme, sources, wanted),
+            ffi.new("unsigned char *[]", [ffi.cast("unsigned char *", shard) for shard in given]),
+            ffi.new("unsigned char *[]", [ffi.cast("unsigned char *", shard) for shard in taken]),
+        )
     return made
 
 
