@@ -465,7 +465,7 @@ def test_iceberg_appends_survive_killed_leaders(nodes, gateway, writers_count, k
     print(Counter(writers.outcomes.values()))  # noqa: T201 - shows that the faults had an effect
 
 
-def test_a_new_warehouse_has_one_partition_and_a_spread_one_gets_a_warning(gateway, monkeypatch):
+def test_a_new_warehouse_has_one_partition_and_an_existing_bucket_stays_spread(gateway, monkeypatch):
     monkeypatch.setenv("OBJSTORE_ROOT_ACCESS_KEY", gateway.access_key)
     monkeypatch.setenv("OBJSTORE_ROOT_SECRET_KEY", gateway.secret_key)
     gateway.client().create_bucket(Bucket="spread-lake")
@@ -473,7 +473,7 @@ def test_a_new_warehouse_has_one_partition_and_a_spread_one_gets_a_warning(gatew
         words = ["create", name, "--json", "--no-user", "--url", gateway.endpoint_url]
         result = CliRunner().invoke(warehouse, words, standalone_mode=False)
         assert (json.loads(result.stdout)["partitions"] > 1) == is_spread
-        assert ("Warning" in result.stderr) == is_spread
+        assert "Warning" not in result.stderr
         with OwnClient(gateway) as client:
             remove_bucket(client, name)
 
