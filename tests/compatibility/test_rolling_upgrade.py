@@ -22,8 +22,8 @@ from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, extract_rele
 from tests.kit.waiting import wait_until
 from tests.needs import require
 
-RELEASES_IN_CI = (RELEASES[0], RELEASES[-1])
-"""Only the oldest release lacks the data services, so only its upgrade shows the feature gate at work."""
+RELEASES_IN_CI = RELEASES[-1:]
+"""Each upgrade takes about two minutes. `test_feature_gate.py` covers the feature gate in CI."""
 BUCKET = "upgrade"
 SERVICES = "services"
 VERSIONS = {"fadf873": "0.1.0", "d37f80e8": "0.1.0", "a852f77c": "0.2.0"}
