@@ -465,7 +465,9 @@ def test_iceberg_appends_survive_killed_leaders(nodes, gateway, writers_count, k
     print(Counter(writers.outcomes.values()))  # noqa: T201 - shows that the faults had an effect
 
 
-def test_a_new_warehouse_has_one_partition_and_an_existing_bucket_stays_spread(gateway, monkeypatch):
+def test_a_new_warehouse_has_one_partition_and_an_existing_bucket_stays_spread(
+    gateway, monkeypatch
+):
     monkeypatch.setenv("OBJSTORE_ROOT_ACCESS_KEY", gateway.access_key)
     monkeypatch.setenv("OBJSTORE_ROOT_SECRET_KEY", gateway.secret_key)
     gateway.client().create_bucket(Bucket="spread-lake")
