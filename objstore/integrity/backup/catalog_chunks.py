@@ -1,6 +1,6 @@
 """The division of a catalog into chunks, such that a small change leaves most chunks as they were. All functions block.
 
-The catalog of a standalone store is a copy of a file, so its chunks are its pages. That of a cluster is assembled anew for each
+The catalog of a standalone store is a copy of a file, so its chunks are its pages. That of a cluster is rebuilt for each
 backup, and one more row would shift all later pages. Its chunks are therefore runs of rows, which end where the content says so.
 """
 
