@@ -27,14 +27,7 @@ from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.lookups import sum_usages
 from objstore.metadata.partitioning import partition_of
-from objstore.metadata.state_machine.commands import (
-    Command,
-    CommandResult,
-    CompleteUpload,
-    DropSnapshot,
-    PutPart,
-    PutVersion,
-)
+from objstore.metadata.state_machine.commands import Command, CommandResult, DropSnapshot
 from objstore.model.errors import OperationAborted, QuotaExceeded, SlowDown
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import CanonicalId, ObjectKey, PartitionId
@@ -55,8 +48,6 @@ HOLD_S: Final = 3.0
 HOLD_POLL_S: Final = 0.05
 QUOTA_WAIT_S: Final = 10.0
 QUOTA_POLL_S: Final = 0.005
-
-_Growing = PutVersion | PutPart | CompleteUpload
 
 
 def is_abandoned(snapshot_id: int, now: Instant) -> bool:
@@ -80,8 +71,8 @@ class CommandPipeline(GatedCatalog):
     ) -> Coroutine[Any, Any, CommandResult]:
         if bucket.spread == 1:
             return self._gate_and_commit(bucket, key, command)
-        if isinstance(command, _Growing) and command.quota is not None:
-            return self._within_quota(bucket, key, command, command.quota)
+        if (quota := getattr(command, "quota", None)) is not None:
+            return self._within_quota(bucket, key, command, quota)
         return self._past_fences(bucket, key, command)
 
     async def submit_unblocked(
@@ -141,7 +132,7 @@ class CommandPipeline(GatedCatalog):
         )
 
     async def _within_quota(
-        self, bucket: BucketRecord, key: ObjectKey, command: _Growing, quota: Quota
+        self, bucket: BucketRecord, key: ObjectKey, command: Command, quota: Quota
     ) -> CommandResult:
         writes, write = self._in_flight(), command.op_id.hex()
         scope = CanonicalId(f"bucket/{bucket.bucket_id.hex()}")
@@ -149,7 +140,7 @@ class CommandPipeline(GatedCatalog):
         deadline = monotonic() + QUOTA_WAIT_S
         try:
             # Before usage is read, so that a commit that ends in between is counted twice and never missed.
-            earlier = await writes.begin(scope, write, _size_of(command))
+            earlier = await writes.begin(scope, write, command.quota_bytes() or 0)
             while True:
                 states = await self.partition_states(bucket)
                 elsewhere = sum_usages(s.usage for s in states if s.partition != partition)
@@ -179,12 +170,6 @@ async def _fewer(
         await asyncio.sleep(pause_s)
         pause_s *= 1.5
     return left
-
-
-def _size_of(command: _Growing) -> int:
-    if isinstance(command, PutVersion):
-        return command.version.size
-    return command.part.size if isinstance(command, PutPart) else 0
 
 
 def _left_of(quota: Quota, used: Usage, in_flight: tuple[int, int]) -> Quota:

@@ -32,6 +32,7 @@ __all__ = [
     "Report",
     "Resume",
     "Resumed",
+    "SentOnce",
     "Serving",
     "SnapshotRead",
     "SnapshotRoundSent",
@@ -157,22 +158,13 @@ class InspectLogs(msgspec.Struct, frozen=True):
     inspect: Callable[[Mapping[PartitionId, PartitionLog]], None]
 
 
-Event: TypeAlias = (
-    Proposal
-    | Deliver
-    | Lead
-    | LeaderChanged
-    | Reconcile
-    | TransferLeadership
-    | Rejoined
-    | Force
-    | Resume
-    | Bootstrap
-    | Stage
-    | SnapshotRead
-    | SnapshotRoundSent
-    | InspectLogs
+SentOnce: TypeAlias = Bootstrap | Force | Resume | SnapshotRead | SnapshotRoundSent
+"""Events that are never resent. A replica store keeps them while its drive is full."""
+_Droppable: TypeAlias = (
+    Deliver | Lead | LeaderChanged | Reconcile | TransferLeadership | Rejoined | Stage | InspectLogs
 )
+"""Events that a replica store drops while its drive is full. Their senders must retry or time out."""
+Event: TypeAlias = Proposal | SentOnce | _Droppable
 
 
 class Serving(msgspec.Struct, frozen=True):

@@ -37,7 +37,7 @@ from objstore.metadata.replicas.events import (
     InspectLogs,
     Proposal,
     Report,
-    Resume,
+    SentOnce,
     SnapshotRead,
     SnapshotRoundSent,
 )
@@ -51,7 +51,7 @@ from objstore.metadata.sqlite.packed_records import PackingPermit
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.row_changes import RowChanges
 from objstore.metadata.sqlite.wal_limiter import WalLimiter
-from objstore.metadata.state_machine.commands import GROWING, Command, CommandResult, weight_of
+from objstore.metadata.state_machine.commands import Command, CommandResult
 from objstore.model.errors import DriveUnavailable, ObjstoreError, SlowDown, StorageFull
 from objstore.model.instant import Clock, Instant
 from objstore.model.limits import MIB
@@ -81,7 +81,6 @@ CLEANUP_S: Final = 0.1
 """How often a writer thread that is never idle does one step of cleanup."""
 COPY_WAL_BYTES: Final = 64 * MIB
 """The size of the WAL from which snapshot transfers wait for each other between their rounds, so that it can be reset."""
-_SENT_ONCE: Final = (Bootstrap, Force, Resume, SnapshotRead, SnapshotRoundSent)
 
 _Future = asyncio.Future[CommandResult]
 
@@ -244,9 +243,9 @@ class ReplicaStore:
             raise StorageFull("the catalog's drives are full")
         if not self.is_usable or self._loop is None:
             raise DriveUnavailable("the catalog is out of service", drive=self.replica)
-        if partition in self.at_reserve and isinstance(command, GROWING):
+        if partition in self.at_reserve and command.needs_space:
             raise StorageFull("the catalog's drives have reached their free-space reserve")
-        weight = weight_of(command)
+        weight = command.weight_bytes()
         if (
             len(self._waiting) >= QUEUE_COMMANDS_MAX
             or self._queued_bytes + weight > QUEUE_BYTES_MAX
@@ -473,7 +472,7 @@ class ReplicaStore:
     def _wait_for_space(self) -> None:
         """Try to free space on a full drive. If that fails, wait `FULL_RETRY_S`, and reject commands meanwhile.
 
-        Events that are never resent (`_SENT_ONCE`) are kept until there is space. Other events are dropped, because their senders
+        Events that are never resent (`SentOnce`) are kept until there is space. Other events are dropped, because their senders
         retry or time out.
         """
         if self._wal.free_space():
@@ -493,7 +492,7 @@ class ReplicaStore:
                 self._failure = DriveUnavailable("closed while the drive was full")
             elif isinstance(event, Proposal):
                 self.answer(event.ticket, DriveUnavailable("the drive is full", drive=self.replica))
-            elif isinstance(event, _SENT_ONCE):
+            elif isinstance(event, SentOnce):
                 self._deferred.append(event)
         self._flush()
         self.busy_since = monotonic()

@@ -27,17 +27,14 @@ from objstore.metadata.state_machine.commands import (
     ApplySettings,
     Command,
     CompleteUpload,
-    CopyVersion,
     MoveShards,
     PutPart,
     PutVersion,
-    ReplaceExtent,
     SetVersioning,
-    TransitionVersion,
 )
 from objstore.model.errors import Corrupt
-from objstore.model.names import NULL_VERSION, BucketId, DataId, OpId, PartitionId
-from objstore.model.objects import Extent, ExtentBody, Versioning
+from objstore.model.names import BucketId, DataId, OpId, PartitionId
+from objstore.model.objects import Extent, Versioning
 
 __all__ = ["UnappliedWrites", "read_unapplied"]
 
@@ -68,36 +65,32 @@ class UnappliedWrites:
         uploads: dict[str, list[DataId]] = {}
         for command in commands:
             bucket = command.bucket_id
+            extents = command.new_extents()
+            self._added += extents
+            self._replaces |= {new.data_id: old for old, new in command.replaced_extents()}
+            data_ids = [extent.data_id for extent in extents]
             match command:
                 case SetVersioning() | AdvanceVersioning():
                     enabled[bucket] = command.versioning is Versioning.ENABLED
                 case ApplySettings() if command.settings.lock is not None:
                     enabled[bucket] = True
-                case PutVersion(version=version):
-                    version_id = version.version_id if enabled.get(bucket) else NULL_VERSION
-                    self._write(_extents_of(command), Owner(bucket, version.key, version_id))
-                case PutPart(part=part) if isinstance(part.body, ExtentBody):
-                    self._write([part.body.extent], Owner(bucket, command.key, ""))
-                    uploads.setdefault(command.upload_id, []).append(part.body.extent.data_id)
+                case PutVersion():
+                    self._own(data_ids, command, is_versioned=enabled.get(bucket, False))
+                case PutPart():
+                    self._owners |= dict.fromkeys(data_ids, Owner(bucket, command.key, ""))
+                    uploads.setdefault(command.upload_id, []).extend(data_ids)
                 case CompleteUpload():
-                    version_id = command.version_id if enabled.get(bucket) else NULL_VERSION
-                    owner = Owner(bucket, command.key, version_id)
-                    self._owners |= dict.fromkeys(uploads.get(command.upload_id, ()), owner)
-                case ReplaceExtent():
-                    self._replace([(command.data_id, command.extent)])
-                case TransitionVersion():
-                    self._replace(command.replacements)
+                    data_ids = uploads.get(command.upload_id, [])
+                    self._own(data_ids, command, is_versioned=enabled.get(bucket, False))
                 case MoveShards():
                     self._moves.setdefault((command.data_id, command.part), []).append(command)
 
-    def _write(self, extents: Sequence[Extent], owner: Owner) -> None:
-        self._added += extents
-        self._owners |= {extent.data_id: owner for extent in extents}
-
-    def _replace(self, replacements: Iterable[tuple[DataId, Extent]]) -> None:
-        for old, extent in replacements:
-            self._added.append(extent)
-            self._replaces[extent.data_id] = old
+    def _own(
+        self, data_ids: list[DataId], command: PutVersion | CompleteUpload, *, is_versioned: bool
+    ) -> None:
+        version_id = command.new_version_id(is_versioned=is_versioned)
+        owner = Owner(command.bucket_id, command.object_keys()[0], version_id)
+        self._owners |= dict.fromkeys(data_ids, owner)
 
     def with_applied(self, applied: Iterable[Extent]) -> Iterator[Extent]:
         """Yield all extents that may be in use: those that unapplied log entries add, and then those in `applied`.
@@ -121,12 +114,6 @@ class UnappliedWrites:
         """
         ids = {*lost, *(old for new, old in self._replaces.items() if new in lost)}
         return [owner for data_id, owner in self._owners.items() if data_id in ids], ids
-
-
-def _extents_of(command: PutVersion) -> list[Extent]:
-    parts = command.parts if isinstance(command, CopyVersion) else ()
-    bodies = (command.version.body, *(part.body for part in parts))
-    return [body.extent for body in bodies if isinstance(body, ExtentBody)]
 
 
 def read_unapplied(

@@ -168,7 +168,6 @@ _ON_BUCKET: Final[
     CommitSnapshot: commit_snapshot,
     DropSnapshot: drop_snapshot,
 }
-_CHANGES_OBJECTS: Final = (PutVersion, CompleteUpload, DeleteKey, DeleteVersion)
 
 
 def apply(
@@ -186,7 +185,7 @@ def apply(
         return earlier
     if bucket.deletion and _adds_content(bucket, command):
         raise OperationAborted(deletion=bucket.deletion)
-    if bucket.snapshots and isinstance(command, _CHANGES_OBJECTS):
+    if bucket.snapshots and command.changes_history:
         check_not_held(bucket)
     settings = bucket.settings
     result = on_bucket(state, bucket, command)
@@ -198,4 +197,4 @@ def apply(
 def _adds_content(bucket: BucketPartition, command: Command) -> bool:
     if type(command) is DeleteKey:
         return bucket.versioning is not Versioning.UNSET
-    return isinstance(command, PutVersion | CreateUpload | CompleteUpload | BeginSnapshot)
+    return command.fills_bucket

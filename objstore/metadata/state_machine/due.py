@@ -20,9 +20,9 @@ from objstore.metadata.state_machine.commands import (
     CompleteUpload,
     CreateUpload,
     Deleted,
-    PutVersion,
     Written,
 )
+from objstore.metadata.state_machine.commands.jobs import UPLOAD_ENTRY
 from objstore.metadata.state_machine.records import DueEntry, VersionRow, version_of
 from objstore.metadata.state_machine.retired import window_ms
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
@@ -49,7 +49,7 @@ __all__ = [
 
 # The stored values of `DueEntry.kind` and `DueEntry.lane`.
 VERSION: Final = 0
-UPLOAD: Final = 1
+UPLOAD: Final = UPLOAD_ENTRY
 WALK: Final = 2
 METADATA_LANE: Final = 0
 REWRITE_LANE: Final = 1
@@ -85,8 +85,7 @@ def update_due_index(
     elif kind is AbortUpload or kind is CompleteUpload:
         state.remove_due(bucket, command.key, UPLOAD, command.upload_id)
     if isinstance(result, Written | Deleted | CompletedUpload):
-        key = command.version.key if isinstance(command, PutVersion) else command.key
-        schedule = KeySchedule(state, bucket, key)
+        schedule = KeySchedule(state, bucket, command.object_keys()[0])
         if schedule.rules is not None:
             schedule.schedule_changed(result.version_id or NULL_VERSION)
 

@@ -37,16 +37,7 @@ from objstore.metadata.commit_signals import signal_commits
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.sqlite.reserve import Reserve
 from objstore.metadata.sqlite.wal_limiter import WalLimiter
-from objstore.metadata.state_machine.commands import (
-    FREEING,
-    GROWING,
-    AbortUpload,
-    Command,
-    CommandResult,
-    CompleteUpload,
-    CopyVersion,
-    weight_of,
-)
+from objstore.metadata.state_machine.commands import Command, CommandResult
 from objstore.metadata.unreplicated.checkpointer import Checkpointer
 from objstore.metadata.unreplicated.transaction import Answer, SplitBatchError, Transactor
 from objstore.model.errors import DriveUnavailable, ObjstoreError, SlowDown, StorageFull
@@ -65,16 +56,8 @@ BATCH_BYTES_MAX: Final = 8 * MIB
 QUEUE_COMMANDS_MAX: Final = 8_192
 QUEUE_BYTES_MAX: Final = 64 * MIB
 LOOP_PARTS_MAX: Final = 500
-"""A command that lists more multipart parts than this is applied on the writer thread, so it does not block the event loop."""
+"""A command that visits more multipart parts than this is applied on the writer thread, so it does not block the event loop."""
 IDLE_S: Final = 0.5
-_WITH_PARTS: Final = (CompleteUpload, CopyVersion)
-
-
-def _is_slow(command: Command) -> bool:
-    """Return whether a command may visit too many parts to run on the event loop: an abort, or a long part list."""
-    return type(command) is AbortUpload or (
-        isinstance(command, _WITH_PARTS) and len(command.parts) > LOOP_PARTS_MAX
-    )
 
 
 class _Queued(Struct, frozen=True):
@@ -154,12 +137,12 @@ class CatalogWriter:
         """Queue a catalog command. The returned future gets the command's result or error after its batch is committed."""
         if self._failure is not None or self._is_closing or self._loop is None:
             raise DriveUnavailable("the catalog is out of service", drive=str(self._path.parent))
-        weight = weight_of(command)
+        weight = command.weight_bytes()
         stats = self.stats
         if stats.queue_depth >= QUEUE_COMMANDS_MAX or self._queued_bytes + weight > QUEUE_BYTES_MAX:
             stats.slow_downs += 1
             raise SlowDown
-        if isinstance(command, GROWING) and self._reserve.is_reached(weight):
+        if command.needs_space and self._reserve.is_reached(weight):
             raise StorageFull("the catalog's drive has reached its free-space reserve")
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         stats.queue_depth += 1
@@ -206,7 +189,7 @@ class CatalogWriter:
             self._become_idle()
             return
         self._batching.note_started()
-        if any(_is_slow(item.command) for item in batch):
+        if any(item.command.parts_visited() > LOOP_PARTS_MAX for item in batch):
             self._jobs.put(partial(self._apply_and_commit, batch))
             return
         try:
@@ -354,7 +337,7 @@ class CatalogWriter:
     def _retry_deletes(self, batch: Sequence[_Queued]) -> Sequence[Answer]:
         """Roll back a batch that failed on a full drive. Retry its deletes, and fail its other commands with `StorageFull`."""
         self._transactor.abandon()
-        freed = self._commit_deletes([item for item in batch if isinstance(item.command, FREEING)])
+        freed = self._commit_deletes([item for item in batch if item.command.frees_space])
         full = StorageFull("the catalog's drive is full")
         return [freed.get(item.command.op_id, full) for item in batch]
 

@@ -11,8 +11,7 @@ The partition then enforces conditions, quota, object lock and default encryptio
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from operator import attrgetter
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -53,41 +52,31 @@ __all__ = ["CLIENT_COMMANDS", "WritePath"]
 
 _Result = TypeVar("_Result")
 
-
-class _Kind(NamedTuple):
-    """How the write path treats one type of command."""
-
-    actions: tuple[str, ...]
-    """The caller must have been authorized for an operation with one of these actions, on the command's key."""
-    key_of: Callable[[Any], ObjectKey] = attrgetter("key")
-
-
 _PUT: Final = ("s3:PutObject",)
 _DELETE: Final = ("s3:DeleteObject",)
 _UPDATE: Final = ("s3:PutObjectTagging", "s3:DeleteObjectTagging", "s3:PutObjectAcl")
 
-CLIENT_COMMANDS: Final[dict[type[Command], _Kind]] = {
-    PutVersion: _Kind(_PUT, attrgetter("version.key")),
-    MergeVersion: _Kind(_PUT + _DELETE, attrgetter("version.key")),
-    CopyVersion: _Kind(_PUT, attrgetter("version.key")),
-    RenameKey: _Kind(_PUT, attrgetter("version.key")),
-    CreateUpload: _Kind(_PUT, attrgetter("upload.key")),
-    PutPart: _Kind(_PUT),
-    CompleteUpload: _Kind(_PUT),
-    AbortUpload: _Kind(("s3:AbortMultipartUpload",)),
-    DeleteKey: _Kind(_DELETE),
-    DeleteVersion: _Kind(_DELETE),
-    SetTags: _Kind(_UPDATE),
-    UpdateAttributes: _Kind(_UPDATE),
-    SetRetention: _Kind(("s3:PutObjectRetention",)),
-    SetLegalHold: _Kind(("s3:PutObjectLegalHold",)),
-    RewrapKey: _Kind(("s3:UpdateObjectEncryption",)),
+CLIENT_COMMANDS: Final[dict[type[Command], tuple[str, ...]]] = {
+    PutVersion: _PUT,
+    MergeVersion: _PUT + _DELETE,
+    CopyVersion: _PUT,
+    RenameKey: _PUT,
+    CreateUpload: _PUT,
+    PutPart: _PUT,
+    CompleteUpload: _PUT,
+    AbortUpload: ("s3:AbortMultipartUpload",),
+    DeleteKey: _DELETE,
+    DeleteVersion: _DELETE,
+    SetTags: _UPDATE,
+    UpdateAttributes: _UPDATE,
+    SetRetention: ("s3:PutObjectRetention",),
+    SetLegalHold: ("s3:PutObjectLegalHold",),
+    RewrapKey: ("s3:UpdateObjectEncryption",),
 }
+"""The caller must have been authorized for an operation with one of these actions, on the command's key."""
 
-_GROWING: Final = (PutVersion, PutPart, CompleteUpload)
 _PROTECTING: Final = (AbortUpload, SetRetention, SetLegalHold, RewrapKey)
 """The commands that clients may send for a reserved object."""
-_HISTORY: Final = (PutVersion, CompleteUpload, DeleteKey, DeleteVersion)
 
 
 class WritePath:
@@ -114,15 +103,15 @@ class WritePath:
 
         A rename also needs `of_source`, the authorization to delete its source.
         """
-        actions, key_of = CLIENT_COMMANDS[type(command)]
-        key = key_of(command)
+        actions, keys = CLIENT_COMMANDS[type(command)], command.object_keys()
+        key = keys[0]
         check(not call.bucket.snapshot, "a write is addressed to a snapshot")
         if not call.is_from_server:
             call.permission.to_commit(actions, command.bucket_id, key)
-        if type(command) is RenameKey:
-            (of_source or call.permission).to_commit(_DELETE, command.bucket_id, command.source)
+        for source in keys[1:]:
+            (of_source or call.permission).to_commit(_DELETE, command.bucket_id, source)
         if call.bucket.configurations and not call.may_write_reserved:
-            _require_unreserved(call.bucket, key, command)
+            _require_unreserved(call.bucket, command)
         validate(command)
         if isinstance(command, MergeVersion):
             command = await self._merges.admit_version(call, command)
@@ -152,7 +141,7 @@ class WritePath:
     ) -> Awaitable[CommandResult]:
         bucket = call.bucket
         has_quota = bucket.quota is not None or self._quotas.applies_to(bucket)
-        if not (has_quota and isinstance(command, _GROWING)) or (size := _growth(command)) is None:
+        if not has_quota or (size := command.quota_bytes()) is None:
             return self._submit(bucket, key, command)
         return self.holding_quota(
             call,
@@ -165,7 +154,7 @@ class WritePath:
     ) -> Awaitable[CommandResult]:
         if not bucket.configurations:
             return self._catalog.submit(bucket, key, command)
-        if isinstance(command, _HISTORY) and bucket.has_configuration(RESTORE_WINDOW.subresource):
+        if command.changes_history and bucket.has_configuration(RESTORE_WINDOW.subresource):
             # With the time at which its request began, a restore would include an upload that was still unfinished.
             command = replace(command, at=Instant(max(command.at, self._clock.now())))
         if has_object_lock(bucket):
@@ -173,20 +162,10 @@ class WritePath:
         return self._catalog.submit(bucket, key, command)
 
 
-def _require_unreserved(bucket: BucketRecord, key: ObjectKey, command: Command) -> None:
-    keys = (key, command.source) if isinstance(command, RenameKey) else (key,)
+def _require_unreserved(bucket: BucketRecord, command: Command) -> None:
+    keys = command.object_keys()
     if any(is_reserved(bucket, one) for one in keys) and not isinstance(command, _PROTECTING):
         raise AccessDenied(
             "This object is the catalog of an Iceberg warehouse. To change or delete it, first run "
             f"`objstore-node warehouse disable {bucket.name}`."
         )
-
-
-def _growth(command: PutVersion | PutPart | CompleteUpload) -> int | None:
-    """Return the bytes that a command adds, or None if no quota applies to it. The parts of an upload are already counted."""
-    if isinstance(command, PutPart):
-        return command.part.size
-    if isinstance(command, CompleteUpload):
-        return 0
-    is_update = isinstance(command, MergeVersion) and command.is_update
-    return None if is_update or command.version.is_delete_marker else command.version.size

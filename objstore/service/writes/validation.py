@@ -8,6 +8,7 @@ from objstore.metadata.state_machine.commands import (
     Command,
     CreateUpload,
     PutVersion,
+    SetTags,
     UpdateAttributes,
 )
 from objstore.model.errors import HeaderSectionTooLarge, KeyTooLong
@@ -26,7 +27,9 @@ def validate(command: Command) -> None:
         _validate_record(command.version)
     elif isinstance(command, CreateUpload):
         _validate_record(command.upload)
-    elif isinstance(command, UpdateAttributes) and command.tags:
+    elif isinstance(command, UpdateAttributes):
+        check_object_tags(command.tags or ())
+    elif isinstance(command, SetTags) and command.acl is None:
         check_object_tags(command.tags)
 
 

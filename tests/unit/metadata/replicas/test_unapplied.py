@@ -5,8 +5,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from objstore.metadata.replicas.unapplied import UnappliedWrites
-from objstore.metadata.state_machine.commands import MoveShards, ReplaceExtent
+from objstore.metadata.state_machine.commands import MergeVersion, MoveShards, ReplaceExtent
+from objstore.model.merge import Provenance
 from objstore.model.objects import Extent, Misplaced, Scheme
+from tests.kit.catalogues.commands import CommandKit
 
 OLD = Extent(b"o" * 24, 0, 10, 4096, Scheme(1, 2), 1)
 TARGET = {
@@ -37,3 +39,24 @@ def test_loss_of_a_rewritten_extent_is_traced_to_the_old_extent_while_the_rewrit
     writes.add([ReplaceExtent(**TARGET, extent=new)], ())
     assert list(writes.with_applied([OLD])) == [new, OLD]
     assert OLD.data_id in writes.resolve({new.data_id})[1]
+
+
+def test_loss_of_an_unapplied_import_names_its_version_while_versioning_is_suspended():
+    """An imported version keeps its ID in every versioning state."""
+    kit = CommandKit(bytes(16))
+    version = kit.put_extent(b"key", 10).version
+    writes = UnappliedWrites()
+    writes.add([kit.make(MergeVersion, version=version)], ())
+    (owner,) = writes.resolve({version.body.extent.data_id})[0]
+    assert owner.version_id == version.version_id
+
+
+def test_loss_of_an_unapplied_multipart_import_names_the_version_id_of_its_source():
+    kit = CommandKit(bytes(16))
+    upload = kit.create_upload(b"key").upload
+    put = kit.put_part(upload, 1, 10)
+    end = kit.complete(upload, [put.part], provenance=Provenance("from-source", 1))
+    writes = UnappliedWrites()
+    writes.add([put, end], [kit.bucket_id])
+    (owner,) = writes.resolve({put.part.body.extent.data_id})[0]
+    assert owner.version_id == "from-source"

@@ -17,6 +17,8 @@ from objstore.metadata.sqlite import wal_limiter as wal_keeper
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.state_machine.commands import (
+    AbortIdleUpload,
+    ApplyLifecycle,
     CloseShard,
     Deleted,
     Done,
@@ -25,6 +27,7 @@ from objstore.metadata.state_machine.commands import (
     SetTags,
     Written,
 )
+from objstore.metadata.state_machine.due import UPLOAD
 from objstore.metadata.unreplicated import writer as log_driver
 from objstore.metadata.unreplicated.transaction import Transactor
 from objstore.metadata.unreplicated.writer import CatalogWriter
@@ -427,6 +430,32 @@ def test_completion_of_a_large_multipart_upload_runs_on_the_writer_thread(tmp_pa
         assert (await writer.submit(PARTITION, end)).size == 2 * PART_BYTES_MIN
         assert threads
         assert threading.main_thread() not in threads
+
+    assert run(tmp_path, scenario) == []
+
+
+@pytest.mark.parametrize("is_idle", [False, True])
+def test_abort_of_an_upload_by_a_job_runs_on_the_writer_thread(tmp_path, monkeypatch, is_idle):
+    """Like a client's abort, it may free 10,000 parts."""
+    threads = []
+    apply = Transactor.apply
+    monkeypatch.setattr(
+        Transactor,
+        "apply",
+        lambda *given, **more: threads.append(threading.current_thread()) or apply(*given, **more),
+    )
+
+    async def scenario(writer, kit):
+        create = kit.create_upload(b"k")
+        await writer.submit(PARTITION, create)
+        upload_id = create.upload.upload_id
+        if is_idle:
+            abort = kit.make(AbortIdleUpload, key=b"k", upload_id=upload_id, idle_since=kit.at)
+        else:
+            entry = {"key": b"k", "entry_kind": UPLOAD, "entry_id": upload_id}
+            abort = kit.make(ApplyLifecycle, **entry, now=kit.at, marker_id="")
+        await writer.submit(PARTITION, abort)
+        assert [thread is threading.main_thread() for thread in threads[-2:]] == [True, False]
 
     assert run(tmp_path, scenario) == []
 
