@@ -284,6 +284,25 @@ def test_full_drive_delays_a_bootstrap_and_the_end_of_a_snapshot_transfer(tmp_pa
     run(tmp_path, scenario, vfs="faulty")
 
 
+def test_full_drive_delays_the_notice_that_a_follower_has_restarted(tmp_path, drive):
+    """It is not repeated. Without it, the leader of an idle partition would not notice that the follower has lost entries."""
+
+    async def scenario(group, client):
+        store, handled = group.keeper.at(PARTITION), []
+        store._machine._handlers[Rejoined] = lambda event, _now: handled.append(event)
+        drive.full.add(store.replica)
+        await client.put(b"key", b"x")
+        await until(lambda: store.is_full)
+        notice = Rejoined(PARTITION, ReplicaId("follower"))
+        store.post(notice)
+        await until(lambda: not store.queued)
+        drive.full.clear()
+        await store.bootstrap({})
+        assert notice in handled
+
+    run(tmp_path, scenario, vfs="faulty")
+
+
 @pytest.mark.parametrize("with_leader", [True, False])
 def test_majority_of_full_drives_fails_writes_quickly_and_recovers(
     tmp_path, drive, with_leader, monkeypatch
