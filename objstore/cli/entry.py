@@ -14,6 +14,8 @@ import os
 import signal
 import sys
 
+from objstore.cli.eval_guard import prints_for_eval, run_guarded
+
 __all__ = ["main"]
 
 _SIGNALLED = 128
@@ -29,6 +31,13 @@ def main() -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, _end if is_first else signal.SIG_DFL)
+    if prints_for_eval(sys.argv[1:]):
+        run_guarded(_run)
+    else:
+        _run()
+
+
+def _run() -> None:
     from objstore.server.process.terminal import outlast_reloads  # noqa: PLC0415 - see the module docstring
 
     outlast_reloads()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
@@ -212,14 +213,20 @@ def _notes(run: Mapping[str, Any]) -> Iterator[str]:
     if run["dry_run"]:
         yield "This dry run changed nothing."
     elif undo := run.get("undo_snapshot"):
-        scope = " with the same prefix" if run["prefix"] else ""
-        yield f"Snapshot {undo} keeps what was replaced. Restore it{scope} to undo this, or delete it to free its space."
+        yield f"Snapshot {undo} keeps what was replaced. Delete it to free its space, or undo this restore:"
+        yield f"  objstore-node snapshot restore {run['bucket']} {undo}{_prefix_option(run)}"
     elif (run["restored"] or run["deleted"]) and not run.get("snapshot"):
         scope = " the same prefix" if run["prefix"] else ""
-        option = "" if run["exact"] else " with --allow-incomplete"
+        flag = "" if run["exact"] else " --allow-incomplete"
+        option = flag and f" with{flag}"
         yield f"To undo it, restore{scope} to {run['started']}{option}"
+        yield f"  objstore-node pitr restore {run['bucket']} --at {run['started']}{_prefix_option(run)}{flag}"
         if run.get("allow_data_loss") and not run["exact"]:
             yield "That cannot bring back content which --allow-data-loss has destroyed."
+
+
+def _prefix_option(run: Mapping[str, Any]) -> str:
+    return f" --prefix {shlex.quote(run['prefix'])}" if run["prefix"] else ""
 
 
 def _window_lines(found: Mapping[str, Any]) -> Iterator[str]:

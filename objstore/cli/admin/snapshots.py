@@ -152,7 +152,8 @@ async def delete(client: AdminClient, bucket: str, name: str) -> None:
     snapshot,
     "credentials",
     "Print temporary credentials with which any S3 client reads a snapshot under the bucket's name.\n\n"
-    "They can read the whole snapshot and nothing else. They end early if the snapshot is deleted or the root key changes.",
+    "They can read the whole snapshot and nothing else. They end early if the snapshot is deleted or the root key changes. "
+    "If the command fails, the shell format sets invalid credentials and makes `eval` fail.",
     '  eval "$(objstore-node snapshot credentials datasets v3 --duration 7d)"\n'
     "  objstore-node snapshot credentials datasets v3 --format credential-process",
 )
@@ -186,9 +187,10 @@ async def credentials(
         fields = {field: found[key] for field, key in _PROCESS_FIELDS.items()}
         echo_json(json.dumps({"Version": 1, **fields}, indent=2))
     else:
-        echo(f"# Snapshot {found['snapshot_id']} of {bucket}, read-only, until {found['expires']}")
         for variable, key in _VARIABLES.items():
             echo(f"export {variable}={shlex.quote(found[key])}")
+        # The comment is last, because `eval` without quotes joins the lines.
+        echo(f"# Snapshot {found['snapshot_id']} of {bucket}, read-only, until {found['expires']}")
 
 
 @snapshot.group(short_help="Take snapshots periodically, and delete the old ones.")
