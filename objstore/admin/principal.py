@@ -100,6 +100,8 @@ class AdminPrincipal:
         try:
             judge(self.context(operation, bucket, query))
         except (AccessDenied, FactAway) as error:
+            if isinstance(error, AccessDenied) and bucket.snapshot and error.message:
+                raise ConsoleError(403, "AccessDenied", error.message) from error
             raise denial(OPERATIONS_BY_NAME[operation].action) from error
 
     def context(

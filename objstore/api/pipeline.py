@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, MutableMapping
 from concurrent.futures import Executor
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -34,12 +35,17 @@ from objstore.model.errors import (
     AccessDenied,
     BadRequestError,
     Draining,
+    NoSuchBucket,
     NoSuchKey,
+    NoSuchSnapshot,
     NoSuchVersion,
+    NotFound,
     NotImplementedByStore,
     ObjstoreError,
+    SnapshotGone,
 )
 from objstore.model.instant import Instant
+from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord
 from objstore.observability import audit
 from objstore.policy.caller import Caller
@@ -83,6 +89,9 @@ ExtraHeaders = Callable[[str, Call, Any, Any], Awaitable[HeaderPairs]]
 """Takes the name, call, input and output of a successful operation."""
 
 _WITHOUT_BUCKET_LOOKUP = frozenset({"CreateBucket", "PreflightRequest"})
+_OBJECT_READS: Final = ("GetObject", "HeadObject")
+"""They notice a deleted snapshot without a lookup of their own."""
+_NO_KEY: Final = ObjectKey(b"")
 _UNSIGNED: Final = Anonymous(Payload(PayloadMode.UNSIGNED))
 _NOT_SIGNED: Final = Signed()
 # On Python 3.11, looking up a member of an enum costs as much as a function call.
@@ -228,6 +237,41 @@ class Pipeline:
         audit.note_caller(caller)
         if self.is_draining:
             raise Draining
+        if caller.pin is None and not exchange.names_snapshot:
+            return await self._run(exchange, request, operation, caller, proof, now)
+        if operation.name not in _OBJECT_READS:
+            await self.require_snapshot(caller)
+        try:
+            return await self._run(exchange, request, operation, caller, proof, now)
+        except NotFound as error:
+            await self.require_snapshot(caller)
+            if caller.pin is not None and isinstance(error, NoSuchBucket | NoSuchSnapshot):
+                raise AccessDenied from error
+            if request.method == "HEAD" and isinstance(error, NoSuchSnapshot):
+                raise SnapshotGone from error
+            raise
+
+    async def require_snapshot(self, caller: Caller) -> None:
+        """Raise `AccessDenied` if the caller is pinned to a deleted snapshot. Clients would take a 404 for a missing key."""
+        if caller.pin is None:
+            return
+        if bucket := await self._registry.find(caller.pin.bucket):
+            view = msgspec.structs.replace(bucket, snapshot=caller.pin.snapshot)
+            with suppress(NoSuchBucket, NoSuchSnapshot):
+                await self._find_version(view, _NO_KEY, None)
+                return
+        raise AccessDenied("These credentials have ended, because their snapshot was deleted.")
+
+    async def _run(
+        self,
+        exchange: Exchange,
+        request: S3Request,
+        operation: Operation,
+        caller: Caller,
+        proof: Authenticated | Anonymous,
+        now: Instant,
+    ) -> HeaderPairs:
+        """Run the steps after authentication."""
         bucket = await self._bucket(exchange, request, operation)
         handler = self._handlers.get(operation.handler or "")
         if exchange.names_snapshot or caller.pin is not None:
@@ -255,7 +299,7 @@ class Pipeline:
             permission=permits,
             bucket_url=_bucket_url(request, self._public_url) if request.method == "POST" else "",
             has_content_md5="content-md5" in request.headers,
-            is_from_console=known is not None,
+            is_from_console=exchange.scope.get(CALLER) is not None,
             operation=operation.name,
             source_ip=context.peer,
             clock=self._clock,

@@ -27,7 +27,7 @@ from objstore.model.errors import CorruptRecord, ExpiredToken, InvalidAccessKeyI
 from objstore.model.instant import Instant
 from objstore.model.names import CanonicalId
 from objstore.model.objects import Tags
-from objstore.model.snapshots import Pin
+from objstore.model.snapshots import PINNED_ACTIONS, Pin
 from objstore.policy.caller import Caller, Temporary, in_session, with_claims
 
 __all__ = ["Credentials", "Session", "Sessions", "limits_of", "with_limits"]
@@ -42,9 +42,12 @@ _CACHED_MAX: Final = 1024
 _ALLOW_ALL: Final = (
     '{"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}}'
 )
-_ONLY_READS: Final = """{"Version": "2012-10-17", "Statement": {"Effect": "Deny", "Resource": "*", "NotAction": [
-    "s3:GetObject*", "s3:ListBucket", "s3:ListBucketVersions", "s3:ListAllMyBuckets",
-    "s3:GetBucketLocation", "s3:GetBucketVersioning"]}}"""
+_ONLY_READS: Final = msgspec.json.encode(
+    {
+        "Version": "2012-10-17",
+        "Statement": {"Effect": "Deny", "Resource": "*", "NotAction": PINNED_ACTIONS},
+    }
+).decode()
 
 
 class Session(msgspec.Struct, frozen=True, array_like=True):

@@ -121,6 +121,7 @@ class IcebergApi:
         caller = self._authentication.before_body(authorization)
         body = await exchange.read_body(BODY_BYTES_MAX)
         caller = caller or self._authentication.signer(exchange.scope, authorization, body)
+        await self._parts.pipeline.require_snapshot(caller)
         request = await self._request(exchange, target, caller)
         document: Json | None = await getattr(self._handlers, target.route.handler)(request)
         return document

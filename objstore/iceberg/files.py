@@ -87,9 +87,10 @@ class BucketFiles:
         except (AccessDenied, FactAway, NoSuchKey) as error:
             audit.note_access(action, resource, is_allowed=False)
             hint = error.message if isinstance(error, AccessDenied) else ""
-            raise Forbidden(
-                f"{self.caller.arn} needs the permission {action} for {self.uri(key)}. {hint}".rstrip()
-            ) from error
+            lack = f"cannot access {self.uri(key)}. {hint}"
+            if not hint:
+                lack = f"needs the permission {action} for {self.uri(key)}."
+            raise Forbidden(f"{self.caller.arn} {lack}") from error
         audit.note_access(action, resource, is_allowed=True)
         return permits
 

@@ -393,6 +393,10 @@ class NoSuchSnapshot(NotFound):
     """The bucket has no such snapshot."""
 
 
+class SnapshotGone(NoSuchSnapshot):
+    """`NoSuchSnapshot` in the response to HEAD, where only the status tells it from a missing key."""
+
+
 class NoSuchUpload(NotFound):
     """No such multipart upload (`upload_id`)."""
 

@@ -17,6 +17,7 @@ from objstore.model.instant import Instant
 __all__ = [
     "ABSENT",
     "IDS_PER_MS",
+    "PINNED_ACTIONS",
     "SCHEDULED_NAME",
     "Pin",
     "Snapshot",
@@ -33,6 +34,11 @@ IDS_PER_MS: Final = 1_000_000
 """An ID is the creation time in nanoseconds. The digits below a millisecond are random, so that no ID is used twice."""
 ABSENT: Final = 2**62
 """The `SnapshotEntry.sequence` of a key that had no current object. It is above every cut."""
+PINNED_ACTIONS: Final = (
+    *("s3:GetObject*", "s3:ListBucket", "s3:ListBucketVersions", "s3:ListAllMyBuckets"),
+    *("s3:GetBucketLocation", "s3:GetBucketVersioning"),
+)
+"""All that pinned credentials can do."""
 SCHEDULED_NAME: Final = re.compile(r"(.+)@(\d{4}-\d\d-\d\dT\d\d:\d\dZ)", re.ASCII)
 """The name of a schedule and the start of a period."""
 

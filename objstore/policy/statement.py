@@ -166,6 +166,13 @@ class Policy:
     _by_action: dict[str, tuple[Statement, ...]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
+    tests_object_tags: bool = field(init=False, repr=False, compare=False)
+    """Whether a condition tests the tags of a stored object."""
+
+    def __post_init__(self) -> None:
+        keys = (condition.key for one in self.statements for condition in one.conditions)
+        is_found = any(key.startswith("s3:existingobjecttag/") for key in keys)
+        object.__setattr__(self, "tests_object_tags", is_found)
 
     def on(self, action: str, alias: str = "") -> tuple[Statement, ...]:
         """Return the policy's statements that apply to an action, given in lower case. The result is cached."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import dataclasses
 import re
+from fnmatch import fnmatchcase
 from functools import lru_cache
 from typing import Final
 
@@ -17,6 +18,7 @@ from msgspec.structs import replace
 from objstore.model.errors import AccessDenied, InvalidBucketOwnerAccountId
 from objstore.model.names import CanonicalId
 from objstore.model.objects import BucketRecord, ObjectVersion
+from objstore.model.snapshots import PINNED_ACTIONS
 from objstore.policy.caller import Caller
 from objstore.policy.decision import ApplicablePolicies, Decision, Source, decide
 from objstore.policy.document import compile_bucket_policy
@@ -40,24 +42,22 @@ __all__ = [
     "require_implied",
     "rights_of",
     "rights_on",
+    "tests_object_tags",
+    "with_current",
 ]
 
 _PUBLIC: Final = Access.PUBLIC
 _BATCHES: Final = ("DeleteObjects", "MergeVersions")
 _ACCOUNT_ID: Final = re.compile(r"[0-9]{12}", re.ASCII)
 _PAYER: Final = "x-amz-request-payer"
-_FOR_SNAPSHOTS: Final = {
-    "s3:listbucket": "s3:listbucketversions",
-    **{
-        f"s3:getobject{part}": f"s3:getobjectversion{part}"
-        for part in ("", "acl", "attributes", "tagging")
-    },
-    **{
-        f"s3:getobjectversion{part}": f"s3:getobject{part}"
-        for part in ("", "acl", "attributes", "tagging")
-    },
-    "s3:listbucketversions": "s3:listbucket",
-}
+_PAIRS: Final = (
+    ("s3:ListBucket", "s3:ListBucketVersions"),
+    *(
+        (f"s3:GetObject{part}", f"s3:GetObjectVersion{part}")
+        for part in ("", "Acl", "Attributes", "Tagging")
+    ),
+)
+_FOR_SNAPSHOTS: Final = {one.lower(): other for pair in _PAIRS for one, other in (pair, pair[::-1])}
 """A snapshot shows deleted and overwritten objects, so a read of it needs both the ordinary and the version permission."""
 
 
@@ -152,32 +152,72 @@ def may_read_tags(
 ) -> bool:
     """Tell whether a caller who reads an object may also see its tags."""
     action = "s3:getobjecttagging" if asked.version_id is None else "s3:getobjectversiontagging"
-    return (
-        is_unrestricted(asked.caller, bucket)
-        or decision_on(about(asked, bucket, version), action).is_allowed
-    )
+    try:
+        return (
+            is_unrestricted(asked.caller, bucket)
+            or decision_on(about(asked, bucket, version), action).is_allowed
+        )
+    except FactAway:
+        return False
+
+
+def with_current(
+    asked: AuthorizationContext, current: ObjectVersion | None
+) -> AuthorizationContext:
+    """Add the current version of the key that a request reads in a snapshot."""
+    if current is None or current.is_delete_marker:
+        return replace(asked, is_deleted=True)
+    return replace(asked, current_tags=current.tags)
+
+
+def tests_object_tags(asked: AuthorizationContext) -> bool:
+    """Tell whether any policy that applies to a request has a condition on the tags of a stored object."""
+    caller, of_bucket = asked.caller, asked.bucket and policy_of(asked.bucket)
+    policies = (*caller.policies, *(caller.session or ()), caller.boundary, of_bucket)
+    return any(policy and policy.tests_object_tags for policy in policies)
 
 
 def decision_on(asked: AuthorizationContext, action: str) -> Decision:
     """Decide on one permission, given in lower case."""
-    bucket, pin = asked.bucket, asked.caller.pin
-    if bucket is None or not (pin or bucket.snapshot):
+    bucket = asked.bucket
+    if bucket is None or not (asked.caller.pin or bucket.snapshot):
         return _decision_on(asked, action)
-    if asked.caller.identity.is_anonymous or pin not in {None, (bucket.name, bucket.snapshot)}:
-        return Decision(is_allowed=False, source=Source.SESSION, statement=None)
-    decision = _decision_on(asked, action)
-    if decision.is_allowed and action in _FOR_SNAPSHOTS:
-        return _decision_on(asked, _FOR_SNAPSHOTS[action])
-    return decision
+    return _snapshot_decision(asked, bucket, action)[0]
+
+
+def _snapshot_decision(
+    asked: AuthorizationContext, bucket: BucketRecord, action: str
+) -> tuple[Decision, str]:
+    """Decide on a request that involves a snapshot. The text is the cause of a denial if the live bucket has no such rule."""
+    pin, denied = asked.caller.pin, Decision(False, Source.SESSION, None)
+    if asked.caller.identity.is_anonymous:
+        return denied, "A snapshot cannot be read anonymously."
+    if pin is not None and (
+        pin != (bucket.name, bucket.snapshot)
+        or not any(fnmatchcase(action, one.lower()) for one in PINNED_ACTIONS)
+    ):
+        return denied, f"These credentials can only read a snapshot of the bucket {pin.bucket}."
+    checks = [(asked, action, "")]
+    if other := _FOR_SNAPSHOTS.get(action):
+        checks.append((asked, other.lower(), f"Reading a snapshot also needs {other}."))
+    if not asked.is_deleted and asked.current_tags != asked.object_tags:
+        today = replace(asked, object_tags=asked.current_tags)
+        cause = "The tags of the key's current version also apply to a snapshot."
+        checks += [(today, needed, cause) for _, needed, _ in checks]
+    for context, needed, cause in checks:
+        decision = _decision_on(context, needed)
+        if not decision.is_allowed:
+            return decision, cause
+    return decision, ""
 
 
 def _hint(asked: AuthorizationContext, action: str) -> str:
-    """Return the message of a denial that involves a snapshot, or an empty string for S3's own message."""
-    if asked.bucket is not None and asked.bucket.snapshot and action in _FOR_SNAPSHOTS:
-        return "Access Denied. Reading a snapshot also needs s3:GetObjectVersion, and listing it s3:ListBucketVersions."
-    if asked.caller.pin is not None:
-        return f"Access Denied. These credentials can only read a snapshot of the bucket {asked.caller.pin.bucket}."
-    return ""
+    """Return the message of a denial that a rule for snapshots caused, or an empty string for S3's own message."""
+    bucket = asked.bucket
+    if bucket is None or not (asked.caller.pin or bucket.snapshot):
+        return ""
+    cause = _snapshot_decision(asked, bucket, action)[1]
+    return cause and f"Access Denied. {cause}"
 
 
 def _decision_on(asked: AuthorizationContext, action: str) -> Decision:

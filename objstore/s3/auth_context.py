@@ -105,6 +105,10 @@ class AuthorizationContext(msgspec.Struct, frozen=True, gc=False):
     """The document of PutObjectRetention or PutObjectLegalHold; None until it is read. It overrides lock headers."""
     encryption: Mapping[str, str] | None = MappingProxyType({})
     """The headers that describe the encryption that a write will really get; None until it is looked up."""
+    current_tags: Tags | None = None
+    """In a read of a snapshot, the tags of the key's current version in the live bucket; None until they are looked up."""
+    is_deleted: bool = False
+    """Whether that lookup found no current version."""
 
     def lookup(self, name: str) -> tuple[str, ...] | None:
         """Return the request's values for a lower-case condition key."""

@@ -322,6 +322,9 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     model.NoSuchSnapshot: S3ErrorCode(
         "NoSuchSnapshot", 404, "The snapshot does not exist. It may have been deleted."
     ),
+    model.SnapshotGone: S3ErrorCode(
+        "NoSuchSnapshot", 410, "The snapshot does not exist. It may have been deleted."
+    ),
     model.SnapshotAlreadyExists: S3ErrorCode(
         "SnapshotAlreadyExists", 409, "The bucket already has a snapshot with this name."
     ),

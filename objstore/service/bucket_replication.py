@@ -41,7 +41,8 @@ class BucketReplicationService:
         ) -> Awaitable[HeaderPairs]:
             if operation in {"GetObject", "HeadObject"}:
                 version = (output.head if operation == "GetObject" else output).version
-                if version.origin is not None or call.bucket.configurations:
+                may_have_status = version.origin is not None or call.bucket.configurations
+                if may_have_status and not call.bucket.snapshot:  # A snapshot must not change.
                     return added(version, operation, call, request, output)
             return others(operation, call, request, output)
 

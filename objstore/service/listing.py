@@ -106,9 +106,8 @@ class ListingService:
         version = (await self._catalog.find(call.bucket, ObjectKey(key), version_id)).version
         if version is None or version.is_delete_marker:
             return ListedMetadata()
-        may = partial(
-            call.permission.may_on_listed, version=version, is_named=version_id is not None
-        )
+        permission = await call.permission.for_listed(version.key)
+        may = partial(permission.may_on_listed, version=version, is_named=version_id is not None)
         read = "s3:getobject" if version_id is None else "s3:getobjectversion"
         tags = version.tags if version.tags and may(f"{read}tagging") else ()
         return (

@@ -24,6 +24,8 @@ from objstore.s3.access import (
     may_read_tags,
     require,
     require_implied,
+    tests_object_tags,
+    with_current,
 )
 from objstore.s3.acl import takes_acls
 from objstore.s3.auth_context import AuthorizationContext, Fact, FactAway, action_of
@@ -92,6 +94,8 @@ class Permits:
 
     async def to_begin(self) -> None:
         """Judge the request before its body is read. Raises what the first rule has against it."""
+        if self._asked.bucket is not None and self._asked.bucket.snapshot:
+            self._asked = self._read = await self._with_current(self._asked)
         try:
             judge(self._asked)
         except (AccessDenied, FactAway) as refusal:
@@ -169,7 +173,8 @@ class Permits:
             raise InvariantError("an operation copies that names no permission for it")
         action = action_of(of_source, has_version=version_id is not None)
         target = await self._with_encryption(self._asked)  # `may_read_tags` cannot wait for it.
-        self._read = replace(target, bucket=bucket, key=key, version_id=version_id)
+        source = replace(target, bucket=bucket, key=key, version_id=version_id)
+        self._read = await self._with_current(source)
         self._on_object = None
         await self._ask(partial(require, action=action), self._read)
 
@@ -179,6 +184,9 @@ class Permits:
 
     def may_read_tags(self, version: ObjectVersion) -> bool:
         return may_read_tags(self._read, cast("BucketRecord", self._read.bucket), version)
+
+    async def for_listed(self, key: ObjectKey) -> Permits:
+        return self._for(await self._with_current(replace(self._asked, key=key)))
 
     def may_on_listed(self, action: str, version: ObjectVersion, *, is_named: bool) -> bool:
         read = replace(
@@ -285,8 +293,21 @@ class Permits:
             raise refusal
         found = await self._find_version(asked.bucket, ObjectKey(asked.key), asked.version_id)
         asked = await self._with_encryption(asked)  # The second evaluation cannot wait for it.
+        asked = await self._with_current(asked, is_needed=True)
         self._on_object = rule, asked
         self._ask_about(found, rule, asked)
+
+    async def _with_current(
+        self, asked: AuthorizationContext, *, is_needed: bool = False
+    ) -> AuthorizationContext:
+        """In a read of a snapshot, look up the key's current version if a policy may depend on its tags."""
+        bucket, is_known = asked.bucket, asked.is_deleted or asked.current_tags is not None
+        if bucket is None or not bucket.snapshot or asked.key is None or is_known:
+            return asked
+        if not (is_needed or tests_object_tags(asked)):
+            return asked
+        live = replace(bucket, snapshot=0)
+        return with_current(asked, await self._find_version(live, ObjectKey(asked.key), None))
 
     async def _with_encryption(self, asked: AuthorizationContext) -> AuthorizationContext:
         """Add the encryption that the request's own target will get. Only writes have one."""

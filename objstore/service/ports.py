@@ -258,6 +258,10 @@ class Permission(Protocol):
         """Return whether the caller may see the tags of the object that it reads or copies."""
         ...
 
+    async def for_listed(self, key: ObjectKey) -> Permission:
+        """Return the permission on which to call `may_on_listed` for one key of a listing."""
+        ...
+
     def may_on_listed(self, action: str, version: ObjectVersion, *, is_named: bool) -> bool:
         """Return whether a lower-case action is allowed on a listed object. `is_named` is set for a version listing."""
         ...

@@ -223,7 +223,7 @@ def test_pinned_credentials(play):
         client.web.clock.at += 60_000
         assert (await brief.read("a"), await pinned.read("a")) == ("ExpiredToken", b"old")
         await client.call("DELETE", "snapshots/one")
-        assert await pinned.read("a") == "NoSuchSnapshot"
+        assert await pinned.read("a") == "AccessDenied"
 
     play(story)
 

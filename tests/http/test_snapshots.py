@@ -160,8 +160,8 @@ def test_snapshot_shows_no_more_than_its_reader_may_read_today(play):
         reader = await root.user("reader", statement(READS + VERSION_READS), denial)
         assert (await reader.ok("GET", "open", b"", headers)).body == b"old"
         assert (await reader.s3("GET", "secret", b"", headers, versionId="null")).status == 403
-        for key in ("open", ""):
-            assert b"s3:GetObjectVersion" in (await plain.s3("GET", key, b"", headers)).body
+        for key, missing in zip(("open", ""), VERSION_READS, strict=True):
+            assert missing.encode() in (await plain.s3("GET", key, b"", headers)).body
         assert (await reader.s3("PUT", "", b"", {SNAPSHOT: "true"})).status == 403
         assert (await reader.s3("DELETE", "", b"", headers)).status == 403
         assert (await reader.web.ask("GET", "/", (), [(SNAPSHOT, "box")])).status == 403
@@ -272,7 +272,7 @@ def test_pinned_credentials_read_the_snapshot_and_nothing_else(play):
             403,
         ]
         await root.ok("DELETE", "", b"", {VERSION: snapshot})
-        assert (await ask("GET", "/box/open")).code == "NoSuchSnapshot"
+        assert (await ask("GET", "/box/open")).code == "AccessDenied"
 
     play(story)
 

@@ -10,7 +10,7 @@ from objstore.model.errors import AccessDenied
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, ObjectVersion
-from objstore.s3.access import about
+from objstore.s3.access import Refusal, about, with_current
 from objstore.s3.auth_context import AuthorizationContext, FactAway, actions_of
 from objstore.s3.encryption import condition_headers
 from objstore.s3.operations import OPERATIONS_BY_NAME
@@ -66,7 +66,11 @@ class RestorePermissions:
         bucket = self._bucket
         view = view_of(bucket, listed.snapshot)
         read = replace(self._context("GetObject", key), bucket=view, version_id=listed.version_id)
-        self._require(about(read, view, source))
+        read = with_current(about(read, view, source), current)
+        self._require(read)
+        if current is not None and listed.address[1] != listed.version_id:
+            # As in a snapshot, the tags of a retired version can no longer be changed.
+            self._require(replace(read, object_tags=current.tags))
         headers = attribute_headers(source, bucket)
         if current is None:
             headers["if-none-match"] = "*"  # The commit has this condition.
@@ -93,7 +97,10 @@ class RestorePermissions:
         try:
             return Permits.decided(context)
         except (AccessDenied, FactAway) as error:
-            actions = ", ".join(actions_of(context))
+            if isinstance(error, AccessDenied) and error.message:
+                raise
+            cause = error.__cause__
+            actions = cause.action if isinstance(cause, Refusal) else ", ".join(actions_of(context))
             raise AccessDenied(f"The requester needs these permissions: {actions}.") from error
 
     def _context(
