@@ -11,6 +11,7 @@ from typing import Final
 
 from objstore.model.errors import NotModified, PreconditionFailed
 from objstore.model.instant import MS_PER_SECOND, Instant
+from objstore.s3.arguments import invalid_argument
 from objstore.s3.dates import parse_http_date
 from objstore.s3.inputs import ReadConditions
 from objstore.s3.request import Headers
@@ -18,8 +19,10 @@ from objstore.s3.request import Headers
 __all__ = [
     "evaluate_copy_source",
     "evaluate_read",
+    "evaluate_rename",
     "parse_conditions",
     "parse_etags",
+    "parse_write_conditions",
     "range_applies",
     "strip_etag",
 ]
@@ -43,19 +46,30 @@ def evaluate_read(
 
 
 def evaluate_copy_source(
-    conditions: ReadConditions,
-    *,
-    etag: str,
-    last_modified: Instant,
-    now: Instant,
-    prefix: str = _COPY_SOURCE_PREFIX,
+    conditions: ReadConditions, *, etag: str, last_modified: Instant, now: Instant
 ) -> None:
-    """Like `evaluate_read` for a copy source or a rename, where every failure is `PreconditionFailed` (s3 rule 4.1.6)."""
-    modified_s = last_modified // MS_PER_SECOND
+    """Like `evaluate_read` for a copy source, where every failure is `PreconditionFailed` (s3 rule 4.1.6)."""
+    modified_s, prefix = last_modified // MS_PER_SECOND, _COPY_SOURCE_PREFIX
     _require_match(conditions, etag=etag, modified_s=modified_s, prefix=prefix)
     condition = _unmodified_by(conditions, etag=etag, modified_s=modified_s, now=now)
     if condition is not None:
         raise PreconditionFailed(condition=prefix + condition)
+
+
+def evaluate_rename(
+    conditions: ReadConditions, *, etag: str, last_modified: Instant, prefix: str
+) -> None:
+    """Raise `PreconditionFailed` unless every condition holds (s3 rule 4.19.2). A rename destroys data, so none is ignored."""
+    modified_s = last_modified // MS_PER_SECOND
+    after_s, until_s = conditions.if_modified_since_s, conditions.if_unmodified_since_s
+    for name, has_failed in (
+        ("If-Match", not _matches(conditions.if_match or (_ANY,), etag)),
+        ("If-Unmodified-Since", until_s is not None and modified_s > until_s),
+        ("If-None-Match", _matches(conditions.if_none_match or (), etag)),
+        ("If-Modified-Since", after_s is not None and modified_s <= after_s),
+    ):
+        if has_failed:
+            raise PreconditionFailed(condition=prefix + name)
 
 
 def _require_match(conditions: ReadConditions, *, etag: str, modified_s: int, prefix: str) -> None:
@@ -101,6 +115,19 @@ def parse_conditions(headers: Headers, prefix: str = "") -> ReadConditions:
         if_modified_since_s=parse_http_date(headers.get(f"{prefix}if-modified-since")),
         if_unmodified_since_s=parse_http_date(headers.get(f"{prefix}if-unmodified-since")),
     )
+
+
+def parse_write_conditions(
+    headers: Headers, prefix: str = "", *, allow_empty: bool = False
+) -> ReadConditions:
+    """Like `parse_conditions`, but raise `InvalidArgument` for a malformed header, which would make the write unconditional."""
+    for name in ("if-match", "if-none-match", "if-modified-since", "if-unmodified-since"):
+        value = headers.get(prefix + name)
+        parse = parse_http_date if name.endswith("since") else parse_etags
+        if value is not None and parse(value) is None and (value or not allow_empty):
+            message = "The condition is empty, or its date is not a valid HTTP date."
+            raise invalid_argument(message, name=prefix + name, value=value)
+    return parse_conditions(headers, prefix)
 
 
 def parse_etags(text: str | None) -> tuple[str, ...] | None:

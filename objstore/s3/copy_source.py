@@ -11,7 +11,7 @@ from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.names import BucketName, ObjectKey, VersionId, is_bucket_name
 from objstore.model.snapshots import parse_snapshot_id
 from objstore.s3.arguments import parse_version_id
-from objstore.s3.conditional import parse_conditions
+from objstore.s3.conditional import parse_write_conditions
 from objstore.s3.encryption import source_customer_key
 from objstore.s3.inputs import CopySource
 from objstore.s3.request import Headers
@@ -36,7 +36,7 @@ _RANGE: Final = re.compile(r"bytes=([0-9]{1,19})-([0-9]{1,19})", re.ASCII)
 def copy_source(headers: Headers) -> CopySource:
     """Parse the source of a copy and its conditions. Raises `InvalidArgument` or `KeyTooLong`."""
     bucket, key, version_id = parse_source(headers.get(_HEADER, ""))
-    conditions = parse_conditions(headers, f"{_HEADER}-")
+    conditions = parse_write_conditions(headers, f"{_HEADER}-", allow_empty=True)
     owner = headers.get("x-amz-source-expected-bucket-owner")
     snapshot = selected_snapshot(headers.get(SNAPSHOT_VERSION))
     customer_key = source_customer_key(headers)

@@ -13,7 +13,7 @@ from objstore.model.limits import KEY_BYTES_MAX
 from objstore.model.names import BucketName, ObjectKey
 from objstore.model.objects import Tags
 from objstore.s3.arguments import invalid_argument
-from objstore.s3.conditional import parse_conditions
+from objstore.s3.conditional import parse_write_conditions
 from objstore.s3.inputs import ReadConditions
 from objstore.s3.request import Headers
 
@@ -38,7 +38,7 @@ class RenameObjectInput(msgspec.Struct, frozen=True):
     key: ObjectKey
     source: ObjectKey
     other_reading: ObjectKey | None
-    """The key that the header names if its leading slash or bucket name is part of the key."""
+    """The key that the header names if its leading slash, bucket name or percent signs are part of the key."""
     source_conditions: ReadConditions
     conditions: ReadConditions
     token: str
@@ -65,14 +65,16 @@ def parse_rename(bucket: BucketName, key: ObjectKey, headers: Headers) -> Rename
     if token is not None and not _VALID_TOKEN.fullmatch(token):
         message = "The client token must have 1 to 64 printable ASCII characters, without spaces."
         raise invalid_argument(message, name=_TOKEN, value=token)
-    is_certain = path in {source, key} or path.startswith(b"/" + own)
+    other_reading = None if path == source or path.startswith(b"/" + own) else ObjectKey(path)
+    if key in {path, value.encode(errors="surrogateescape")}:
+        other_reading = key  # The client may be renaming the destination to itself.
     return RenameObjectInput(
         bucket,
         key,
         source,
-        None if is_certain else ObjectKey(path),
-        parse_conditions(headers, f"{RENAME_SOURCE}-"),
-        parse_conditions(headers),
+        other_reading,
+        parse_write_conditions(headers, f"{RENAME_SOURCE}-"),
+        parse_write_conditions(headers),
         token or "",
     )
 

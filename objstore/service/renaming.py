@@ -19,13 +19,17 @@ from objstore.model.errors import (
     ConditionalRequestConflict,
     NoSuchKey,
     NotImplementedByStore,
+    ObjectLocked,
+    ObjstoreError,
     PreconditionFailed,
+    Unavailable,
 )
 from objstore.model.limits import COPY_SOURCE_BYTES_MAX
 from objstore.model.names import NULL_VERSION, ObjectKey, UploadId
+from objstore.model.object_lock import is_protected
 from objstore.model.objects import Conditions, ObjectVersion
 from objstore.s3.arguments import invalid_argument
-from objstore.s3.conditional import evaluate_copy_source
+from objstore.s3.conditional import evaluate_rename
 from objstore.s3.inputs import ReadConditions
 from objstore.s3.outputs import EmptyOutput
 from objstore.s3.rename import PARTITIONS_TAG, RENAME_SOURCE, RenameObjectInput
@@ -75,18 +79,26 @@ class RenameService:
         if call.is_from_console and not await self._linker.is_enabled():
             # The console then copies and deletes, so that it does not end the chance to roll back an upgrade.
             raise NotImplementedByStore(operation="RenameObject")
+        deletion = await call.permission.to_run("DeleteObject", request.source, None, {})
+        try:
+            await self._attempt(call, request, deletion)
+        except Unavailable:
+            raise
+        except ObjstoreError:
+            # Any check can fail for a retry, because its first request or a later one has changed the keys.
+            if not await self._is_repeated(call, request, deletion):
+                raise
+        return EmptyOutput()
+
+    async def _attempt(self, call: Call, request: RenameObjectInput, deletion: Permission) -> None:
         for _ in range(_ATTEMPTS):
             reading = await call.permission.to_run("GetObject", request.source, None, {})
-            deletion = await call.permission.to_run("DeleteObject", request.source, None, {})
-            try:
-                source = await self._source(call, request, reading, deletion)
-                conditions = await self._destination(call, request)
-            except (NoSuchKey, PreconditionFailed, BadRequestError):
-                if await self._is_repeated(call, request, deletion):
-                    return EmptyOutput()
-                raise
+            source = await self._source(call, request, reading, deletion)
+            conditions = await self._destination(call, request)
+            if request.other_reading == request.key:  # It would make the source ambiguous.
+                conditions = Conditions(if_none_match=True)
             if await self._rename(call, request, source, conditions, deletion):
-                return EmptyOutput()
+                return
         raise ConditionalRequestConflict(
             "Other requests keep changing the source or the destination. Try again.",
             key=key_text(request.key),
@@ -98,7 +110,7 @@ class RenameService:
         """Return the source, if it meets its conditions and the caller may give its attributes to the destination."""
         if request.other_reading and await self._current(call, request.other_reading):
             raise invalid_argument(
-                "The source is ambiguous, because a key starts with a slash or the bucket's name. Use the form /BUCKET/KEY.",
+                "The source is ambiguous, because it is also the name of another key. Use the form /BUCKET/KEY, URL-encoded.",
                 name=RENAME_SOURCE,
                 value=key_text(request.other_reading),
             )
@@ -146,7 +158,11 @@ class RenameService:
         if parts is None:
             return False
         source = replace(source, encryption=await self._keys.rewrapped(source.encryption))
-        await self._linker.enable()
+        if not await self._linker.is_enabled():
+            # The level cannot be lowered again, so a rename that the catalog would reject must not raise it.
+            if is_protected(source.lock, call.now, bypass_governance=False):
+                raise ObjectLocked
+            await self._linker.enable()
         extents, may_copy = extents_of(source, parts), source.size <= COPY_SOURCE_BYTES_MAX
         try:
             async with self._linker.duplicated(
@@ -200,9 +216,7 @@ class RenameService:
 
 def _evaluate(conditions: ReadConditions, version: ObjectVersion, call: Call, prefix: str) -> None:
     modified = dated(version, call.now).last_modified
-    evaluate_copy_source(
-        conditions, etag=version.etag, last_modified=modified, now=call.now, prefix=prefix
-    )
+    evaluate_rename(conditions, etag=version.etag, last_modified=modified, prefix=prefix)
 
 
 def _digest(value: object) -> bytes:

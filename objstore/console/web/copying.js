@@ -49,7 +49,11 @@ export async function copyObject(source, target, { mayReplace = true } = {}) {
  * @param {string} newKey
  */
 export async function renameObject(bucket, key, newKey) {
-  const headers = { "x-amz-rename-source": `/${bucket}/${encodeURIComponent(key)}`, "If-None-Match": "*" };
+  const headers = {
+    "x-amz-rename-source": `/${bucket}/${encodeURIComponent(key)}`,
+    "x-amz-client-token": crypto.getRandomValues(new Uint32Array(4)).join("-"), // A browser resends after a lost connection.
+    "If-None-Match": "*",
+  };
   try {
     await send({ method: "PUT", path: address(bucket, newKey, { renameObject: "" }), headers });
     return true;
