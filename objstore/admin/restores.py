@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Annotated, Final, Literal
 
 import msgspec
+import xxhash
 
 from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Operation
 from objstore.admin.principal import AdminPrincipal, client_headers, find_bucket
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
+from objstore.model.errors import ObjstoreError
 from objstore.model.features import POINT_IN_TIME_RESTORE, SNAPSHOTS
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.limits import KEY_BYTES_MAX, SNAPSHOTS_MAX
@@ -33,6 +36,7 @@ from objstore.service.pitr.window import RestoreWindows
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
 from objstore.service.snapshots.registry import SnapshotRegistry, view_of
+from objstore.tasks import shielded
 
 __all__ = ["RestoreViews"]
 
@@ -69,6 +73,8 @@ class NewRestore(RestoreBucket, frozen=True, forbid_unknown_fields=True):
     """Also change keys where that destroys the only copy of some content. No undo snapshot is taken."""
     delete_after_failures: bool = False
     """Delete the keys that were created later even if other keys could not be restored."""
+    client_token: str = ""
+    """A retry with the same token and parameters returns the first restore, while the bucket still lists it."""
 
 
 class RestoreChange(msgspec.Struct, frozen=True):
@@ -230,6 +236,8 @@ class RestoreViews:
         if prefix and is_warehouse(bucket):
             message = "Restore a warehouse without a prefix, so that its catalog and its files stay consistent."
             raise ConsoleError(409, "InvalidBucketState", message)
+        if first := await self._repeated(principal, bucket, request):
+            return _shown(first)
         snapshot = await self._snapshot(principal, bucket, request)
         now, scope = principal.now, principal.scope
         at = created_at(snapshot) if snapshot else _parse_time(request.at, now)
@@ -243,7 +251,8 @@ class RestoreViews:
             tuple(client_headers(scope)),
         )
         is_exact = not snapshot and await self._is_exact(bucket, request, at, now)
-        restore_id = self._ids.data(now).hex()
+        restore_id, digest = self._ids.data(now).hex(), _token_digest(principal, request)
+        restore_id = restore_id[: len(restore_id) - len(digest)] + digest
         run = RestoreRun(
             *(restore_id, bucket.name, bucket.bucket_id, prefix, at, now, requester),
             is_dry_run=request.dry_run,
@@ -254,11 +263,31 @@ class RestoreViews:
         )
         await self._features.require(SNAPSHOTS if snapshot else POINT_IN_TIME_RESTORE)
         async with self._starting:
+            if first := await self._repeated(principal, bucket, request):
+                return _shown(first)
             await self._require_no_conflict(run)
-            if run.needs_undo_snapshot and not run.is_dry_run:
-                run.undo_snapshot = await self._snapshots.create(bucket, f"before-restore-{run.id}")
-            await self._records.add(run)
+            await shielded(self._add(run, bucket))
         return _shown(run)
+
+    async def _repeated(
+        self, principal: AdminPrincipal, bucket: BucketRecord, request: NewRestore
+    ) -> RestoreRun | None:
+        digest = _token_digest(principal, request)
+        runs = await self._records.of_bucket(bucket) if digest else ()
+        return next((run for run in runs if run.id.endswith(digest)), None)
+
+    async def _add(self, run: RestoreRun, bucket: BucketRecord) -> None:
+        """Take the undo snapshot and record the restore. The snapshot is deleted if the record is certainly missing."""
+        if run.needs_undo_snapshot and not run.is_dry_run:
+            await self._records.exists(run.id, bucket)  # Fails now if etcd is unreachable.
+            run.undo_snapshot = await self._snapshots.create(bucket, f"before-restore-{run.id}")
+        try:
+            await self._records.add(run)
+        except ObjstoreError:
+            with suppress(ObjstoreError):
+                if run.undo_snapshot and not await self._records.exists(run.id, bucket):
+                    await self._snapshots.delete(bucket, run.undo_snapshot)
+            raise
 
     async def _snapshot(
         self, principal: AdminPrincipal, bucket: BucketRecord, request: NewRestore
@@ -387,6 +416,12 @@ class RestoreViews:
             None if earliest is None else _time_text(earliest),
             *await self._windows.usage(bucket),
         )
+
+
+def _token_digest(principal: AdminPrincipal, request: NewRestore) -> str:
+    """Return the last 16 digits of the ID of a restore with a client token, or "" without one."""
+    identity = msgspec.json.encode([principal.caller.arn, request])
+    return xxhash.xxh3_64_hexdigest(identity) if request.client_token else ""
 
 
 def _require_listing(principal: AdminPrincipal, bucket: BucketRecord, prefix: bytes) -> None:

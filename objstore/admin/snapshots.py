@@ -42,6 +42,8 @@ class NewSnapshot(SnapshotBucket, frozen=True, forbid_unknown_fields=True):
     """The parameters of a snapshot."""
 
     name: str = ""
+    client_token: str = ""
+    """A retry with the same name and token returns the first snapshot."""
 
 
 class SnapshotNamed(SnapshotBucket, frozen=True, forbid_unknown_fields=True):
@@ -184,7 +186,7 @@ class SnapshotsApi(NamedTuple):
 
     async def _create(self, principal: AdminPrincipal, request: NewSnapshot) -> BucketSnapshot:
         bucket = await authorized_bucket(self.buckets, principal, request, "CreateBucketSnapshot")
-        snapshot_id = await self.snapshots.create(bucket, request.name)
+        snapshot_id = await self.snapshots.create(bucket, request.name, token=request.client_token)
         bucket = msgspec.structs.replace(bucket, has_snapshots=True)
         return _shown(await self.snapshots.find(bucket, str(snapshot_id)))
 

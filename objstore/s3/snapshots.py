@@ -52,11 +52,12 @@ def _invalid(message: str, name: str, value: str) -> InvalidArgument:
     return InvalidArgument(message, argument_name=name, argument_value=value[:200])
 
 
-def _decode_name(request: S3Request, _document: object) -> str:
+def _decode_creation(request: S3Request, _document: object) -> tuple[str, str]:
+    """Return the name and the client token. AWS's SDKs repeat their invocation ID in each retry."""
     value = request.headers[_SNAPSHOT]
     if (found := _CREATE.fullmatch(value)) is None:
         raise _invalid(f"{_SNAPSHOT} must be `true` or `true; name=NAME`.", _SNAPSHOT, value)
-    return found[1] or ""
+    return found[1] or "", request.headers.get("amz-sdk-invocation-id", "")
 
 
 def _encode_list(snapshots: Sequence[Snapshot], _request: S3Request) -> Reply:
@@ -69,7 +70,12 @@ def _encode_list(snapshots: Sequence[Snapshot], _request: S3Request) -> Reply:
 
 
 def _requested(request: S3Request) -> str | None:
-    return request.headers.get(SNAPSHOT_VERSION, request.query.get(SNAPSHOT_VERSION))
+    in_query = request.query.get(SNAPSHOT_VERSION)
+    text = request.headers.get(SNAPSHOT_VERSION, in_query)
+    if in_query is not None and in_query != text:
+        message = "The header and the query parameter select different snapshots."
+        raise _invalid(message, SNAPSHOT_VERSION, in_query)
+    return text
 
 
 _CREATE_SNAPSHOT: Final = row(
@@ -80,7 +86,7 @@ _CREATE_SNAPSHOT: Final = row(
     headers=(_SNAPSHOT,),
     body=BodyKind.XML,
     handler="create_bucket_snapshot",
-    decode=_decode_name,
+    decode=_decode_creation,
     encode=lambda found, _: Reply(200, [(SNAPSHOT_VERSION.encode(), b"%d" % found)]),
 )
 _LIST_SNAPSHOTS: Final = row(

@@ -191,6 +191,13 @@ class RestoreRecords:
     async def add(self, run: RestoreRun) -> None:
         await self._control.put(RUNNING + run.id, _CODEC.encode(run), expected_revision=0)
 
+    async def exists(self, restore_id: str, bucket: BucketRecord) -> bool:
+        """Return whether a restore was recorded. Raises `Unavailable` instead of relying on the local mirror."""
+        for prefix in (RUNNING, _ended_prefix(bucket)):
+            if await self._control.get(prefix + restore_id) is not None:
+                return True
+        return False
+
     async def running(self, restore_id: str = "") -> list[tuple[RestoreRun, int]]:
         """Return the unfinished restores, or one of them, with their revisions. A listing reads only the local mirror."""
         items = await self._control.list(RUNNING + restore_id)

@@ -17,8 +17,9 @@ class SnapshotService:
     def __init__(self, snapshots: SnapshotRegistry) -> None:
         self._snapshots = snapshots
 
-    async def create_bucket_snapshot(self, call: Call, name: str) -> int:
-        return await self._snapshots.create(call.bucket, name)
+    async def create_bucket_snapshot(self, call: Call, request: tuple[str, str]) -> int:
+        name, token = request
+        return await self._snapshots.create(call.bucket, name, token=token)
 
     async def list_bucket_snapshots(self, call: Call, _: None) -> Sequence[Snapshot]:
         return await self._snapshots.list(call.bucket)

@@ -16,6 +16,7 @@ from contextlib import suppress
 from time import monotonic
 from typing import Any, Final
 
+import xxhash
 from msgspec.structs import replace
 
 from objstore.cluster.control.store import ControlStore
@@ -33,6 +34,7 @@ from objstore.model.errors import (
     ObjstoreError,
     OperationAborted,
     SlowDown,
+    SnapshotAlreadyExists,
     Unavailable,
 )
 from objstore.model.instant import Clock
@@ -47,14 +49,17 @@ from objstore.model.snapshots import (
     parse_snapshot_id,
 )
 from objstore.service.command_pipeline import CommandPipeline, is_abandoned
+from objstore.service.ingest import is_rejection
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry, configuration_prefix
+from objstore.tasks import shielded
 
 __all__ = ["SnapshotRegistry", "items_prefix", "view_of"]
 
 RELEASE_S: Final = 2.0
 """How long a request frees the data of a deleted snapshot. The snapshot job frees the rest."""
 _ATTEMPTS_MAX: Final = 16
+_ROLLBACK_S: Final = 5.0
 
 _Survey = dict[int, dict[PartitionId, SnapshotRow]]
 """The rows of each snapshot by partition."""
@@ -88,21 +93,30 @@ class SnapshotRegistry:
         self._clock = clock
 
     async def create(
-        self, bucket: BucketRecord, name: str = "", *, is_scheduled: bool = False
+        self, bucket: BucketRecord, name: str = "", *, is_scheduled: bool = False, token: str = ""
     ) -> int:
-        """Take a snapshot and return its ID. Raises `SnapshotAlreadyExists`, `TooManySnapshots` or `UpgradeIncomplete`."""
+        """Take a snapshot and return its ID. Raises `SnapshotAlreadyExists`, `TooManySnapshots` or `UpgradeIncomplete`.
+
+        A retry with the same name and client `token` returns the first ID, whose last digits are a hash of the token.
+        """
         if name and not is_scheduled:
             check_snapshot_name(name)
         if not bucket.has_snapshots:
             bucket = await self._buckets.update(bucket, has_snapshots=True)
         newest = max(await self._settled(bucket), default=0)
+        seed = token.encode(errors="replace") if name and token else self._ids.op()
+        digits = xxhash.xxh3_64_intdigest(seed) % IDS_PER_MS
         for _ in range(_ATTEMPTS_MAX):
             created_ms = max(self._clock.now(), newest // IDS_PER_MS + 1)
-            newest = created_ms * IDS_PER_MS + int.from_bytes(self._ids.op(), "big") % IDS_PER_MS
+            newest = created_ms * IDS_PER_MS + digits
             try:
                 await self._take(bucket, newest, name)
             except NoSuchSnapshot:
                 continue  # A write has cancelled it.
+            except SnapshotAlreadyExists:
+                if token and (first := await self.find(bucket, name)).id % IDS_PER_MS == digits:
+                    return first.id
+                raise
             except OperationAborted as error:
                 if "newer_snapshot" not in error.detail:
                     raise
@@ -154,15 +168,18 @@ class SnapshotRegistry:
         """Begin in the first partition alone, so that concurrent snapshots wait there instead of blocking each other."""
         first, *others = partitions = _partitions(bucket)
         fields = {"snapshot": snapshot_id, "name": name, "holds_writes": bool(others)}
-        await self._submit_each(bucket, [first], BeginSnapshot, **fields)
-        if not others:
-            return
+        has_begun = False
         try:
-            await self._submit_each(bucket, others, BeginSnapshot, **fields)
-            await self._submit_each(bucket, partitions, CommitSnapshot, snapshot=snapshot_id)
-        except ObjstoreError:
-            with suppress(ObjstoreError):
-                await self._submit_each(bucket, partitions, DropSnapshot, snapshot=snapshot_id)
+            await self._submit_each(bucket, [first], BeginSnapshot, **fields)
+            has_begun = True
+            if others:
+                await self._submit_each(bucket, others, BeginSnapshot, **fields)
+                await self._submit_each(bucket, partitions, CommitSnapshot, snapshot=snapshot_id)
+        except (ObjstoreError, asyncio.CancelledError) as error:
+            if has_begun or not is_rejection(error):
+                drop = self._submit_each(bucket, partitions, DropSnapshot, snapshot=snapshot_id)
+                with suppress(ObjstoreError):
+                    await shielded(drop, timeout_s=_ROLLBACK_S)
             raise
 
     async def _settled(self, bucket: BucketRecord) -> _Survey:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import random
 from contextlib import suppress
+from itertools import count
 
 import pytest
 
 from objstore.model.errors import (
     BucketNotEmpty,
     NoSuchSnapshot,
+    QuorumNotReached,
     SnapshotAlreadyExists,
 )
 from objstore.service import command_pipeline
@@ -93,6 +95,27 @@ def test_crashed_creation_blocks_nothing_and_leaves_all_or_nothing(
         for snapshot in found:
             assert await other.keys(view_of(bucket, snapshot.id)) == set(KEYS)
         assert len(await other.catalog.snapshots(bucket)) == SPREAD * len(found)
+
+    run(story)
+
+
+@pytest.mark.parametrize("failure", [QuorumNotReached, asyncio.CancelledError])
+@pytest.mark.parametrize("position", [1, 2, 2 * SPREAD])
+def test_creation_with_a_lost_response_is_rolled_back(run, monkeypatch, failure, position):
+    submit, numbers = Process.submit, count(1)
+
+    async def losing(self, partition, command):
+        result = await submit(self, partition, command)
+        if next(numbers) == position:
+            raise failure
+        return result
+
+    async def story(world):
+        bucket = await snapshot_bucket(world)
+        monkeypatch.setattr(Process, "submit", losing)
+        with pytest.raises(failure):
+            await snapshots_of(world).create(bucket, "name")
+        assert not await Process(world).catalog.snapshots(bucket)
 
     run(story)
 
