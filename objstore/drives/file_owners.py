@@ -13,7 +13,7 @@ from typing import Final
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.startup import StartupError
-from objstore.storage.layout import QUARANTINE_NAME, SHARDS_NAME, TMP_NAME, TRASH_NAME
+from objstore.storage.layout import ORIGINS_NAME, QUARANTINE_NAME, SHARDS_NAME, TMP_NAME, TRASH_NAME
 from objstore.storage.trash import DATED_NAME
 
 __all__ = ["foreign_files", "foreign_files_error", "require_readable", "user_name"]
@@ -25,6 +25,7 @@ _NAMES: Final = (
         for end in ("", "-wal", "-shm")
     ),
     *(SHARDS_NAME, TMP_NAME, TRASH_NAME, f"{TRASH_NAME}/{DATED_NAME}", QUARANTINE_NAME),
+    ORIGINS_NAME,
 )
 
 

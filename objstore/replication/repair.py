@@ -14,7 +14,8 @@ shards and the data of k sources, or of the one shard that moves. If anything is
 A drive rebuild changes no records: the drive's shards are written to that drive only, including those that it holds as a handoff
 drive. Like an upload, it does not read them back.
 
-When a rebuilt shard takes the name of a damaged file, the drive moves that file to quarantine.
+When a rebuilt shard takes the name of a damaged file, the drive moves that file to quarantine. Each name of shared data is
+repaired separately, and the drive joins them in one file again (`objstore.storage.origins`).
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ from objstore.model.errors import (
     CorruptShard,
     DriveUnavailable,
     ObjstoreError,
+    ShardMissing,
     Unavailable,
     UnknownFormat,
     UnreadableData,
@@ -122,6 +124,8 @@ class BlockRepair:
             raise DriveUnavailable("the drive cannot be checked", drive=self._expected)
         good = {shard: one for shard, one in states.items() if isinstance(one, ShardHeader)}
         wanted = [shard for shard, state in states.items() if self._needs_write(shard, state)]
+        if all(isinstance(states[s], ShardMissing) for s in wanted) and await self._link(wanted):
+            return
         if good.keys() >= set(wanted):
             payloads = {shard: await self._fetch(shard, good[shard]) for shard in wanted}
             for shard in self._in_safe_order(wanted, good):
@@ -138,6 +142,16 @@ class BlockRepair:
             found = zip(batch, headers, strict=True)
             good |= {shard: one for shard, one in found if isinstance(one, ShardHeader)}
         await self._write(wanted, good, *await self._fetch_block(good))
+
+    async def _link(self, wanted: list[int]) -> bool:
+        """Rebuild the shards of a linked copy without reading them, if the drive has got their bytes under another name."""
+        drive = self._drives.get(self._expected) if self._expected else None
+        ids = [self._ids[shard] for shard in wanted]
+        if drive is not None and ids and ids[0].origin != ids[0]:
+            with suppress(ObjstoreError):
+                await drive.link([(one.origin, one) for one in ids])
+                return True
+        return False
 
     def _nearest(self, shards: list[int]) -> list[int]:
         distance, places = self._distance, self._places

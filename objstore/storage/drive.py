@@ -109,6 +109,7 @@ class Drive(Protocol):
     async def write(self, shards: Sequence[NewShard]) -> None:
         """Store shards durably and make them visible. Each directory is synced once per batch.
 
+        A shard shares the file of another one with the same origin and content if the drive finds one. It then needs no space.
         Writing an identical shard again succeeds, and an existing corrupt shard with the same ID is quarantined and replaced.
         Raises `CorruptShard` if an intact but different shard has that ID. Raises `StorageFull`, before storing anything, if the
         batch does not fit. After an error, any shard of the batch may or may not exist.
@@ -120,6 +121,7 @@ class Drive(Protocol):
 
         Deleting or repairing a shard under one ID never affects its other IDs. The call is idempotent. After an error, any link
         may or may not exist. Raises `ShardMissing` if a shard cannot be linked (one in the trash, for example), or `StorageFull`.
+        If the source is the origin itself and is missing, the drive may use a written shard of that origin instead.
         """
         ...
 

@@ -7,6 +7,7 @@
     cluster-secret         only in a cluster that `objstore-node server` started: the secret derived from the root keys
     shards/00 .. ff/       shard files under their names
     tmp/                   incomplete files on filesystems without O_TMPFILE; emptied at startup
+    tmp/origins/           links to the files of healed copies, by their origin (`origins`)
     tmp/sweep/             the references that an unfinished sweep has collected
     trash/                 deleted shards, in folders by the time of the delete (`trash`)
     quarantine/            damaged shards that were replaced, and damaged catalogs; kept for an operator
@@ -19,7 +20,7 @@ empty directory may be formatted (`read_identity` returns None for it).
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -42,12 +43,14 @@ __all__ = [
     "IDENTITY_NAME",
     "MARK_NAME",
     "NODE_NAME",
+    "ORIGINS_NAME",
     "QUARANTINE_NAME",
     "SHARDS_NAME",
     "SWEEP_NAME",
     "TMP_NAME",
     "TRASH_NAME",
     "complete_drive",
+    "files_in",
     "foreign_directories",
     "format_drive",
     "quarantine_files",
@@ -64,6 +67,7 @@ BOOTSTRAP_NAME: Final = "objstore-founding"
 CLUSTER_SECRET_NAME: Final = "cluster-secret"  # noqa: S105 - a file name
 SHARDS_NAME: Final = "shards"
 TMP_NAME: Final = "tmp"
+ORIGINS_NAME: Final = f"{TMP_NAME}/origins"
 SWEEP_NAME: Final = f"{TMP_NAME}/sweep"
 TRASH_NAME: Final = "trash"
 QUARANTINE_NAME: Final = "quarantine"
@@ -105,6 +109,17 @@ class _IdentityFile(msgspec.Struct, frozen=True):
 
 def shard_path(directory: Path, shard_id: ShardId) -> Path:
     return directory / SHARDS_NAME / directory_name(shard_id) / shard_id.name
+
+
+def files_in(folder: Path) -> Iterator[tuple[Path, os.stat_result]]:
+    """Yield the files of a folder. Subfolders are skipped, because a NAS may put its own index folder into every directory."""
+    with suppress(FileNotFoundError), os.scandir(folder) as entries:
+        for entry in entries:
+            try:
+                if not entry.is_dir():
+                    yield folder / entry.name, entry.stat(follow_symlinks=False)
+            except FileNotFoundError:
+                continue
 
 
 def read_identity(directory: Path) -> DriveIdentity | None:

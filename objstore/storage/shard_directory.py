@@ -4,6 +4,8 @@ A write first checks the drive's identity file and free space. For each shard, i
 and syncs it, and links it under its name. Finally it syncs each changed directory. After a crash at any point, each name holds a
 whole shard or does not exist, and unnamed files disappear by themselves. On an error, the call removes the names that it created.
 
+If the drive already has an intact file with the shard's origin (`origins`), a write links that file instead of creating one.
+
 After a failed sync, all further operations fail until the drive is opened again, unless a file's sync only ran out of space. The
 kernel may have dropped the dirty pages and report success for the next sync, so nothing written since the last good sync can be
 trusted.
@@ -11,17 +13,17 @@ trusted.
 The code makes as few system calls as possible, because each one releases the GIL, and taking the GIL back from the event loop's
 thread costs more than most calls do.
 
-Methods may run concurrently in several threads. Shard names are unique, so two threads never work on the same file, except for
+Methods may run concurrently in several threads. Shard names are unique, so two threads never work on the same name, except for
 repeated writes of one shard, where the first link wins.
 """
 
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from threading import Lock
@@ -30,7 +32,6 @@ from typing import Final
 
 import msgspec
 
-from objstore import machine
 from objstore.model.errors import (
     Corrupt,
     CorruptShard,
@@ -43,6 +44,7 @@ from objstore.model.errors import (
 from objstore.model.instant import Instant
 from objstore.model.limits import GIB, MIB
 from objstore.model.names import DriveId
+from objstore.storage.direct_reads import DirectReads
 from objstore.storage.drive import DriveUsage, NamePage, ShardLink
 from objstore.storage.format import (
     PREFIX_BYTES,
@@ -68,9 +70,7 @@ from objstore.storage.open_shards import (
     GENERATION_MAX,
     OpenShard,
     OpenShards,
-    read_once,
     read_prefix,
-    verify_all,
 )
 from objstore.storage.publish import sync_directory
 from objstore.storage.read_history import ReadHistory
@@ -118,11 +118,12 @@ class ShardDirectory:
         self._shards = directory / SHARDS_NAME
         self._identity_stamp = _stamp(self._identity_path)
         self._new_files = NewFiles(directory, system)
-        self._reads_directly = True
+        self._direct = DirectReads()
         self._completing = Lock()
         self._history = ReadHistory()
         self._open_shards = OpenShards(cache_size)
         self.trash = Trash(directory, system, self._close_purged)
+        self._origins = self.trash.origins
         self._listings = Listings()
         self._identity_valid_until_s = 0.0
         self._ample_until_s = 0.0
@@ -171,7 +172,10 @@ class ShardDirectory:
         return msgspec.structs.replace(usage, errors_count=self._errors_count)
 
     def write(self, shards: Sequence[NewShard]) -> None:
-        self._check_space(sum(len(shard.payload) + PREFIX_BYTES for shard in shards))
+        if new := [one for one in shards if not self._origins.siblings(one.header.shard_id)]:
+            self._check_space(sum(len(shard.payload) + PREFIX_BYTES for shard in new))
+        else:
+            self.check_in_service()
         try:
             self._write(shards)
         except FileNotFoundError:
@@ -232,7 +236,12 @@ class ShardDirectory:
                 parent = self._directory(target)
                 changed[parent] = None
                 with suppress(FileExistsError):
-                    self._system.link(self._path(source), parent / target.name)
+                    try:
+                        self._system.link(self._path(source), parent / target.name)
+                    except FileNotFoundError:
+                        if source != target.origin or not (found := self._origins.siblings(target)):
+                            raise
+                        self._system.link(found[0], parent / target.name)
             for parent in changed:
                 self._sync_directory(parent)
         except OSError as error:
@@ -254,7 +263,8 @@ class ShardDirectory:
                 self._open_shards.drop((shard_id,))
         try:
             if not self._history.admits(shard_id, start):
-                data = self._read_directly(shard_id, start, stop)
+                open_directly = partial(self._open, shard_id, with_trash=True)
+                data = self._direct.read(open_directly, shard_id, start, stop)
                 if data is not None:
                     return data
             opened = OpenShard(self._open(shard_id, with_trash=True))
@@ -265,22 +275,6 @@ class ShardDirectory:
             raise self._damaged(shard_id, error) from error
         self._open_shards.add(shard_id, opened)
         return data
-
-    def _read_directly(self, shard_id: ShardId, start: int, stop: int) -> Buffer | None:
-        """Read a range of a shard with direct I/O. Return None if the filesystem does not support direct I/O."""
-        if not self._reads_directly or machine.DIRECT is None:
-            return None
-        try:
-            fd = self._open(shard_id, with_trash=True, direct=machine.DIRECT)
-            try:
-                return read_once(fd, shard_id, start, stop)
-            finally:
-                os.close(fd)
-        except OSError as error:
-            if error.errno not in NO_DIRECT_IO:
-                raise
-            self._reads_directly = False
-            return None
 
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:
         """Return a verified range of a shard from the page cache without blocking, or None if the caller must use `read`.
@@ -331,28 +325,11 @@ class ShardDirectory:
     def verify(self, shard_id: ShardId) -> ShardHeader:
         fd = self._open(shard_id, with_trash=False)
         try:
-            return self._verify(fd, shard_id)
+            return self._direct.verify(fd, shard_id)
         except (OSError, Corrupt) as error:
             raise self._damaged(shard_id, error) from error
         finally:
             os.close(fd)
-
-    def _verify(self, fd: int, shard_id: ShardId) -> ShardHeader:
-        """Verify a shard file with direct I/O if possible, because the page cache can hide corruption on the drive.
-
-        Direct I/O also keeps a scrub from evicting frequently read data from the cache.
-        """
-        if self._reads_directly and machine.DIRECT is not None:
-            flags = fcntl.fcntl(fd, fcntl.F_GETFL)
-            try:
-                fcntl.fcntl(fd, fcntl.F_SETFL, flags | machine.DIRECT)
-                return verify_all(fd, shard_id)
-            except OSError as error:
-                if error.errno not in NO_DIRECT_IO:
-                    raise
-                self._reads_directly = False
-                fcntl.fcntl(fd, fcntl.F_SETFL, flags)
-        return verify_all(fd, shard_id)
 
     def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool, now: Instant) -> int:
         self.check_in_service()
@@ -362,6 +339,7 @@ class ShardDirectory:
             try:
                 if at_once or not self._move_to_trash(path, now):
                     self._system.unlink(path)
+                    self._origins.release(path.name)
                     self._open_shards.drop((shard_id,))
                 count += 1
             except FileNotFoundError:
@@ -436,35 +414,57 @@ class ShardDirectory:
             raise full_error(usage, size_bytes, self._drive_id, self._root)
 
     def _publish(self, shard: NewShard, parent: Path) -> Path | None:
-        """Write and sync one shard file, link it under its final name, and return its path.
+        """Give a shard its name, as a link to an identical file or else as a new file, and return its path.
 
         Return None if an identical shard already had that name.
         """
-        prefix = encode_prefix(shard)
-        path = parent / shard.header.shard_id.name
-        temporary, fd = self._new_files.open(parent, path)
+        prefix, shard_id = encode_prefix(shard), shard.header.shard_id
+        path = parent / shard_id.name
+        with self._origins.exclusive(shard_id):
+            for source in self._origins.siblings(shard_id):
+                with suppress(
+                    OSError, Corrupt
+                ):  # It is damaged, was removed, or has too many links.
+                    self._require_content(source, shard_id, prefix)
+                    is_new = self._name(partial(self._system.link, source), shard, path)
+                    break
+            else:
+                source, is_new = None, self._create(shard, prefix, path)
+            self._origins.remember(shard_id, source)
+        return path if is_new else None
+
+    def _require_content(self, path: Path, shard_id: ShardId, prefix: bytes) -> None:
+        """Raise `Corrupt` unless a file is intact and has this header and these checksums."""
+        with path.open("rb", buffering=0) as file:
+            if file.read(PREFIX_BYTES) != prefix:
+                raise CorruptShard("a shard differs from another of its origin", shard=path.name)
+            self._direct.verify(file.fileno(), shard_id)
+
+    def _create(self, shard: NewShard, prefix: bytes, path: Path) -> bool:
+        """Write and sync a new file, and return the result of `_name`."""
+        temporary, fd = self._new_files.open(path.parent, path)
         try:
             self._new_files.fill(fd, prefix, shard.payload)
             self._sync(fd)
-            return path if self._name(fd, temporary, shard, path) else None
+            return self._name(partial(self._new_files.link, fd, temporary), shard, path)
         finally:
             self._system.close(fd)
             if temporary is not None:
                 self._system.unlink(temporary)
 
-    def _name(self, fd: int, temporary: Path | None, shard: NewShard, path: Path) -> bool:
-        """Link a new shard file under its final name. Return False if an identical shard already has that name.
+    def _name(self, link: Callable[[Path], None], shard: NewShard, path: Path) -> bool:
+        """Link a shard file under its final name. Return False if an identical shard already has that name.
 
         If a corrupt file has that name, it is moved to the quarantine directory and replaced.
         """
         try:
-            self._new_files.link(fd, temporary, path)
+            link(path)
         except FileExistsError:
             if self._has_identical(shard):
                 return False
             self._system.rename(path, self._root / QUARANTINE_NAME / path.name)
             self._open_shards.drop((shard.header.shard_id,))
-            self._new_files.link(fd, temporary, path)
+            link(path)
         return True
 
     def _has_identical(self, shard: NewShard) -> bool:
@@ -514,6 +514,7 @@ class ShardDirectory:
         for path in linked:
             try:
                 self._system.unlink(path)
+                self._origins.release(path.name)
             except OSError:
                 # The drive is failing; once it is back online, the sweep job removes the unreferenced shard.
                 return
@@ -524,7 +525,7 @@ class ShardDirectory:
             self.check_in_service()
             self._identity_valid_until_s = now_s + _IDENTITY_CHECK_S
 
-    def _open(self, shard_id: ShardId, *, with_trash: bool, direct: int = 0) -> int:
+    def _open(self, shard_id: ShardId, direct: int = 0, *, with_trash: bool) -> int:
         """Open a shard file for reading, looking in the trash too if `with_trash` is set. `direct` is the `O_DIRECT` flag or 0.
 
         Raises `OSError` if direct I/O is unsupported, and `ObjstoreError` for any other failure.

@@ -19,7 +19,8 @@ from threading import Lock
 from typing import Final
 
 from objstore.model.instant import Instant
-from objstore.storage.layout import TRASH_NAME
+from objstore.storage.layout import TRASH_NAME, files_in
+from objstore.storage.origins import Origins
 from objstore.storage.system import System
 
 __all__ = ["DATED_NAME", "Trash", "trash_paths"]
@@ -59,6 +60,8 @@ class Trash:
         self._dated = self.path / DATED_NAME
         self._system = system
         self._on_removed = on_removed
+        self.origins = Origins(directory, system)
+        """The index must not keep a file whose last name the trash removes."""
         self._undated_limit: Instant | None = None
         """The time limit of the last purge that examined many undated files."""
         self._freeing = Lock()
@@ -97,6 +100,7 @@ class Trash:
             if time < deleted_before:
                 yield from self._remove_folder(time)
         yield from self._purge_undated(deleted_before, now)
+        self.origins.prune()
 
     def free(self, is_enough: Callable[[], bool]) -> None:
         """Remove the oldest files, whether or not they have expired, until `is_enough` returns True."""
@@ -116,7 +120,8 @@ class Trash:
                     return
 
     def close(self) -> None:
-        """Release the folder that `free` keeps open."""
+        """Release the folders that `free` and `purge` keep open."""
+        self.origins.close()
         if self._freeing.acquire(blocking=False):
             self._oldest = None
             self._freeing.release()
@@ -126,8 +131,10 @@ class Trash:
         names_seen: dict[int, int] = {}
         folders = (self._dated / str(time) for time in _folder_times(self._dated))
         for folder in (self.path, *folders):
-            for _, status in _files(folder):
-                seen = names_seen.pop(status.st_ino, 0) + 1
+            for path, status in files_in(folder):
+                seen = 1 + (
+                    names_seen.pop(status.st_ino, 0) or self.origins.holds(path.name, status)
+                )
                 if seen < status.st_nlink and len(names_seen) < _LINKED_FILES_MAX:
                     names_seen[status.st_ino] = seen
                 yield status.st_size if seen >= status.st_nlink else 0
@@ -154,7 +161,7 @@ class Trash:
         if last is not None and abs(deleted_before - last) < _HOUR_MS:
             return
         kept = 0
-        for path, status in _files(self.path):
+        for path, status in files_in(self.path):
             if status.st_mtime_ns < deleted_before * _NS_PER_MS:
                 yield self._remove(path, status)
                 continue
@@ -167,14 +174,14 @@ class Trash:
         self._undated_limit = deleted_before if is_large else None
 
     def _remove_all(self) -> Iterator[int | None]:
-        for path, status in _files(self.path):
+        for path, status in files_in(self.path):
             yield self._remove(path, status)
         for time in _folder_times(self._dated):
             yield from self._remove_folder(time)
 
     def _remove_folder(self, time: int) -> Iterator[int | None]:
         folder = self._dated / str(time)
-        for path, status in _files(folder):
+        for path, status in files_in(folder):
             yield self._remove(path, status)
         try:
             folder.rmdir()
@@ -188,7 +195,7 @@ class Trash:
         except FileNotFoundError:
             return None
         self._on_removed(path.name)
-        return status.st_size if status.st_nlink == 1 else 0
+        return status.st_size if status.st_nlink == 1 else self.origins.release(path.name)
 
 
 def _folder_times(dated: Path) -> list[int]:
@@ -199,14 +206,3 @@ def _folder_times(dated: Path) -> list[int]:
     except FileNotFoundError:
         return []
     return sorted(int(name) for name in names if name.isascii() and name.isdigit())
-
-
-def _files(folder: Path) -> Iterator[tuple[Path, os.stat_result]]:
-    """Yield the files of a folder. Subfolders are skipped, because a NAS may put its own index folder into every directory."""
-    with suppress(FileNotFoundError), os.scandir(folder) as entries:
-        for entry in entries:
-            try:
-                if not entry.is_dir():
-                    yield folder / entry.name, entry.stat(follow_symlinks=False)
-            except FileNotFoundError:
-                continue

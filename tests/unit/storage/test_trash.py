@@ -22,14 +22,14 @@ class Bin:
         self.root, self.purged, self.examined = root, [], 0
         (root / "trash").mkdir()
         self.trash = Trash(root, SYSTEM, self.purged.append)
-        files = module._files
+        files = module.files_in
 
         def counted(folder):
             for found in files(folder):
                 self.examined += 1
                 yield found
 
-        monkeypatch.setattr(module, "_files", counted)
+        monkeypatch.setattr(module, "files_in", counted)
 
     def delete(self, name, at):
         if not (path := self.root / name).exists():
