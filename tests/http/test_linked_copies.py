@@ -434,6 +434,7 @@ def test_a_backup_and_its_restore_keep_shared_data_shared(monkeypatch):
         run_command("restore", backup, "--to", base / "b")
         run_command("check", base / "b")
         for directory in (backup / "1", base / "b"):
-            assert [path.stat().st_nlink for path in shard_files([directory])] == [3] * 3
+            inodes = [path.stat().st_ino for path in shard_files([directory])]
+            assert inodes == inodes[:1] * 3
         with in_process(open_web(base / "b", clock=SystemClock())) as bucket.node:
             assert [bucket.read(key) for key in bucket.names()] == [BODY] * 3

@@ -36,7 +36,6 @@ from objstore.integrity.backup.folder import (
     backup_errors,
     write_backup,
 )
-from objstore.integrity.backup.linked_shards import forget_origins
 from objstore.integrity.backup.manifest import BackupManifest, SavedDrive, backups_in
 from objstore.integrity.backup.rotation import next_rotation
 from objstore.integrity.copy_check import missing_objects
@@ -51,7 +50,7 @@ from objstore.model.startup import StartupError
 from objstore.replication.block_reader import BlockReader
 from objstore.replication.hedged_read import ReadTimes
 from objstore.replication.locations import Ways
-from objstore.storage.publish import create_file
+from objstore.storage.publish import replace_file
 
 __all__ = ["ALL_PARTITIONS", "ClusterSource", "Reading", "create_cluster_backup"]
 
@@ -127,7 +126,6 @@ def _take(
         download = _Download(source, catalog, target, progress, catalog_progress)
         control = asyncio.run(download.run(verify_percent))
         buckets = catalog.keep_buckets(control.buckets())
-        forget_origins(target)
         if download.is_repeated:
             download.saver.keep_only(catalog.extents(ALL_PARTITIONS))
         catalog.finish(single_copy)
@@ -135,7 +133,7 @@ def _take(
     write_control(target, control.user_items(buckets), [DriveRecord(drive, "")], {})
     for name, text in root_key_files(control.keys).items():
         with writing(target / name):
-            create_file(target / name, text.encode())
+            replace_file(target / name, text.encode())
     losses, damage = _verify(target, drive)
     warnings = tuple(filter(None, (control.warning, *download.warnings, *damage)))
     manifest = BackupManifest(

@@ -15,9 +15,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+from weakref import WeakValueDictionary
 
 from objstore.integrity.backup.file_errors import writing
-from objstore.integrity.backup.linked_shards import link_to_sibling, remember_origin
+from objstore.integrity.backup.linked_shards import link_to_sibling, remember_origin, saved_path
 from objstore.integrity.backup.rotation import EVERYTHING, Rotation
 from objstore.integrity.backup.shards import copy_shard, link_shard, link_unless_due
 from objstore.model.errors import Corrupt, Unavailable
@@ -70,18 +71,18 @@ class BlockSaver:
         """Save the blocks that are not saved yet. Raises `OSError` if the backup's disk fails."""
         failures = Failures()
         blocks = _blocks(extents)
-        in_flight: set[ShardId] = set()
+        locks = WeakValueDictionary[ShardId, asyncio.Lock]()
 
         async def work() -> None:
             for partition, extent, shard_id in blocks:
-                if shard_id in in_flight or (partition, extent.data_id) in failures:
+                if (partition, extent.data_id) in failures:
                     continue
-                in_flight.add(shard_id)
                 try:
-                    await self._save_block(extent, shard_id, reader_of(extent))
+                    # Linked copies wait for the first one, and then share its file.
+                    async with locks.setdefault(shard_id.origin, asyncio.Lock()):
+                        await self._save_block(extent, shard_id, reader_of(extent))
                 except (Corrupt, Unavailable):
                     failures.add((partition, extent.data_id))
-                in_flight.remove(shard_id)
 
         await gather(work() for _ in range(_BLOCKS_AT_ONCE))
         return failures
@@ -104,6 +105,17 @@ class BlockSaver:
         if path.exists():
             await asyncio.sleep(0)  # lets heartbeats through
             return
+        path.parent.mkdir(parents=True, exist_ok=True)
+        if not await asyncio.to_thread(link_to_sibling, self.target, shard_id):
+            await self._fetch(extent, shard_id, reader, path)
+            if shard_id.origin != shard_id:
+                await asyncio.to_thread(remember_origin, self.target, shard_id)
+        self.saved += 1
+        self.on_saved(self.saved, self.copied_bytes)
+
+    async def _fetch(
+        self, extent: Extent, shard_id: ShardId, reader: BlockReader, path: Path
+    ) -> None:
         block_size = single_copy(extent).block_size
         offset = shard_id.block * block_size
         length = min(block_size, extent.size - offset)
@@ -121,26 +133,16 @@ class BlockSaver:
             else:
                 await asyncio.to_thread(_write, path, shard_id, data)
                 self.copied_bytes += length
-        if shard_id.origin != shard_id:
-            await asyncio.to_thread(remember_origin, self.target, shard_id)
-        self.saved += 1
-        self.on_saved(self.saved, self.copied_bytes)
 
     def _reuse_previous(self, shard_id: ShardId, length: int, path: Path) -> tuple[bool, bool]:
-        """Take a block from a linked copy in this backup, or else from the previous backup.
-
-        Return whether that worked, and whether its verification was skipped.
-        """
-        path.parent.mkdir(parents=True, exist_ok=True)
-        if link_to_sibling(self.target, shard_id):
-            return True, False
+        """Take a block from the previous backup. Return whether that worked, and whether its verification was skipped."""
         if link_unless_due(next(iter(self.earlier), None), path, shard_id, length, self.rotation):
             return True, True
         return self._reuse(self.earlier[:1], shard_id, path), False
 
     def _reuse(self, drives: Sequence[Path], shard_id: ShardId, path: Path) -> bool:
         """Take a block from the first backup that has it intact."""
-        for source in (shard_path(drive, shard_id) for drive in drives):
+        for source in (saved_path(drive, shard_id) for drive in drives):
             with suppress(FileNotFoundError, Corrupt):
                 if not link_shard(source, path, shard_id):
                     copy_shard(source, path, shard_id)

@@ -28,7 +28,6 @@ from objstore.integrity.backup.folder import (
     backup_errors,
     write_backup,
 )
-from objstore.integrity.backup.linked_shards import forget_origins
 from objstore.integrity.backup.manifest import (
     DAMAGED_SHARD,
     BackupManifest,
@@ -53,7 +52,7 @@ from objstore.model.instant import Instant
 from objstore.model.names import DriveId
 from objstore.model.startup import StartupError
 from objstore.storage.layout import TRASH_NAME, read_identity
-from objstore.storage.publish import create_file
+from objstore.storage.publish import replace_file
 from objstore.storage.trash_lock import suspend_purge
 
 __all__ = ["create_backup"]
@@ -246,7 +245,7 @@ def _copy_keys(directory: Path, target: Path) -> None:
                 raise
             continue  # the caller verifies the copies of the store key
         with writing(target / name):
-            create_file(target / name, content)
+            replace_file(target / name, content)
 
 
 def _left_out(layout: StoreLayout, sources: _Sources) -> Iterator[str]:
@@ -291,6 +290,4 @@ def _save_shards(
         threads.wait()
     if saver.has_gaps:  # The first walk has counted every queued shard as saved.
         losses = find_losses(walks, layout, saver.save)
-    for target in targets.values():
-        forget_origins(target)
     return losses

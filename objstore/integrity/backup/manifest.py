@@ -21,7 +21,7 @@ from objstore.model.instant import Instant
 from objstore.model.names import DriveId
 from objstore.model.startup import StartupError
 from objstore.storage.drive import DriveIdentity
-from objstore.storage.publish import create_file
+from objstore.storage.publish import replace_file
 
 __all__ = [
     "DAMAGED_SHARD",
@@ -91,7 +91,7 @@ def write_manifest(folder: Path, manifest: BackupManifest) -> None:
     """Write the manifest durably, which completes the backup. Raises `OSError`."""
     data = msgspec.json.format(msgspec.json.encode(manifest), indent=2) + b"\n"
     with writing(folder / MANIFEST_NAME):
-        create_file(folder / MANIFEST_NAME, data)
+        replace_file(folder / MANIFEST_NAME, data)
 
 
 def read_manifest(folder: Path) -> BackupManifest:

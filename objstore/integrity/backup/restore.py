@@ -21,7 +21,12 @@ from objstore.drives.store_key import RESET_FILE, inspect_store_key
 from objstore.integrity.backup.catalog_chunks import unpack_catalog
 from objstore.integrity.backup.cluster_restore import new_drives, spread_over
 from objstore.integrity.backup.file_errors import writing
-from objstore.integrity.backup.linked_shards import forget_origins, link_to_sibling, remember_origin
+from objstore.integrity.backup.linked_shards import (
+    forget_origins,
+    link_to_sibling,
+    remember_origin,
+    saved_path,
+)
 from objstore.integrity.backup.manifest import (
     DAMAGED_SHARD,
     BackupManifest,
@@ -273,7 +278,7 @@ def _fill(
             if (shard_id := parse_name(path.name)) is not None:
                 directory = places[drive] if directory_of is None else directory_of(shard_id)
                 try:
-                    _restore_shard(path, directory, shard_id)
+                    _restore_shard(source, directory, shard_id)
                 except Corrupt as error:
                     damaged.append(f"{path}: {error}")
                 yield
@@ -290,10 +295,10 @@ def _copy_files(source: Path, directory: Path, skipped: Collection[str]) -> None
                 shutil.copyfile(path, directory / path.name)
 
 
-def _restore_shard(path: Path, directory: Path, shard_id: ShardId) -> None:
-    if not link_to_sibling(directory, shard_id):
-        copy_shard(path, shard_path(directory, shard_id), shard_id)
-        remember_origin(directory, shard_id)
+def _restore_shard(source: Path, directory: Path, shard_id: ShardId) -> None:
+    if not link_to_sibling(directory, shard_id, is_backup=False):
+        copy_shard(saved_path(source, shard_id), shard_path(directory, shard_id), shard_id)
+        remember_origin(directory, shard_id, is_backup=False)
 
 
 def _found(manifest: BackupManifest, places: Mapping[SavedDrive, Path], store: str) -> None:

@@ -19,7 +19,7 @@ from typing import Final
 import apsw
 
 from objstore.integrity.backup.file_errors import writing
-from objstore.integrity.backup.linked_shards import link_to_sibling, remember_origin
+from objstore.integrity.backup.linked_shards import link_to_sibling, remember_origin, saved_path
 from objstore.integrity.backup.rotation import Rotation
 from objstore.integrity.extent_check import DriveFindings, ExtentCheck
 from objstore.model.errors import Corrupt, CorruptShard, ShardMissing
@@ -131,13 +131,13 @@ class ShardSaver:
     def _candidates(self, shard_id: ShardId, home: DriveId) -> Iterator[Path]:
         for drives in self.earlier[:1]:
             if home in drives:
-                yield shard_path(drives[home], shard_id)
+                yield saved_path(drives[home], shard_id)
         others = (path for slot, path in self.sources.items() if slot != home)
         for directory in (self.sources[home], *others):
             yield shard_path(directory, shard_id)
             yield from trash_paths(directory, shard_id.name)
         for drives in self.earlier:
-            yield from (shard_path(directory, shard_id) for directory in drives.values())
+            yield from (saved_path(directory, shard_id) for directory in drives.values())
 
 
 def link_unless_due(
@@ -149,7 +149,7 @@ def link_unless_due(
     """
     if previous is None or rotation.is_due(shard_id):
         return False
-    source = shard_path(previous, shard_id)
+    source = saved_path(previous, shard_id)
     try:
         size = source.stat().st_size
     except OSError:
