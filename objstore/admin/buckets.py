@@ -134,17 +134,21 @@ class BucketViews:
     async def list(self, principal: AdminPrincipal, asked: BucketsAsked) -> Buckets:
         """List buckets like ListBuckets. Without that permission, list those in which the caller may list objects."""
         sees_all = may(principal, "s3:ListAllMyBuckets")
-        call = Call(identity=principal.caller.identity, now=principal.now)
+        caller = principal.caller
+        call = Call(identity=caller.identity, now=principal.now)
         samples = await read_samples(self._control, principal.now)
         shown: list[Bucket] = []
         after: str | None = asked.after
         while after is not None:
             wanted = asked.limit - len(shown) if sees_all else BUCKETS_PER_PAGE_MAX
-            request = ListBucketsInput(wanted, after, asked.prefix, None)
+            request = ListBucketsInput(
+                wanted, after, asked.prefix, None, caller.reaches_all_accounts
+            )
             found = await self._buckets.list_buckets(call, request)
             for record in found.buckets:
+                is_own = caller.identity.is_root or record.owner == caller.principal.account
                 if (
-                    sees_all
+                    (sees_all and is_own)
                     or principal.may("s3:ListBucket", record)
                     or listable_prefixes(principal, record)
                 ):

@@ -58,7 +58,7 @@ def _may_create_some(principal: AdminPrincipal) -> bool:
 def may(principal: AdminPrincipal, action: str) -> bool:
     """Tell whether an action is allowed on all resources. The `objstore:` actions belong to root's account."""
     caller = principal.caller
-    if action in _OF_ROOT and not caller.principal.is_administrator:
+    if action in _OF_ROOT and not caller.identity.is_root:
         return False
     if action.startswith("s3:"):
         return principal.may(action, "*")

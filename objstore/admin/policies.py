@@ -98,10 +98,10 @@ class PolicyViews:
 
     async def _warnings(self, principal: AdminPrincipal, _: Nothing) -> PolicyWarnings:
         caller = principal.caller
-        is_root = caller.principal.is_administrator
+        is_root = caller.identity.is_root
         account = None if is_root else caller.identity.canonical_id
         found = await find_policy_warnings(self._control, self._registry, account)
-        if is_root and not caller.has_limits:
+        if is_root:
             return PolicyWarnings(found)
         own = [one for one in found if one.account_id == caller.identity.account_id]
         return PolicyWarnings([one for one in own if await self._may_read(principal, one)])

@@ -390,7 +390,7 @@ class RestoreViews:
         old = await self._windows.read(bucket)
         is_longer = request.seconds > (0 if old is None else old.seconds)
         has_quota = bucket.quota is not None or self._quota_of(bucket.owner) is not None
-        if is_longer and has_quota and not principal.caller.principal.is_administrator:
+        if is_longer and has_quota and not principal.caller.identity.is_root:
             message = "Quotas do not count the restore window, so only root can extend it here."
             raise ConsoleError(403, "AccessDenied", message)
         if old is not None and request.seconds < old.seconds:

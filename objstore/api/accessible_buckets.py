@@ -23,15 +23,22 @@ from objstore.service.ports import Call
 __all__ = ["is_filtered_listing", "list_accessible", "only_pinned"]
 
 
-def is_filtered_listing(context: AuthorizationContext) -> bool:
-    """Tell whether a request is a signed ListBuckets that no statement allows or denies."""
-    if context.operation.name != "ListBuckets" or context.caller.identity.is_anonymous:
+def is_filtered_listing(context: AuthorizationContext, *, is_enabled: bool) -> bool:
+    """Tell whether a request is a ListBuckets that shows a bucket only if the caller can access it.
+
+    That applies to other accounts' buckets for root's credentials with a policy, and with the setting to all buckets for a signed
+    request that no statement allows or denies.
+    """
+    caller = context.caller
+    if context.operation.name != "ListBuckets" or caller.identity.is_anonymous:
         return False
     try:
         decision = decision_on(context, "s3:listallmybuckets")
     except FactAway:
         return False
-    return not decision.is_allowed and decision.statement is None
+    if decision.is_allowed:
+        return caller.reaches_all_accounts and not caller.identity.is_root
+    return is_enabled and decision.statement is None
 
 
 async def list_accessible(
@@ -46,11 +53,14 @@ async def list_accessible(
     """
     limit = request.max_buckets or BUCKETS_PER_PAGE_MAX
     shown: list[BucketRecord] = []
-    after = request.after
+    after, caller = request.after, context.caller
+    sees_own = decision_on(context, "s3:listallmybuckets").is_allowed
+    request = replace(request, of_all_accounts=caller.reaches_all_accounts)
     while True:
         page = await list_all(call, replace(request, max_buckets=None, after=after))
         for bucket in page.buckets:
-            if _is_accessible(context, bucket):
+            is_own = caller.pin is not None or bucket.owner == caller.principal.account
+            if (sees_own and is_own) or _is_accessible(context, bucket):
                 if len(shown) == limit:
                     return replace(page, buckets=shown, next_after=shown[-1].name)
                 shown.append(bucket)
@@ -58,7 +68,7 @@ async def list_accessible(
         after = page.next_after
         if after is None:
             break
-    if not (shown or request.after or request.prefix or request.bucket_region):
+    if not (sees_own or shown or request.after or request.prefix or request.bucket_region):
         raise AccessDenied
     return replace(page, buckets=shown)
 

@@ -281,7 +281,9 @@ class Pipeline:
             exchange.request = request = without_canned_acl(request, operation.name, bucket)
         context = self._context(exchange, request, operation, caller, bucket, proof, now)
         permits = self._permits(exchange, context)
-        if self._lists_accessible_buckets and handler is not None and is_filtered_listing(context):
+        if handler is not None and is_filtered_listing(
+            context, is_enabled=self._lists_accessible_buckets
+        ):
             handler = partial(list_accessible, handler, context)  # authorizes each bucket
         else:
             await permits.to_begin()

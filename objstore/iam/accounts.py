@@ -141,7 +141,7 @@ class AccountActions:
 def _for_root(handler: Handler) -> Handler:
     @wraps(handler)  # Its docstring is the summary in the OpenAPI document.
     async def authorized(call: IamCall) -> Answer:
-        if not call.caller.principal.is_administrator:
+        if not call.caller.identity.is_root:
             raise Denied("Only root can manage accounts.")
         return await handler(call)
 

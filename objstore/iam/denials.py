@@ -92,7 +92,7 @@ class DenialLog:
 
     async def list_refused_requests(self, call: IamCall) -> Answer:
         """List the denials on the caller's buckets, or for root all, newest first."""
-        is_root = call.caller.principal.is_administrator
+        is_root = call.caller.identity.is_root
         latest = sorted(_merged(await self.gather()), key=lambda one: one.at, reverse=True)
         shown = (
             latest

@@ -74,7 +74,7 @@ class SimulationActions:
         if ":role/" in arn or ":group/" in arn or ":assumed-role/" in arn:
             raise InvalidInput("PolicySourceArn must be the ARN of a user.")
         account, name = call.account, arn.rpartition("/")[2]
-        is_root = call.caller.principal.is_administrator
+        is_root = call.caller.identity.is_root
         if is_root and arn.count(":") == _ARN_COLONS:
             account = self._directory.account_numbered(arn.split(":")[4]) or account
         caller = self._directory.user_caller(account, name)
@@ -147,4 +147,4 @@ class SimulationActions:
 
 def _may_inspect(call: IamCall, bucket: BucketRecord | None) -> bool:
     """Tell whether the result may depend on a bucket's objects and name statements of its policy."""
-    return bucket is None or call.caller.principal.is_administrator or bucket.owner == call.account
+    return bucket is None or call.caller.identity.is_root or bucket.owner == call.account

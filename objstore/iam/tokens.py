@@ -246,6 +246,9 @@ def _trusts_caller(call: IamCall, role: Role, action: str) -> bool:
     """
     caller, trust = call.caller, _trust_of(role)
     question = _question(call, role, action)
+    if not caller.identity.is_root:
+        principal = replace(caller.principal, is_administrator=False)
+        question = replace(question, principal=principal)
     both = decide(question, caller.rights("", trust))
     is_final = both.is_allowed or both.statement is not None
     if is_final or caller.principal.is_account or role.account != call.account:

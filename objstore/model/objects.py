@@ -85,6 +85,10 @@ class Identity(msgspec.Struct, frozen=True):
     canonical_id: CanonicalId
     account_id: AccountId
     is_root: bool = False
+    """Whether the credentials have all of root's permissions. Only they get root's exceptions, which no policy can grant.
+
+    It is false for a session, service account or share link of root that has a policy.
+    """
 
     @property
     def is_anonymous(self) -> bool:

@@ -112,6 +112,11 @@ class Caller:
         return tuple(prefixes), frozenset(literals)
 
     @property
+    def reaches_all_accounts(self) -> bool:
+        """Whether policies can allow the caller the buckets of any account. This selects candidates, and grants nothing."""
+        return self.principal.is_administrator
+
+    @property
     def arn(self) -> str:
         """The caller's ARN. For an assumed role this is the session's ARN, whereas `aws:PrincipalArn` is the role's."""
         names = self.principal.names.items()
@@ -308,7 +313,7 @@ def in_session(
 
     `tags` are the session tags. Each overrides the principal's tag with the same key.
     """
-    principal = caller.principal
+    principal, is_root = caller.principal, caller.identity.is_root and policies is None
     if policies is not None and caller.facts["aws:principaltype"] != ("AssumedRole",):
         # A resource policy that names the user does not name this session.
         names = {name: min(reach, Reach.PARENT) for name, reach in principal.names.items()}
@@ -319,7 +324,7 @@ def in_session(
     }
     return replace(
         caller,
-        identity=msgspec.structs.replace(caller.identity, access_key=access_key),
+        identity=msgspec.structs.replace(caller.identity, access_key=access_key, is_root=is_root),
         principal=principal,
         facts={**caller.facts, **_tag_facts(tags), **facts},
         session=policies,

@@ -1,6 +1,7 @@
 """Policy evaluation: allow or deny one action on one resource, and name the statement that decided (`docs/s3-rules.md` rule 7.4).
 
-1. An explicit Deny in any policy denies. The bucket owner can still read, replace and delete the bucket policy.
+1. An explicit Deny in any policy denies. The bucket owner can still read, replace and delete the bucket policy, unless
+   a session policy limits it.
 2. Within the account that owns the resource, an Allow in an identity policy or in the resource policy is enough. Between
    accounts both must allow.
 3. The permissions boundary and the session policy must allow the request too. The exception is a resource policy of the same
@@ -86,7 +87,9 @@ def decide(request: AuthorizationRequest, rights: ApplicablePolicies) -> Decisio
     resource = _match(of_resource, request) if of_resource else _NO_MATCH
     is_owner = principal.is_account and principal.account == rights.owner_account
     if resource.deny and not (
-        request.action in _POLICY_ACTIONS and (is_owner or principal.is_administrator)
+        request.action in _POLICY_ACTIONS
+        and (is_owner or principal.is_administrator)
+        and rights.session is None
     ):
         return Decision(False, Source.RESOURCE, resource.deny)
     identity = _match(rights.identity, request) if rights.identity else _NO_MATCH

@@ -71,7 +71,10 @@ class Principal(Struct, frozen=True):
     is_account: bool = False
     """Whether the principal is its account's root user, which may access the account's resources without an Allow statement."""
     is_administrator: bool = False
-    """Whether the principal is the server's administrator, which has full access to every account."""
+    """Whether the principal is the server's administrator, which has full access to every account.
+
+    A session policy can limit that access. Only policy evaluation reads this field; other code reads `Identity.is_root`.
+    """
     has_boundary: bool = False
     """Whether the principal has a permissions boundary.
 

@@ -23,7 +23,7 @@ from objstore.policy.caller import Caller
 from objstore.policy.decision import ApplicablePolicies, Decision, Source, decide
 from objstore.policy.document import compile_bucket_policy
 from objstore.policy.principals import bind_principals
-from objstore.policy.statement import AuthorizationRequest, Policy, Principal, Statement
+from objstore.policy.statement import AuthorizationRequest, Policy, Statement
 from objstore.s3.acl import WITH_LISTS, lists_of, owner_of, takes_acls
 from objstore.s3.auth_context import AuthorizationContext, Fact, FactAway, actions_of, resource_of
 from objstore.s3.operation import Access
@@ -126,7 +126,7 @@ def _require(asked: AuthorizationContext, action: str) -> None:
     if not decision.is_allowed:
         raise AccessDenied(_hint(asked, action)) from Refusal(asked, action, decision)
     if asked.bucket is not None and asked.bucket.configurations:
-        require_payer(asked.bucket, asked.caller.principal, asked.request)
+        require_payer(asked.bucket, asked.caller, asked.request)
 
 
 def about(
@@ -313,7 +313,7 @@ def _may_let_in(bucket: BucketRecord | None) -> bool:
 
 def _require_administrator(caller: Caller) -> None:
     """Refuse what is done with a bucket, and yet with none: no owner could allow it."""
-    if not caller.principal.is_administrator:
+    if not caller.identity.is_root:
         raise AccessDenied
 
 
@@ -331,8 +331,8 @@ def is_unrestricted(caller: Caller, bucket: BucketRecord | None) -> bool:
     if bucket is None:
         return True
     if bucket.policy or bucket.ownership in WITH_LISTS:
-        return principal.is_administrator and not bucket.policy
-    return principal.is_administrator or bucket.owner == principal.account
+        return caller.identity.is_root and not bucket.policy
+    return caller.identity.is_root or bucket.owner == principal.account
 
 
 def check_expected_owner(expected: str | None, bucket: BucketRecord) -> None:
@@ -348,9 +348,10 @@ def check_expected_owner(expected: str | None, bucket: BucketRecord) -> None:
         raise AccessDenied
 
 
-def require_payer(bucket: BucketRecord, principal: Principal, request: S3Request) -> None:
+def require_payer(bucket: BucketRecord, caller: Caller, request: S3Request) -> None:
     """Requester Pays: deny anonymous callers, and other accounts unless they accept the charges. Nothing is billed."""
-    if principal.account == bucket.owner or principal.is_administrator:
+    principal = caller.principal
+    if principal.account == bucket.owner or caller.identity.is_root:
         return
     if not bucket.has_configuration("requestPayment"):
         return

@@ -114,6 +114,8 @@ class ListBucketsInput(msgspec.Struct, frozen=True, gc=False):
     after: str | None
     prefix: str | None
     bucket_region: str | None
+    of_all_accounts: bool = False
+    """Set by the server where it authorizes each bucket itself."""
 
 
 class CreateBucketInput(msgspec.Struct, frozen=True, gc=False):

@@ -47,7 +47,7 @@ def _keeps_policy_in_account(asked: AuthorizationContext) -> None:
     """As on AWS, no policy can hand the bucket policy to another account or to anonymous callers (s3 rule 7.4.4)."""
     if asked.bucket is not None and asked.operation.name in _ON_POLICY:
         principal = asked.caller.principal
-        if principal.account != asked.bucket.owner and not principal.is_administrator:
+        if principal.account != asked.bucket.owner and not asked.caller.identity.is_root:
             raise MethodNotAllowed(method=asked.request.method, resource_type="BUCKETPOLICY")
 
 

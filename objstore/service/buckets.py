@@ -86,7 +86,7 @@ class BucketService:
     async def list_buckets(self, call: Call, request: ListBucketsInput) -> ListBucketsOutput:
         """List the caller's buckets. Root sees all buckets (s3 rule 5.6)."""
         limit = request.max_buckets or BUCKETS_PER_PAGE_MAX
-        if call.identity.is_root:
+        if call.identity.is_root or request.of_all_accounts:
             found = await self._find_any(request, limit + 1)
         else:  # read only the caller's buckets, so that the cost does not grow with the number of tenants
             region = self._region_asked(request.bucket_region)

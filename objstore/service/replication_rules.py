@@ -109,7 +109,7 @@ class ReplicationRules:
 
     async def require_may_define(self, caller: Caller, target: Target) -> None:
         """Raise `AccessDenied` if a definition would give the caller the server's credentials or the replicas of others."""
-        if target.kind != "s3" or (caller.identity.is_root and not caller.has_limits):
+        if target.kind != "s3" or caller.identity.is_root:
             return
         if target.uses_server_credentials:
             raise AccessDenied("Only root can give a target the server's AWS credentials.")

@@ -109,9 +109,9 @@ def _counts(usage: Usage) -> dict[str, int]:
 
 async def _data_usage(request: AdminRequest) -> dict[str, Any]:
     """Return the exact usage of the buckets that the caller may list. `mc stat` shows zeros if this route fails."""
-    is_root = request.call.caller.identity.is_root
+    is_wide = request.call.caller.reaches_all_accounts
     registry = request.backend.registry
-    buckets = await (_all_buckets(request) if is_root else registry.owned_by(request.call.account))
+    buckets = await (_all_buckets(request) if is_wide else registry.owned_by(request.call.account))
     listable = [one for one in buckets if _may_on_bucket(request, "s3:ListBucket", one)]
     usage = await _usage(request, listable)
     total = _total(usage)
