@@ -70,6 +70,10 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     """Size of the parts of incomplete multipart uploads."""
     snapshot_bytes: int | None = None
     """Size of the overwritten and deleted objects that snapshots keep. It counts toward the quota."""
+    shared_bytes: int | None = None
+    """Size of the renamed and restored versions that the quota counts together with their source, and not again."""
+    used_bytes: int | None = None
+    """What the quota counts: `bytes`, `upload_bytes` and `snapshot_bytes`, less `shared_bytes`."""
     quota_bytes: int | None
     quota_objects: int | None
     is_public: bool
@@ -185,6 +189,8 @@ class BucketViews:
             bytes=usage.size_bytes,
             upload_bytes=usage.part_bytes,
             snapshot_bytes=usage.snapshot_bytes,
+            shared_bytes=usage.shared_bytes,
+            used_bytes=usage.used_bytes,
             growth=list(_growth(samples, record.bucket_id, usage)),
         )
 

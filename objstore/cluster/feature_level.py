@@ -171,6 +171,11 @@ class FeatureGate:
             await self._raise_to(feature.level, feature.name, only_if_new=True)
         return await self.level() >= feature.level
 
+    async def is_supported(self, feature: Feature) -> bool:
+        """Predict whether `require` would succeed."""
+        outdated = await self._outdated(await self.level(), feature.level)
+        return all(node.is_removed for node in outdated)
+
     async def finalize(self) -> Finalized:
         """Increase the feature level to the highest that this release supports. Raises `InvalidArgument` if a node is too old."""
         previous = await self.level()

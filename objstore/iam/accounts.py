@@ -23,7 +23,7 @@ from objstore.iam.record_store import LoadedEntity
 from objstore.iam.records import AccessKey, Account, Kind, account_id_of, account_named
 from objstore.iam.users import KEYS_MAX, named_key, new_key
 from objstore.model.names import CanonicalId
-from objstore.model.objects import BucketRecord, Quota
+from objstore.model.objects import BucketRecord, Quota, Usage
 from objstore.s3.dates import iso_date
 
 __all__ = ["AccountActions"]
@@ -39,10 +39,10 @@ class AccountActions:
         self,
         directory: Directory,
         buckets_of: Callable[[CanonicalId], Awaitable[Sequence[BucketRecord]]],
-        usage_of: Callable[[CanonicalId], Awaitable[tuple[int, int]]],
+        usage_of: Callable[[CanonicalId], Awaitable[Usage]],
         is_in_settings: Callable[[str], bool],
     ) -> None:
-        """`usage_of` returns bytes and objects. `is_in_settings` is true for an account whose keys are in the settings."""
+        """`is_in_settings` is true for an account whose keys are in the settings."""
         self._directory = directory
         self._usage_of = usage_of
         self._buckets_of = buckets_of
@@ -111,10 +111,12 @@ class AccountActions:
             await self._held(call)
         account = account_named(name)
         quota = self._directory.quota_of(account) or Quota()
-        size, objects = await self._usage_of(account)
+        usage = await self._usage_of(account)
         limits = {"Bytes": quota.bytes_max, "Objects": quota.objects_max}
         shown = {limit: value for limit, value in limits.items() if value is not None}
-        return {"UsedBytes": size, "UsedObjects": objects, **shown}
+        parts = {"SnapshotBytes": usage.snapshot_bytes, "SharedBytes": usage.shared_bytes}
+        shown |= {part: size for part, size in parts.items() if size}
+        return {"UsedBytes": usage.used_bytes, "UsedObjects": usage.versions, **shown}
 
     async def _put_quota(self, call: IamCall) -> Answer:
         """A request without limits removes the quota. Existing data is kept if it exceeds the new quota."""

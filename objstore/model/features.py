@@ -31,6 +31,7 @@ __all__ = [
     "PACKED_RECORDS",
     "POINT_IN_TIME_RESTORE",
     "REPLICATION_TRACKING",
+    "SHARED_CHARGES",
     "SNAPSHOTS",
     "SPREAD_BUCKETS",
     "SUPPORTED_LEVEL",
@@ -146,7 +147,14 @@ BATCHED_PURGES: Final = Feature(
 PACKED_RECORDS: Final = Feature("packed catalog records", 4, ())
 """Catalog format 6. The form is local to each file, but it would prevent the rollback of a node."""
 
+SHARED_CHARGES: Final = Feature(
+    "renames and restores that quotas count once",
+    4,
+    ("RestoreVersion", "RenameKey.shares_charge", "ObjectVersion.charge"),
+)
+
 FEATURES: Final = (
+    SHARED_CHARGES,
     PACKED_RECORDS,
     BATCHED_PURGES,
     SNAPSHOTS,

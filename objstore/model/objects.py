@@ -39,6 +39,7 @@ from objstore.model.object_lock import ObjectLock
 __all__ = [
     "Body",
     "BucketRecord",
+    "Charge",
     "Conditions",
     "Extent",
     "ExtentBody",
@@ -203,6 +204,15 @@ class ObjectAttributes(msgspec.Struct, frozen=True, gc=False):
     encryption: Encryption | None = None
 
 
+class Charge(msgspec.Struct, frozen=True, array_like=True):
+    """The quota charge that a renamed or restored version shares with its source (`objstore.model.charges`)."""
+
+    key: ObjectKey
+    """The reserved key of the row that counts the charge's holders."""
+    is_rewritten: bool = False
+    """Whether the version's data is not linked to that of the charge's first version."""
+
+
 class ObjectVersion(msgspec.Struct, frozen=True, array_like=True):
     """One version of a key: an object or a delete marker."""
 
@@ -229,6 +239,8 @@ class ObjectVersion(msgspec.Struct, frozen=True, array_like=True):
     origin: Origin | None = None
     arrived: Instant | None = None
     """When this store received it, if `last_modified` follows the clock of another store."""
+    charge: Charge | None = None
+    """Set by the catalog if quotas count this version together with others."""
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True):
@@ -362,11 +374,13 @@ class Usage(msgspec.Struct, frozen=True, array_like=True):
     """Bytes of parts of open uploads."""
     snapshot_bytes: int = 0
     """Bytes of versions that have left the bucket, and that its snapshots keep."""
+    shared_bytes: int = 0
+    """Bytes that the fields above count more than once, because renamed and restored versions repeat their source."""
 
     @property
     def used_bytes(self) -> int:
         """The bytes that count toward a quota."""
-        return self.size_bytes + self.part_bytes + self.snapshot_bytes
+        return max(self.size_bytes + self.snapshot_bytes - self.shared_bytes, 0) + self.part_bytes
 
 
 class PublicAccessBlock(msgspec.Struct, frozen=True, array_like=True):

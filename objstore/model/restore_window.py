@@ -17,6 +17,7 @@ from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import ObjectKey, VersionId
 
 __all__ = [
+    "CHARGES",
     "KEPT",
     "NEVER",
     "RESERVED",
@@ -35,6 +36,8 @@ RESERVED: Final = b"\xff"
 """The first byte of every catalog key that is not an object key."""
 RETIRED: Final = RESERVED + b"\x01"
 KEPT: Final = RESERVED + b"\x02"
+CHARGES: Final = RESERVED + b"\x03"
+"""The key of the totals of shared quota charges. The key of each charge adds 8 bytes and an object key."""
 TOTALS_KEY: Final = ObjectKey(RESERVED + b"\x00")
 """The key of the row that counts the retired versions of one bucket partition."""
 NEVER: Final = Instant(2**62)
@@ -57,7 +60,9 @@ class RestoreWindow(Struct, frozen=True, array_like=True):
 
 
 def object_key_of(key: bytes) -> ObjectKey:
-    """Return the key of a catalog row without the prefix `RETIRED` or `KEPT`."""
+    """Return the key of a catalog row without its reserved prefix."""
+    if key.startswith(CHARGES):
+        return ObjectKey(key[len(CHARGES) + 8 :])
     return ObjectKey(key[len(RETIRED) :] if key.startswith((RETIRED, KEPT)) else key)
 
 

@@ -316,6 +316,8 @@ class QuotaOutput(msgspec.Struct, frozen=True, gc=False):
     quota: Quota
     used_bytes: int
     used_objects: int
+    snapshot_bytes: int = 0
+    shared_bytes: int = 0
 
 
 class AclOutput(msgspec.Struct, frozen=True, gc=False):

@@ -9,16 +9,19 @@ Accounts without a quota incur no overhead.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from itertools import count
 from typing import TypeVar
 
 import msgspec
 
 from objstore.metadata.catalog import Catalog
-from objstore.model.errors import QuotaExceeded
+from objstore.metadata.lookups import sum_usages
+from objstore.model.errors import QuotaExceeded, Unavailable
 from objstore.model.instant import Clock
 from objstore.model.names import BucketId, CanonicalId
-from objstore.model.objects import BucketRecord, Quota
+from objstore.model.objects import BucketRecord, Quota, Usage
+from objstore.service.quota import retention_note
 from objstore.service.registry import BucketRegistry
 from objstore.service.writes_in_flight import InFlight, WritesInFlight
 from objstore.tasks import shielded
@@ -68,9 +71,11 @@ class AccountQuotas:
                 return await write(bucket)
             return await write(await self._look(bucket, number, quota, size))
         except QuotaExceeded as error:
-            raise QuotaExceeded(
-                "The request would exceed the quota of the bucket or its account."
-            ) from error
+            message = "The request would exceed the quota of the bucket or its account."
+            if "objects_max" not in error.detail:
+                with suppress(Unavailable):
+                    message += retention_note(await self.used(owner))
+            raise QuotaExceeded(message) from error
         finally:
             if self.under_way is self.own_writes:
                 self.own_writes.remove(owner, number)
@@ -105,7 +110,7 @@ class AccountQuotas:
         """Return the bucket unchanged if the write certainly fits. Otherwise, cap its quota at what the account has left."""
         elsewhere = await self.used(bucket.owner, but=bucket.bucket_id)
         here = await self._catalog.usage(bucket)
-        taken = elsewhere[0] + begun[0], elsewhere[1] + begun[1]
+        taken = elsewhere.used_bytes + begun[0], elsewhere.versions + begun[1]
         if size is not None:
             size_then = taken[0] + here.used_bytes + size
             objects_then = taken[1] + here.versions + 1
@@ -118,15 +123,10 @@ class AccountQuotas:
         )
         return msgspec.structs.replace(bucket, quota=left)
 
-    async def used(self, owner: CanonicalId, *, but: BucketId | None = None) -> tuple[int, int]:
-        """Return the bytes and the object count of an account's buckets, except the bucket `but`."""
-        size = objects = 0
-        for bucket in await self._registry.owned_by(owner):
-            if bucket.bucket_id != but:
-                usage = await self._catalog.usage(bucket)
-                size += usage.used_bytes
-                objects += usage.versions
-        return size, objects
+    async def used(self, owner: CanonicalId, *, but: BucketId | None = None) -> Usage:
+        """Return the total usage of an account's buckets, except the bucket `but`."""
+        buckets = [one for one in await self._registry.owned_by(owner) if one.bucket_id != but]
+        return sum_usages([Usage(), *[await self._catalog.usage(one) for one in buckets]])
 
 
 def _fits(amount: int, limit: int | None) -> bool:

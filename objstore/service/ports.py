@@ -11,6 +11,7 @@ from typing import Any, Final, Protocol, TypeAlias
 import msgspec
 
 from objstore.model.changes import Actor, Cause
+from objstore.model.charges import SourceAddress
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import (
@@ -305,6 +306,8 @@ class Call(msgspec.Struct, frozen=True):
     """Whether the write is already counted against the account's quota."""
     may_write_reserved: bool = False
     """Whether the call may change the catalog object of an Iceberg warehouse."""
+    restores: SourceAddress | None = None
+    """The version of the same key whose bytes the call writes again. Quotas count the two together."""
 
     def actor(self) -> Actor | None:
         """Return the author of a command that is about to be submitted, or None if the bucket does not record it."""

@@ -8,15 +8,21 @@ from __future__ import annotations
 from contextlib import suppress
 
 from objstore.metadata.catalog import Catalog
-from objstore.model.errors import AccessDenied, CorruptRecord, InvalidPart, QuotaExceeded
+from objstore.model.errors import (
+    AccessDenied,
+    CorruptRecord,
+    InvalidPart,
+    QuotaExceeded,
+    Unavailable,
+)
 from objstore.model.names import ObjectKey
-from objstore.model.objects import BucketRecord, Quota, Upload, Versioning
+from objstore.model.objects import BucketRecord, Quota, Upload, Usage, Versioning
 from objstore.s3.inputs import BucketInput, PutBucketQuotaInput
 from objstore.s3.outputs import EmptyOutput, QuotaOutput
 from objstore.service.ports import Call
 from objstore.service.registry import BucketRegistry
 
-__all__ = ["QuotaService", "judge_room", "judge_room_for_part"]
+__all__ = ["QuotaService", "explained", "judge_room", "judge_room_for_part", "retention_note"]
 
 
 class QuotaService:
@@ -28,7 +34,8 @@ class QuotaService:
 
     async def get_bucket_quota(self, call: Call, _: BucketInput) -> QuotaOutput:
         usage = await self._catalog.usage(call.bucket)
-        return QuotaOutput(call.bucket.quota or Quota(), usage.used_bytes, usage.versions)
+        sizes = usage.snapshot_bytes, usage.shared_bytes
+        return QuotaOutput(call.bucket.quota or Quota(), usage.used_bytes, usage.versions, *sizes)
 
     async def put_bucket_quota(self, call: Call, request: PutBucketQuotaInput) -> EmptyOutput:
         """Set the limits. A bucket that exceeds them keeps its objects. Raises `AccessDenied` unless the caller is root."""
@@ -37,6 +44,27 @@ class QuotaService:
         quota = None if request.quota == Quota() else request.quota
         await self._registry.update(call.bucket, quota=quota)
         return EmptyOutput()
+
+
+def retention_note(usage: Usage) -> str:
+    """Return the sentences that a quota error adds about snapshots, with a leading space. Empty if they retain nothing."""
+    if not usage.snapshot_bytes:
+        return ""
+    note = f" Snapshots retain {usage.snapshot_bytes:,} bytes of deleted and overwritten objects, which count toward the quota."
+    if usage.shared_bytes:
+        note += f" {usage.shared_bytes:,} bytes of renamed and restored objects count only once."
+    return note
+
+
+async def explained(catalog: Catalog, bucket: BucketRecord, error: QuotaExceeded) -> QuotaExceeded:
+    """Add what snapshots retain to an error. The catalog cannot, because its results must be the same in all releases."""
+    if bucket.has_snapshots and "bytes_max" in error.detail:
+        with suppress(Unavailable):
+            if note := retention_note(await catalog.usage(bucket)):
+                return QuotaExceeded(
+                    f"The request would exceed the bucket's quota.{note}", **error.detail
+                )
+    return error
 
 
 async def judge_room(
@@ -51,7 +79,8 @@ async def judge_room(
     except CorruptRecord:
         return  # A damaged record can be replaced, and the commit knows its size.
     is_replaced = state.version is not None and state.versioning is not Versioning.ENABLED
-    _judge(bucket, excess - (state.version.size if state.version and is_replaced else 0))
+    excess -= state.version.size if state.version and is_replaced else 0
+    await _judge(catalog, bucket, excess)
 
 
 async def judge_room_for_part(
@@ -65,7 +94,7 @@ async def judge_room_for_part(
     with suppress(InvalidPart, CorruptRecord):
         parts = await catalog.find_parts(bucket, upload.key, upload.upload_id, [number])
         replaced = sum(part.size for part in parts)
-    _judge(bucket, excess - replaced)
+    await _judge(catalog, bucket, excess - replaced)
 
 
 async def _excess(catalog: Catalog, bucket: BucketRecord, size: int | None) -> int:
@@ -77,7 +106,7 @@ async def _excess(catalog: Catalog, bucket: BucketRecord, size: int | None) -> i
     return usage.used_bytes + size - limit
 
 
-def _judge(bucket: BucketRecord, excess: int) -> None:
+async def _judge(catalog: Catalog, bucket: BucketRecord, excess: int) -> None:
     limit = None if bucket.quota is None else bucket.quota.bytes_max
     if limit is not None and excess > 0:
-        raise QuotaExceeded(bytes_max=limit)
+        raise await explained(catalog, bucket, QuotaExceeded(bytes_max=limit))

@@ -58,6 +58,7 @@ TRAITS = {
     "MergeVersion": WRITE,
     "CopyVersion": f"{WRITE} visits_parts",
     "RenameKey": f"{WRITE} visits_parts",
+    "RestoreVersion": f"{WRITE} visits_parts",
     "DeleteKey": "frees_space changes_history",
     "DeleteVersion": "frees_space changes_history",
     "SetTags": "needs_space",

@@ -573,6 +573,10 @@ async def update_quota(
     shown = await read()
     for name in _LIMITS:
         echo(f"{name:<8} {shown[f'Used{name}']} of {shown.get(name, 'no limit')}")
+    if size := shown.get("SnapshotBytes"):
+        echo(f"Snapshots retain {size} bytes of deleted and overwritten objects.")
+    if size := shown.get("SharedBytes"):
+        echo(f"{size} bytes of renamed and restored objects count only once.")
 
 
 def _parse_limit(name: str, text: str) -> str:

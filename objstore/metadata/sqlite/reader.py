@@ -113,20 +113,25 @@ class CatalogReader:
     ) -> list[BucketPartitionView]:
         """Return the state of a bucket in each of the given partitions of this catalog file.
 
-        One statement reads all partitions, so their states are consistent. Only the bytes that bucket snapshots retain are read
-        separately. Raises `NoSuchBucket` if the bucket is missing or closed for deletion in any of the partitions.
+        One transaction reads all partitions, so their states are consistent. Raises `NoSuchBucket` if the bucket is missing or
+        closed for deletion in any of the partitions.
         """
-        found: dict[Any, Any] = {
-            row[0]: row for row in self._execute(sql.READ_BUCKETS, (bucket_id,))
-        }
-        rows = _each_of(found, partitions)
-        if self._supports_snapshots():
-            rows = [
-                (*row, self._execute(snapshot_rows.RETAINED_BYTES, row[1:2]).get) for row in rows
+        self._execute("SAVEPOINT buckets")
+        try:
+            rows: list[Any] = self._execute(sql.READ_BUCKETS, (bucket_id,)).fetchall()
+            return [
+                BucketPartitionView(row[1], *versioning_in(row[2]), self._usage(row[1], row[3:]))
+                for row in _each_of({row[0]: row for row in rows}, partitions)
             ]
-        return [
-            BucketPartitionView(row[1], *versioning_in(row[2]), Usage(*row[3:])) for row in rows
-        ]
+        finally:
+            self._execute("RELEASE buckets")
+
+    def _usage(self, number: int, counters: Sequence[int]) -> Usage:
+        retained = 0
+        if self._supports_snapshots():
+            retained = self._execute(snapshot_rows.RETAINED_BYTES, (number,)).get
+        shared = self._execute(sql.READ_SHARED_BYTES, (number,)).get or 0
+        return Usage(*counters, retained, shared)
 
     def bucket_numbers(self, bucket_id: BucketId, partitions: Sequence[PartitionId]) -> list[int]:
         """Return the row IDs by which this catalog file's tables refer to the given partitions of a bucket.

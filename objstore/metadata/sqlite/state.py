@@ -28,6 +28,7 @@ from objstore.metadata.sqlite.file import (
 from objstore.metadata.sqlite.packed_records import PackingPermit, RecordPacker
 from objstore.metadata.sqlite.row_buffer import RowBuffer
 from objstore.metadata.sqlite.snapshot_rows import ENTRIES, SNAPSHOTS
+from objstore.metadata.state_machine.charges import load_charges
 from objstore.metadata.state_machine.objects import has_lost_shards
 from objstore.metadata.state_machine.records import (
     COMPLETED_CODEC,
@@ -178,6 +179,7 @@ class SqlState:
                     self._connection, snapshot_rows.OF_BUCKET, number
                 )
                 bucket.usage.snapshot_bytes = sum(one.retained_bytes for one in bucket.snapshots)
+            load_charges(self, bucket)
             self._buckets[bucket_id] = bucket
         return bucket
 
@@ -218,9 +220,10 @@ class SqlState:
             self._execute(sql.REMOVE_CHANGES, (bucket.number, bucket.log.end))
             self._execute(sql.DROP_LOG, (bucket.number,))
             self.drop_tombstones(bucket)
-        # Parts can outlive a damaged record. The next bucket partition with this number must not inherit them.
+        # Parts and charges can outlive a damaged record. The next bucket partition with this number must not inherit them.
         self._execute(sql.DROP_INLINE_OF_PARTS, (bucket.number,))
         self._execute(sql.DROP_PARTS, (bucket.number,))
+        self._execute(sql.DROP_CHARGES, (bucket.number,))
         self._execute(sql.DROP_FINISHED, (bucket.number,))
         self._execute(sql.DROP_BUCKET, (bucket.number,))
         self._buckets.pop(bucket.bucket_id, None)

@@ -52,6 +52,10 @@ DROP_BUCKET: Final = "DELETE FROM shards WHERE number=?"
 DROP_INLINE_OF_PARTS: Final = (
     "DELETE FROM inline WHERE id IN (SELECT inline_id FROM parts WHERE shard=?)"
 )
+DROP_CHARGES: Final = "DELETE FROM versions WHERE shard=? AND key>=x'ff03'"
+READ_SHARED_BYTES: Final = (
+    "SELECT CAST(etag AS INTEGER) FROM versions WHERE shard=? AND key=x'ff03'"
+)
 DROP_PARTS: Final = "DELETE FROM parts WHERE shard=?"
 DROP_FINISHED: Final = "DELETE FROM finished WHERE shard=?"
 

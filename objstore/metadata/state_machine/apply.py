@@ -62,6 +62,7 @@ from objstore.metadata.state_machine.commands import (
     RenameKey,
     ReopenShard,
     ReplaceExtent,
+    RestoreVersion,
     RewrapKey,
     SetLegalHold,
     SetRetention,
@@ -72,7 +73,7 @@ from objstore.metadata.state_machine.commands import (
     UpdateAttributes,
     WalkBucket,
 )
-from objstore.metadata.state_machine.copies import copy_version, rename_key
+from objstore.metadata.state_machine.copies import copy_version, rename_key, restore_version
 from objstore.metadata.state_machine.due import update_due_index
 from objstore.metadata.state_machine.lifecycle import (
     abort_idle_upload,
@@ -148,6 +149,7 @@ _ON_BUCKET: Final[
     MergeVersion: merge_version,
     CopyVersion: copy_version,
     RenameKey: rename_key,
+    RestoreVersion: restore_version,
     MarkDeletions: mark_deletions,
     MarkReplication: mark_replication,
     DeleteKey: delete_key,

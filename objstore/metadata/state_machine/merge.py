@@ -275,7 +275,7 @@ def _admitted(
     if not is_upload:
         check_encryption(bucket.settings, version.encryption)
     if command.quota is not None:
-        check_quota(command.quota, bucket, 0 if is_upload else version.size, replaced)
+        check_quota(state, command.quota, bucket, 0 if is_upload else version.size, replaced)
     defaulted = with_default_retention(bucket, version, version.last_modified)
     return version if (version.origin or NO_ORIGIN).stamps.retention else defaulted
 

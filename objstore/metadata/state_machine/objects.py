@@ -18,6 +18,7 @@ from typing import Final
 import msgspec
 
 from objstore.metadata.state_machine.changes import record_change
+from objstore.metadata.state_machine.charges import is_shared, join_charge, leave_charge
 from objstore.metadata.state_machine.commands import (
     CompleteUpload,
     Deleted,
@@ -46,6 +47,7 @@ from objstore.metadata.state_machine.records import (
 from objstore.metadata.state_machine.removal import release_data, removable_version
 from objstore.metadata.state_machine.retired import arrival_after, retire
 from objstore.metadata.state_machine.snapshot_entries import (
+    entries_for,
     hide_promoted,
     may_be_in_snapshot,
     record_replaced,
@@ -85,6 +87,7 @@ __all__ = [
     "install",
     "is_same_write",
     "key_text",
+    "may_stay_counted",
     "put_version",
     "remove_current",
     "set_lock",
@@ -112,7 +115,7 @@ def put_version(state: CatalogState, bucket: BucketPartition, command: PutVersio
     check_conditions(command.conditions, current, version.key)
     if command.quota is not None:
         replaced = _replaced_null(state, bucket, version.key, current)
-        check_quota(command.quota, bucket, version.size, replaced)
+        check_quota(state, command.quota, bucket, 0 if version.charge else version.size, replaced)
     return install(state, bucket, command, version, current=current)
 
 
@@ -139,11 +142,15 @@ def check_conditions(conditions: Conditions, current: VersionRow | None, key: Ob
 
 
 def check_quota(
-    quota: Quota, bucket: BucketPartition, added_bytes: int, replaced: VersionRow | None
+    state: CatalogState,
+    quota: Quota,
+    bucket: BucketPartition,
+    added_bytes: int,
+    replaced: VersionRow | None,
 ) -> None:
     """Reject a write that would exceed the bucket's quota. A write that does not increase usage is always allowed."""
     usage = bucket.usage
-    is_kept = replaced is None or may_be_in_snapshot(bucket, replaced)
+    is_kept = replaced is None or may_stay_counted(state, bucket, replaced)
     growth = added_bytes - (0 if replaced is None or is_kept else replaced.size)
     limit = quota.bytes_max
     if limit is not None and growth > 0 and usage.freeze().used_bytes + growth > limit:
@@ -152,6 +159,11 @@ def check_quota(
     limit = quota.objects_max
     if limit is not None and is_new and usage.versions >= limit:
         raise QuotaExceeded(objects_max=limit)
+
+
+def may_stay_counted(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> bool:
+    """Return whether quotas may still count the bytes of a version after its removal."""
+    return may_be_in_snapshot(bucket, row) or is_shared(state, bucket, row)
 
 
 def check_upload_quota(
@@ -163,7 +175,7 @@ def check_upload_quota(
     """Check the quota when a multipart upload completes. Only the object count can grow: the parts' bytes are already counted."""
     if command.quota is not None:
         replaced = _replaced_null(state, bucket, command.key, current)
-        check_quota(command.quota, bucket, 0, replaced)
+        check_quota(state, command.quota, bucket, 0, replaced)
 
 
 def install(
@@ -188,6 +200,8 @@ def install(
     replaced = _replaced_null(state, bucket, key, current)
     removed = None if replaced is None else removable_version(bucket, replaced)
     # Writes begin here.
+    if version.charge is not None:
+        join_charge(state, bucket, version.charge, version.size)
     sequence = state.next_sequence()
     last_modified = _after(latest, at)
     body = version.body
@@ -452,6 +466,8 @@ def _release_version(
     columns of `row` have no checksum.
     """
     usage = bucket.usage
+    if bucket.charges and version is not None and not entries_for(state, bucket, row):
+        leave_charge(state, bucket, version)
     is_retired = (bucket.settings is not None or bucket.snapshots) and retire(
         state, bucket, row, at
     )

@@ -18,6 +18,7 @@ from objstore.metadata.state_machine.commands import (
     Done,
     PutPart,
     PutVersion,
+    RestoreVersion,
     Written,
 )
 from objstore.metadata.state_machine.objects import is_same_write
@@ -49,7 +50,7 @@ def replayed_result(
         return None
     # A cluster's leader may have lowered the command's time when it first proposed it.
     not_before = Instant(0) if is_cluster_entry else command.at
-    if type(command) is PutVersion:
+    if type(command) is PutVersion or type(command) is RestoreVersion:
         version_id = command.version.version_id
         if row := _version(state, bucket, command.version.key, version_id, not_before):
             return Written(version_id, Instant(row.last_modified), Versioning.ENABLED, row.sequence)

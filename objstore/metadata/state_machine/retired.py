@@ -20,9 +20,10 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from objstore.metadata.state_machine.charges import leave_charge
 from objstore.metadata.state_machine.records import DueEntry, VersionRow, version_of, version_row
 from objstore.metadata.state_machine.removal import release_data, version_unless_lost
-from objstore.metadata.state_machine.snapshot_entries import may_be_in_snapshot, redirect_entries
+from objstore.metadata.state_machine.snapshot_entries import entries_for, redirect_entries
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.errors import BucketNotEmpty, CorruptRecord
@@ -49,6 +50,7 @@ __all__ = [
     "follow_window",
     "release_all",
     "release_kept",
+    "retained_row",
     "retire",
     "retired_owner",
     "schedule_retired",
@@ -108,9 +110,7 @@ def drop_totals(state: CatalogState, bucket: BucketPartition) -> None:
 def retire(state: CatalogState, bucket: BucketPartition, row: VersionRow, at: Instant) -> bool:
     """Keep a deleted or overwritten version for point-in-time restore or a bucket snapshot. Return False if neither needs it."""
     has_window = bool(window_ms(bucket.settings))
-    entries = []
-    if may_be_in_snapshot(bucket, row):
-        entries = state.entries_of_version(bucket, row.key, row.version_id, "")
+    entries = entries_for(state, bucket, row)
     if not (has_window or entries):
         return False
     version = version_unless_lost(bucket, row)
@@ -146,13 +146,26 @@ def release_kept(
 ) -> None:
     """Free a deleted version after `entry`, the last bucket snapshot entry that referred to it, has been removed.
 
-    Does nothing if the version is still kept for point-in-time restore.
+    A version that is still kept for point-in-time restore stays, but quotas no longer count it.
     """
-    row = state.noncurrent(bucket, ObjectKey(KEPT + entry.key), VersionId(entry.retired_id))
-    if row is not None:
-        version = version_unless_lost(bucket, row)
+    row = retained_row(state, bucket, entry)
+    if row is None or not (bucket.charges or row.key.startswith(KEPT)):
+        return
+    version = version_unless_lost(bucket, row)
+    if version is not None:
+        leave_charge(state, bucket, version)
+    if row.key.startswith(KEPT):
         state.remove_noncurrent(bucket, row)
         release_data(state, bucket, row, version, at)
+
+
+def retained_row(
+    state: CatalogState, bucket: BucketPartition, entry: SnapshotEntry
+) -> VersionRow | None:
+    """Return the row that keeps the version of a snapshot entry since it has left the bucket."""
+    keys = (ObjectKey(space + entry.key) for space in (KEPT, RETIRED))
+    rows = (state.noncurrent(bucket, key, VersionId(entry.retired_id)) for key in keys)
+    return next(filter(None, rows), None)
 
 
 def schedule_retired(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:

@@ -24,6 +24,7 @@ from objstore.model.snapshots import ABSENT, SnapshotEntry, SnapshotRow, Snapsho
 
 __all__ = [
     "count_retained",
+    "entries_for",
     "hide_promoted",
     "may_be_in_snapshot",
     "newest_snapshot",
@@ -51,6 +52,15 @@ def may_be_in_snapshot(bucket: BucketPartition, row: VersionRow) -> bool:
     If not, no snapshot contains the version. This check does not query the database.
     """
     return bool(bucket.snapshots) and row.sequence < bucket.snapshots[-1].cut
+
+
+def entries_for(
+    state: CatalogState, bucket: BucketPartition, row: VersionRow
+) -> list[SnapshotEntry]:
+    """Return the entries that refer to a version that is leaving the bucket."""
+    if not may_be_in_snapshot(bucket, row):
+        return []
+    return state.entries_of_version(bucket, row.key, row.version_id, "")
 
 
 def record_replaced(state: CatalogState, bucket: BucketPartition, row: VersionRow) -> None:

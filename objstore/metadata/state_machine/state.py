@@ -48,6 +48,7 @@ class UsageCounters(Struct):
     uploads: int = 0
     part_bytes: int = 0
     snapshot_bytes: int = 0
+    shared_bytes: int = 0
 
     def freeze(self) -> Usage:
         return Usage(
@@ -58,6 +59,7 @@ class UsageCounters(Struct):
             uploads=self.uploads,
             part_bytes=self.part_bytes,
             snapshot_bytes=self.snapshot_bytes,
+            shared_bytes=self.shared_bytes,
         )
 
 
@@ -93,6 +95,8 @@ class BucketPartition(Struct):
     """Whether the partition has other replicas, from which a damaged record could be repaired. This field is not persisted."""
     snapshots: list[SnapshotRow] = field(default_factory=list)
     """The bucket snapshots that exist in this partition, sorted by ID. This is also the order in which they were taken."""
+    charges: int = 0
+    """The number of shared quota charges (`objstore.metadata.state_machine.charges`)."""
 
 
 class CatalogState(Protocol):

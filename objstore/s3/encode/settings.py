@@ -69,6 +69,9 @@ def quota(output: QuotaOutput, _request: S3Request) -> Reply:
     """Write GetBucketQuota, an objstore extension: the limits that are set, and the usage."""
     inner = optional_tags(Bytes=output.quota.bytes_max, Objects=output.quota.objects_max)
     inner += optional_tags(UsedBytes=output.used_bytes, UsedObjects=output.used_objects)
+    inner += optional_tags(
+        SnapshotBytes=output.snapshot_bytes or None, SharedBytes=output.shared_bytes or None
+    )
     return xml_reply("QuotaConfiguration", inner)
 
 

@@ -13,17 +13,18 @@ from objstore.cluster.drive_capacities import read_drive_counts
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import ObjstoreError, OperationAborted, QuotaExceeded
 from objstore.model.names import CanonicalId, DriveId
-from objstore.model.objects import BucketRecord, ObjectVersion, PartsBody, Quota, Scheme
+from objstore.model.objects import BucketRecord, ObjectVersion, PartsBody, Quota, Scheme, Usage
 from objstore.s3.storage_class import REDUCED
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.pitr.records import Demand
+from objstore.service.quota import retention_note
 from objstore.storage import Drive
 
 __all__ = ["RestoreCapacity"]
 
 _USAGE_S: Final = 5.0
 _ANY_SIZE: Final = 2**62
-_ORDER: Final = "Nothing was changed. A restore copies before it deletes, so both must fit at once. Snapshots count too."
+_ORDER: Final = "Nothing was changed. A restore copies before it deletes, so both must fit at once."
 
 
 class _Schemes(Protocol):
@@ -49,13 +50,15 @@ class RestoreCapacity:
         *,
         is_linked: bool = False,
         is_kept: bool = False,
+        is_counted: bool = False,
     ) -> None:
         """Count the next copy. Parts count in full until their upload replaces the old object. Links need no drive space.
 
-        `is_kept` means that a snapshot keeps the replaced object, which then still counts toward a quota in bytes.
+        `is_kept` means that quotas still count the replaced object's bytes, and `is_counted` that they already count the copy's.
         """
-        growth = source.size - (0 if replaced is None or is_kept else replaced.size)
-        needed = source.size if isinstance(source.body, PartsBody) else growth
+        size = 0 if is_counted else source.size
+        growth = size - (0 if replaced is None or is_kept else replaced.size)
+        needed = size if isinstance(source.body, PartsBody) else growth
         if needed > 0:
             peak = demand.net_bytes + needed
             demand.peak_bytes = peak if demand.peak_bytes is None else max(demand.peak_bytes, peak)
@@ -70,8 +73,7 @@ class RestoreCapacity:
         """Raise `QuotaExceeded` unless the copies fit. Return True if they fit only one at a time, in key order."""
         is_tight = False
         if bucket.quota is not None:
-            usage = await self.catalog.usage(bucket)
-            used = usage.used_bytes, usage.versions
+            used = await self.catalog.usage(bucket)
             is_tight = _require_within("bucket", bucket.quota, used, demand)
         if (quota := self.quota_of(bucket.owner)) is not None:
             used = await self.quotas.used(bucket.owner)
@@ -109,18 +111,20 @@ class RestoreCapacity:
         return sum(rooms) >= share * shards
 
 
-def _require_within(owner: str, quota: Quota, used: tuple[int, int], demand: Demand) -> bool:
-    def exceeded(amount: str) -> QuotaExceeded:
+def _require_within(owner: str, quota: Quota, used: Usage, demand: Demand) -> bool:
+    def exceeded(amount: str, note: str = "") -> QuotaExceeded:
         need = f"The copies add {amount}, which exceeds the quota of the {owner}."
-        return QuotaExceeded(f"{need} {_ORDER} Raise the quota, or restore one prefix at a time.")
+        return QuotaExceeded(
+            f"{need}{note} {_ORDER} Raise the quota, or restore one prefix at a time."
+        )
 
     limit = quota.objects_max
-    if limit is not None and demand.objects and used[1] + demand.objects > limit:
+    if limit is not None and demand.objects and used.versions + demand.objects > limit:
         raise exceeded(f"{demand.objects:,} to the number of objects")
-    is_tight = limit is not None and used[1] + demand.copies > limit
+    is_tight = limit is not None and used.versions + demand.copies > limit
     limit = quota.bytes_max
     if limit is None or demand.peak_bytes is None:
         return is_tight
-    if used[0] + demand.peak_bytes > limit:
-        raise exceeded(f"up to {max(demand.peak_bytes, 0):,} bytes")
-    return is_tight or used[0] + demand.gross_bytes > limit
+    if used.used_bytes + demand.peak_bytes > limit:
+        raise exceeded(f"up to {max(demand.peak_bytes, 0):,} bytes", retention_note(used))
+    return is_tight or used.used_bytes + demand.gross_bytes > limit

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import (
@@ -29,13 +29,14 @@ from objstore.metadata.state_machine.commands import (
     PutPart,
     PutVersion,
     RenameKey,
+    RestoreVersion,
     RewrapKey,
     SetLegalHold,
     SetRetention,
     SetTags,
     UpdateAttributes,
 )
-from objstore.model.errors import AccessDenied, check
+from objstore.model.errors import AccessDenied, QuotaExceeded, check
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord
@@ -44,6 +45,7 @@ from objstore.s3.configurations.object_lock import has_object_lock
 from objstore.s3.configurations.restore_window import RESTORE_WINDOW
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.ports import Call, Permission
+from objstore.service.quota import explained
 from objstore.service.writes.locking import LockedBuckets
 from objstore.service.writes.merge_rules import MergeRules
 from objstore.service.writes.validation import validate
@@ -61,6 +63,7 @@ CLIENT_COMMANDS: Final[dict[type[Command], tuple[str, ...]]] = {
     MergeVersion: _PUT + _DELETE,
     CopyVersion: _PUT,
     RenameKey: _PUT,
+    RestoreVersion: _PUT,
     CreateUpload: _PUT,
     PutPart: _PUT,
     CompleteUpload: _PUT,
@@ -103,6 +106,8 @@ class WritePath:
 
         A rename also needs `of_source`, the authorization to delete its source.
         """
+        if call.restores is not None and isinstance(command, PutVersion):
+            command = RestoreVersion(**asdict(command), source=call.restores)
         actions, keys = CLIENT_COMMANDS[type(command)], command.object_keys()
         key = keys[0]
         check(not call.bucket.snapshot, "a write is addressed to a snapshot")
@@ -118,6 +123,9 @@ class WritePath:
         elif isinstance(command, CompleteUpload) and command.provenance is not None:
             return await self._complete_merge(call, command)
         return await self._within_quota(call, key, command)
+
+    def has_quota(self, bucket: BucketRecord) -> bool:
+        return bucket.quota is not None or self._quotas.applies_to(bucket)
 
     def holding_quota(
         self, call: Call, size: int | None, write: Callable[[Call], Awaitable[_Result]]
@@ -140,14 +148,16 @@ class WritePath:
         self, call: Call, key: ObjectKey, command: Command
     ) -> Awaitable[CommandResult]:
         bucket = call.bucket
-        has_quota = bucket.quota is not None or self._quotas.applies_to(bucket)
-        if not has_quota or (size := command.quota_bytes()) is None:
+        if not self.has_quota(bucket) or (size := command.quota_bytes()) is None:
             return self._submit(bucket, key, command)
-        return self.holding_quota(
-            call,
-            size,
-            lambda held: self._submit(bucket, key, replace(command, quota=held.bucket.quota)),
-        )
+
+        async def submit(held: Call) -> CommandResult:
+            try:
+                return await self._submit(bucket, key, replace(command, quota=held.bucket.quota))
+            except QuotaExceeded as error:
+                raise await explained(self._catalog, bucket, error) from None
+
+        return self.holding_quota(call, size, submit)
 
     def _submit(
         self, bucket: BucketRecord, key: ObjectKey, command: Command

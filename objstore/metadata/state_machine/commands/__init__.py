@@ -55,6 +55,7 @@ from objstore.metadata.state_machine.commands.objects import (
     PutPart,
     PutVersion,
     RenameKey,
+    RestoreVersion,
     RewrapKey,
     SetLegalHold,
     SetRetention,
@@ -118,6 +119,7 @@ AnyCommand: TypeAlias = (
     | DropSnapshot
     | CopyVersion
     | RenameKey
+    | RestoreVersion
     | CloseShardForPurge
     | PurgeShard
     | PurgeTombstones

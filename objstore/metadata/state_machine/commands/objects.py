@@ -8,6 +8,7 @@ import msgspec
 
 from objstore.metadata.state_machine.commands.traits import COMMAND_BYTES, Command
 from objstore.model.changes import Actor
+from objstore.model.charges import SourceAddress
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.encryption import Encryption, WrappedKey
 from objstore.model.instant import Instant
@@ -95,6 +96,12 @@ class CopyVersion(PutVersion, frozen=True, array_like=True, tag=True, kw_only=Tr
         return len(self.parts)
 
 
+class RestoreVersion(CopyVersion, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Write a copy of a version of the same key, which shares the quota charge of that version if possible. Returns `Written`."""
+
+    source: SourceAddress
+
+
 class RenameKey(CopyVersion, frozen=True, array_like=True, tag=True, kw_only=True):
     """Rename an object: write a copy under the new key, and delete the key `source`. Returns `Written`.
 
@@ -112,6 +119,8 @@ class RenameKey(CopyVersion, frozen=True, array_like=True, tag=True, kw_only=Tru
     """A digest of the rename request's parameters. Reusing `token` with another digest raises `IdempotencyParameterMismatch`."""
     trusted_earliest: Instant | None = None
     """A lower bound on the current time, for checking the source's retention. If None, any retention counts as still running."""
+    shares_charge: bool = False
+    """Whether quotas count the new version together with its source."""
 
     def object_keys(self) -> tuple[ObjectKey, ...]:
         return self.version.key, self.source
