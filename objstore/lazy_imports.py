@@ -67,6 +67,7 @@ MAIN_PROCESS_MODULES: Final = (
     "objstore.integrity.scrub.local",
     "objstore.integrity.scrub.pruning",
     "objstore.integrity.scrub.run",
+    "objstore.integrity.scrub.search",
     "objstore.membership.voter_survey",
     "objstore.observability.endpoints",
     "objstore.outbound.senders.amqp",

@@ -13,7 +13,7 @@ from objstore.admin.principal import AdminPrincipal
 from objstore.integrity.scrub.service import Scrub
 from objstore.integrity.scrub.state import PassRecord, Result, ScrubState
 from objstore.model.instant import Instant
-from objstore.model.restore_window import object_key_of
+from objstore.model.restore_window import RETIRED, object_key_of
 from objstore.s3.dates import iso_date
 
 __all__ = ["ScrubView"]
@@ -94,11 +94,15 @@ class UnrecoverableObject(msgspec.Struct, frozen=True, kw_only=True):
     key: str
     """Empty if the damage is in the catalog and belongs to no known object."""
     version_id: str
-    """Empty for an open upload. It contains colons if only a restore window keeps the version."""
+    """Empty for an open upload. It contains colons if only a restore window or a snapshot keeps the version."""
     upload_id: str
     """Set if the damage is in a multipart upload or in one of its parts."""
     cause: str
     found: str
+    snapshots: list[str]
+    """The snapshots that hold the version: their names, or their IDs if they have none."""
+    is_in_window: bool
+    """Whether the version has left the bucket, and the restore window keeps it."""
 
 
 class UnrecoverablePage(msgspec.Struct, frozen=True):
@@ -106,6 +110,8 @@ class UnrecoverablePage(msgspec.Struct, frozen=True):
 
     objects: list[UnrecoverableObject]
     next: str | None
+    is_searching: bool = False
+    """Whether the server is still searching for objects that share unreadable data."""
 
 
 class ScrubView:
@@ -152,6 +158,7 @@ class ScrubView:
         )
 
     async def _dismiss(self, _: AdminPrincipal, named: ScrubDismissal) -> ScrubStatus:
+        await self._scrub.wait_for_names()
         if not await self._scrub.dismiss(named.bucket, named.key.encode(), named.version_id):
             raise ConsoleError(
                 404,
@@ -187,7 +194,10 @@ class ScrubView:
     async def _unrecoverable(
         self, _: AdminPrincipal, query: UnrecoverableQuery
     ) -> UnrecoverablePage:
+        is_searching = not query.after and not await self._scrub.wait_for_names()
         entries, following = await self._scrub.unrecoverable(query.after, query.limit)
+        findings = [finding for _name, finding in entries]
+        holders = await self._scrub.snapshots_holding(findings)
         objects = [
             UnrecoverableObject(
                 bucket=finding.bucket,
@@ -196,10 +206,12 @@ class ScrubView:
                 upload_id=finding.subject.upload_id,
                 cause=finding.cause,
                 found=iso_date(finding.found),
+                snapshots=snapshots,
+                is_in_window=finding.subject.key.startswith(RETIRED),
             )
-            for _name, finding in entries
+            for finding, snapshots in zip(findings, holders, strict=True)
         ]
-        return UnrecoverablePage(objects, following)
+        return UnrecoverablePage(objects, following, is_searching)
 
     def _describe(self) -> ScrubStatus:
         scrub = self._scrub

@@ -22,6 +22,7 @@ _POLL_S: Final = 0.5
 _EXIT_CODES: Final = (
     "Exit code: 0 no problems; 1 objects are unrecoverable, or the last pass was incomplete."
 )
+_SEARCHING: Final = "The list is incomplete: the server has yet to find all objects that share some unreadable data."
 _with_wait: Final = click.option(
     "--wait", is_flag=True, help="Show the progress until the current pass has ended."
 )
@@ -72,6 +73,9 @@ async def start(client: AdminClient, bucket: str, *, wait: bool, is_json: bool) 
     if wait:
         await client.run_job("scrubber")
         found = await _wait(client, found)
+        if client.has_store_open and found["unrecoverable"]:
+            await client.run_job("damage-search")
+            await client.api("GET", "scrub/unrecoverable")  # This waits for the search.
     elif client.has_store_open:
         echo("The server is stopped, so the pass starts with it. --wait runs it now.", err=True)
     echo_response(found, _status_lines(found), is_json=is_json)
@@ -99,29 +103,36 @@ _add_command("cancel", "End the current pass. No scheduled pass starts for one d
 @admin_command(
     scrub,
     "list",
-    "List the damaged objects that the scrub cannot repair.\n\nExit code: 0 there are none; 1 objects are listed.",
+    "List the damaged objects that the scrub cannot repair.\n\n"
+    "Exit code: 0 there are none; 1 objects are listed, or the list is incomplete.",
     "  objstore-node scrub list",
 )
 @json_option
 async def list_unrecoverable(client: AdminClient, *, is_json: bool) -> int:
-    objects: list[dict[str, str]] = []
+    objects: list[dict[str, Any]] = []
     after: str | None = ""
+    is_searching = False
     while after is not None:
         page = await client.api("GET", "scrub/unrecoverable", query={"after": after})
         objects += page["objects"]
         after = page["next"]
+        is_searching |= page.get("is_searching", False)
     objects.sort(key=lambda one: (one["bucket"], one["key"], one["version_id"]))
-    lines = [f"{_name(one)}: {one['cause']}" for one in objects]
+    lines = [f"{_name(one)}{_keepers(one)}: {one['cause']}" for one in objects]
     lines += dict.fromkeys(map(_remedy, objects))
-    echo_response({"objects": objects}, lines or ["No unrecoverable objects."], is_json=is_json)
-    return int(bool(objects))
+    if is_searching:
+        echo(_SEARCHING, err=True)
+    elif not objects:
+        lines = ["No unrecoverable objects."]
+    echo_response({"objects": objects}, lines, is_json=is_json)
+    return int(bool(objects) or is_searching)
 
 
 @admin_command(
     scrub,
     "dismiss",
     "Accept the loss of damaged versions that are no longer current.\n\nThey stay stored and unreadable, but raise no alarm. "
-    "Use it for versions that object lock or a restore window keeps.",
+    "Use it for versions that object lock, a restore window or a snapshot keeps.",
     "  objstore-node scrub dismiss photos cat.jpg",
 )
 @click.argument("bucket")
@@ -160,8 +171,19 @@ def _name(entry: Mapping[str, str]) -> str:
     return name if entry["version_id"] == "null" else f"{name} (version {entry['version_id']})"
 
 
-def _remedy(entry: Mapping[str, str]) -> str:
+def _keepers(entry: Mapping[str, Any]) -> str:
+    keepers = ["the restore window"] if entry.get("is_in_window") else []
+    keepers += (f"snapshot {name}" for name in entry.get("snapshots", ()))
+    return f", held by {', '.join(keepers)}" if keepers else ""
+
+
+def _remedy(entry: Mapping[str, Any]) -> str:
     dismiss = "`objstore-node scrub dismiss BUCKET KEY` accepts the loss and ends the alarm."
+    if entry.get("snapshots"):
+        return (
+            "A version that snapshots hold stays listed after you replace or delete its object. Then delete those snapshots with "
+            f"`objstore-node snapshot delete BUCKET SNAPSHOT`. If you keep them, or the version is still listed, {dismiss}"
+        )
     if ":" in entry["version_id"]:
         return f"A version whose ID has colons is kept only by the restore window, and cannot be deleted. {dismiss}"
     if entry["version_id"]:

@@ -72,6 +72,8 @@ class StoreCheck:
     """A description of each partition whose replicas are not identical."""
     unreadable: list[str] = field(default_factory=list)
     """Objects with too few intact shards to be read."""
+    snapshots: dict[str, list[str]] = field(default_factory=dict)
+    """The bucket snapshots that hold each of those objects."""
     more_unreadable: int = 0
     """Unreadable objects and parts after the first 100,000, which are not named."""
     superseded: list[str] = field(default_factory=list)
@@ -113,7 +115,10 @@ class StoreCheck:
         yield from self.key_problems
         if self.unreadable:
             yield f"objects that cannot be read: {len(self.unreadable)}"
-            yield from (f"  {name}" for name in self.unreadable)
+            for name in self.unreadable:
+                yield f"  {name}"
+                if snapshots := self.snapshots.get(name):
+                    yield f"    held by snapshot {', snapshot '.join(snapshots)}"
         if self.more_unreadable:
             yield f"further objects or parts that cannot be read, and are not named: {self.more_unreadable}"
         if self.superseded:
@@ -169,6 +174,7 @@ def check_store(directories: Sequence[Path]) -> StoreCheck:
     losses = _check_objects(result, layout, files, extents.verify)
     extents.report_lost(losses.superseded_data)
     result.unreadable, result.superseded = losses.unreadable, losses.superseded
+    result.snapshots = losses.snapshots
     return result
 
 

@@ -33,7 +33,7 @@ from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.reference_walk import ReferencePosition
 from objstore.metadata.sqlite.row_scan import scan_partition
-from objstore.metadata.sqlite.superseded import DamageHistory
+from objstore.metadata.sqlite.superseded import DamageHistory, snapshots_of
 from objstore.model.errors import Corrupt, ObjstoreError
 from objstore.model.names import BucketId, DataId, DriveId, PartitionId
 from objstore.model.objects import Extent
@@ -152,12 +152,15 @@ class Losses:
     superseded: list[str] = field(default_factory=list)
     """Versions that the operator has dealt with (`objstore.metadata.sqlite.superseded`)."""
     superseded_data: set[DataId] = field(default_factory=set)
+    snapshots: dict[str, list[str]] = field(default_factory=dict)
+    """The bucket snapshots that hold each of `unreadable`."""
 
     def __add__(self, other: Losses) -> Losses:
         return Losses(
             list(dict.fromkeys(self.unreadable + other.unreadable)),
             list(dict.fromkeys(self.superseded + other.superseded)),
             self.superseded_data | other.superseded_data,
+            self.snapshots | other.snapshots,
         )
 
 
@@ -189,7 +192,8 @@ class CatalogWalk:
                     losses.superseded.append(object_name(owner, layout))
                     losses.superseded_data.add(data_id)
                 else:
-                    losses.unreadable.append(object_name(owner, layout))
+                    losses.unreadable.append(name := object_name(owner, layout))
+                    losses.snapshots.setdefault(name, []).extend(snapshots_of(connection, owner))
         return losses
 
     def _applied(self) -> Iterator[Extent]:

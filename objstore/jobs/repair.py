@@ -19,7 +19,7 @@ from objstore.jobs.queue_scan import QueueScan
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import MoveShards
 from objstore.metadata.state_machine.records import RepairItem, RepairPosition
-from objstore.model.errors import DriveUnavailable, ObjstoreError, OperationAborted
+from objstore.model.errors import DriveUnavailable, ObjstoreError, OperationAborted, UnreadableData
 from objstore.model.instant import Clock
 from objstore.model.names import DataId, DriveId, PartitionId
 from objstore.model.objects import Extent, Misplaced
@@ -93,6 +93,12 @@ def survives(extent: Extent) -> int:
     return extent.scheme.m - max(lost.values(), default=0)
 
 
+async def _note_failure(data: DataStore, extent: Extent, block: int, error: ObjstoreError) -> None:
+    _log.warning("repair_waits", data_id=extent.data_id.hex(), block=block, cause=str(error))
+    if isinstance(error, UnreadableData) and data.on_loss is not None:
+        await data.on_loss(extent.data_id)
+
+
 class Repairer(Job):
     """Repairs the blocks in the repair queue, and the blocks that readers report as damaged."""
 
@@ -144,10 +150,7 @@ class Repairer(Job):
             try:
                 await data.repair(extent, block)
             except ObjstoreError as error:
-                # The next read reports the block again. The scrub finds it in any case, and can name its object.
-                _log.warning(
-                    "repair_waits", data_id=extent.data_id.hex(), block=block, cause=str(error)
-                )
+                await _note_failure(data, extent, block, error)  # The next read reports it again.
 
         async def repair(entry: tuple[PartitionId, RepairItem]) -> bool:
             async with self.guard.moving(entry[1].extent):
@@ -210,9 +213,7 @@ class Repairer(Job):
             try:
                 misplaced += await data.repair(extent, block)
             except ObjstoreError as error:
-                _log.warning(
-                    "repair_waits", data_id=extent.data_id.hex(), block=block, cause=str(error)
-                )
+                await _note_failure(data, extent, block, error)
                 misplaced += [entry for entry in extent.misplaced if entry.block == block]
         return await self._record(data, partition, item, misplaced, lives)
 

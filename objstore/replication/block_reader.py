@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 from objstore.model.errors import (
     Corrupt,
@@ -24,7 +24,7 @@ from objstore.model.errors import (
     UnreadableData,
 )
 from objstore.model.limits import MIB
-from objstore.model.names import DriveId
+from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent
 from objstore.replication.coding import in_coding_thread, rebuild, shard_bytes
 from objstore.replication.hedged_read import hedged_read
@@ -32,12 +32,15 @@ from objstore.replication.locations import DamageReport, Drives, ShardLocations,
 from objstore.storage import Buffer, ShardId
 from objstore.tasks import gather
 
-__all__ = ["CODING_THREAD_BYTES_MIN", "BlockReader", "absent_shard_error"]
+__all__ = ["CODING_THREAD_BYTES_MIN", "BlockReader", "LossReport", "absent_shard_error"]
 
 CODING_THREAD_BYTES_MIN: Final = 4 * MIB + 1
 """Coding less than this holds the event loop for less than a millisecond."""
 _READ_SLOW_S: Final = 2.0
 """After this time, the read moves on to another drive if there is one."""
+
+LossReport: TypeAlias = Callable[[DataId], Awaitable[None]]
+"""Records that data is unreadable. A read waits for it, so that its client's next request already meets the record."""
 
 
 class BlockReader:
@@ -50,9 +53,11 @@ class BlockReader:
         drives: Drives,
         homes: ShardLocations,
         on_damage: DamageReport,
+        on_loss: LossReport | None,
         ways: Ways | None = None,
     ) -> None:
         """Without `ways`, all drives are local."""
+        self._on_loss = on_loss
         self._extent = extent
         self._drives = drives
         self._homes = homes
@@ -136,7 +141,7 @@ class BlockReader:
                 return await self._read_hedged(read, other)
             except (Corrupt, DriveUnavailable) as error:
                 errors.append(error)
-        raise _read_error(errors, usable=0, needed=1)
+        raise await self._read_error(errors, usable=0, needed=1)
 
     def _copies(self, block: int) -> list[int]:
         """Return the copies of a block in the order in which they are tried."""
@@ -210,7 +215,7 @@ class BlockReader:
                 else:
                     payloads[shard] = result
         if len(payloads) < scheme.k:
-            raise _read_error(errors, usable=len(payloads), needed=scheme.k)
+            raise await self._read_error(errors, usable=len(payloads), needed=scheme.k)
         return payloads
 
     async def _try_shard(
@@ -247,22 +252,25 @@ class BlockReader:
             self._on_damage(self._extent, block, shard, error)
             raise
 
+    async def _read_error(
+        self, errors: list[ObjstoreError], *, usable: int, needed: int
+    ) -> ObjstoreError:
+        """Return an error that says whether the data is lost or only temporarily unavailable, and report a loss."""
+        offline = [error for error in errors if isinstance(error, DriveUnavailable)]
+        if usable + len(offline) >= needed:
+            return offline[0]
+        if self._on_loss is not None:
+            await self._on_loss(self._extent.data_id)
+        return UnreadableData(
+            "too few intact shards are left",
+            shards=usable,
+            shards_needed=needed,
+            reason=str(errors[0]),
+        )
+
 
 def absent_shard_error(drive_id: DriveId | None, shard: int) -> ObjstoreError:
     """Return the error for a shard that has no drive, or whose drive cannot be reached."""
     if drive_id is None:
         return UnreadableData("shard was never stored", shard=shard)
     return DriveUnavailable("drive cannot be reached", drive=drive_id)
-
-
-def _read_error(errors: list[ObjstoreError], *, usable: int, needed: int) -> ObjstoreError:
-    """Return an error that says whether the data is lost or only temporarily unavailable."""
-    offline = [error for error in errors if isinstance(error, DriveUnavailable)]
-    if usable + len(offline) >= needed:
-        return offline[0]
-    return UnreadableData(
-        "too few intact shards are left",
-        shards=usable,
-        shards_needed=needed,
-        reason=str(errors[0]),
-    )

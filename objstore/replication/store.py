@@ -36,7 +36,7 @@ from objstore.model.limits import KIB, MIB
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent, Misplaced, Scheme
 from objstore.replication.background import Background, Pending
-from objstore.replication.block_reader import CODING_THREAD_BYTES_MIN, BlockReader
+from objstore.replication.block_reader import CODING_THREAD_BYTES_MIN, BlockReader, LossReport
 from objstore.replication.block_writer import BlockWriter, WriteTimes
 from objstore.replication.coding import (
     block_bytes_max,
@@ -88,9 +88,7 @@ _BUSY_BYTES_MIN: Final = 24 * MIB
 _CACHED_PIECE_BYTES: Final = 1 * MIB
 """The size of a read from the page cache. The event loop reads, verifies and sends it in about 0.5 ms."""
 _LENT_BYTES_MAX: Final = 128 * MIB
-"""A limit for the pieces that clients have not consumed yet. Above it, pieces are small and there is no read-ahead, so slow
-clients use little memory.
-"""
+"""A limit for the pieces that clients have not consumed yet. Above it, pieces are small and there is no read-ahead."""
 _CROWD_PIECE_BYTES: Final = 128 * KIB
 _BLOCKS_AHEAD_MAX: Final = 2
 _AHEAD_BYTES_MAX: Final = 16 * MIB
@@ -136,6 +134,7 @@ class DataStore:
         self._drives = drives
         self._homes = homes
         self._on_damage = on_damage
+        self.on_loss: LossReport | None = None
         self._block_bytes = block_bytes
         self._ways = None if distance is None else Ways(distance, ReadTimes())
         self.copied_bytes_max = SMALL_BYTES_MAX
@@ -245,6 +244,7 @@ class DataStore:
             drives=self._drives,
             homes=self._homes,
             on_damage=self._on_damage,
+            on_loss=self.on_loss,
             ways=self._ways,
         )
 

@@ -307,6 +307,7 @@ def open_scrub(
             drives=backend.drives,
             locations=backend.rings,
             repairer=repairer,
+            lost_data=path.gateway.services.lost_data,
             sites=backend.directories.listed,
             host=host,
             writer=cast("SingleBackend", backend).store.writer if host is None else None,

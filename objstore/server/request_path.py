@@ -133,6 +133,7 @@ async def open_request_path(
         host_id=host_id,
     )
     gateway = process.stack.enter_context(open_gateway(parts))
+    data.on_loss = gateway.services.lost_data.mark
     process.readiness.on_drain(gateway.pipeline.drain)
     process.readiness.on_drain(gateway.services.feed.begin_drain)
     if isinstance(stores.control, MirroredStore):

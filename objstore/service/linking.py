@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from time import monotonic
@@ -21,7 +21,7 @@ from objstore.metadata.catalog import Catalog
 from objstore.model.errors import InvalidPart, ObjstoreError
 from objstore.model.features import LINKED_DATA
 from objstore.model.instant import Instant
-from objstore.model.limits import PARTS_MAX
+from objstore.model.limits import COPY_SOURCE_BYTES_MAX, PARTS_MAX
 from objstore.model.objects import (
     BucketRecord,
     Extent,
@@ -36,6 +36,7 @@ from objstore.replication.linking import can_link, link_extents, remove_links
 from objstore.replication.store import DataStore
 from objstore.s3.storage_class import REDUCED
 from objstore.service.ingest import DISCARD_S, is_rejection
+from objstore.service.lost_data import LostData
 from objstore.service.ports import Ids
 from objstore.tasks import shielded
 
@@ -72,7 +73,10 @@ class Duplicate:
 class Linker:
     """Duplicates stored extents by hard links, where the placement and the cluster feature level allow it."""
 
-    def __init__(self, catalog: Catalog, data: DataStore, gate: FeatureGate, ids: Ids) -> None:
+    def __init__(
+        self, catalog: Catalog, data: DataStore, gate: FeatureGate, ids: Ids, lost: LostData
+    ) -> None:
+        self._lost = lost
         self._catalog = catalog
         self._data = data
         self._gate = gate
@@ -130,11 +134,15 @@ class Linker:
         part: int | None = None,
         may_copy: bool = False,
     ) -> AsyncIterator[Duplicate | None]:
-        """Yield links to the extents. If that is impossible, yield None, or with `may_copy` copies of their bytes."""
+        """Yield links to the extents. If that is impossible, yield None, or with `may_copy` copies of their bytes.
+
+        Raises the error of a read if the data is known to be unreadable, and still is.
+        """
         data, is_reduced = self._data, storage_class == REDUCED
         new_id = partial(self._ids.data, now)
+        may_link = await self._verify_suspects(extents)
         lives, linked = data.lives(), None
-        if await self.is_enabled():
+        if may_link and await self.is_enabled():
             linked = await link_extents(data, extents, new_id, is_reduced=is_reduced, part=part)
         if linked is None and not may_copy:
             yield None
@@ -157,6 +165,18 @@ class Linker:
                 await shielded(self._discard(duplicate.extents), timeout_s=DISCARD_S)
             else:
                 await remove_links(data, linked)
+
+    async def _verify_suspects(self, extents: Sequence[Extent]) -> bool:
+        """Read the extents that are marked as lost, and return whether linking is advisable.
+
+        The page cache can hide damage from this read, so marked data is copied unless it is too large for that.
+        """
+        suspects = await self._lost.suspects(extents)
+        for extent in suspects:
+            async with aclosing(self._data.read(extent, 0, extent.size)) as pieces:
+                async for _ in pieces:
+                    continue
+        return not suspects or sum(extent.size for extent in extents) > COPY_SOURCE_BYTES_MAX
 
     async def _discard(self, extents: Sequence[Extent]) -> None:
         for extent in extents:

@@ -190,6 +190,11 @@ ADDED = {
         [pack({"drive": "d", "subject": {"key": b"key"}, "found": 1, "now": 2})],
         [pack(True)],
     ),
+    "scrub.snapshots_of": (
+        SizedMethod,
+        [pack({"drive": "d", "subject": {"key": b"key"}, "found": 1, "now": 2})],
+        [pack(["nightly"])],
+    ),
     "scrub.replace_file": (SizedMethod, [pack("d")], [b""]),
     "steward.relay": (
         Method,

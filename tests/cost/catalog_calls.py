@@ -9,6 +9,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from objstore.integrity.scrub import calls, files, rows
+from objstore.metadata.sqlite import superseded
 from objstore.metadata.sqlite.file import open_catalog_reader, open_catalog_writer
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.row_verifier import TABLES
@@ -112,6 +113,10 @@ def _listings(label, bucket):
             yield _call("list_uploads", case, bucket, after=(b"", None), **options)
 
 
+def _origin(query, connection, terms):
+    return superseded._first_origin(connection, query, terms)
+
+
 def measure_scrub(meter: Meter, store: FilledStore) -> None:
     """Verify the first two slices of every table, and copy a row onto itself as a repair would."""
 
@@ -136,6 +141,13 @@ def measure_scrub(meter: Meter, store: FilledStore) -> None:
                             rows.read_slice, calls.SliceRequest("", PARTITION, after, b"", 2**40)
                         ).end
                     )
+    with meter.measuring("origin of a version"):
+        owner = owners["versioned"], HOT, store.written[HOT][store.size // 2].version_id
+        read(partial(_origin, superseded._NONCURRENT_RECORD), owner)
+        read(
+            partial(_origin, superseded._CURRENT_RECORD),
+            (store.kits["queues"].bucket_id, key("parts", 0)),
+        )
     objects = [table.name for table in TABLES].index("objects")
     with meter.measuring("scrub of multipart objects"):
         after = calls.RowPosition(store.kits["queues"].bucket_id, objects, (key("parts", 0),))

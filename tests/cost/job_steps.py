@@ -9,6 +9,7 @@ from objstore.jobs.job import Job, JobState
 from objstore.jobs.rebuild import mark_for_rebuild
 from objstore.jobs.rewrap import start_rewrap
 from objstore.metadata.state_machine.commands import DropSnapshot
+from objstore.service.lost_data import LostData
 from tests.cost.filled_store import FilledStore
 from tests.cost.meter import Meter
 from tests.model.clock import DAY, iso_time
@@ -45,6 +46,7 @@ def _request_work(store: FilledStore) -> None:
     (_, first), *_ = store.run(store.catalog.snapshots(store.bucket("versioned")))
     store.submit([store.kit("versioned").make(DropSnapshot, snapshot=first.id)])
     store.admin("POST", "scrub", action="start")
+    store.run(LostData(control).mark(bytes(16)))
     store.run(start_rewrap(control))
     store.run(mark_for_rebuild(control, next(iter(store.backend.drives))))
     store.patch.setattr("objstore.jobs.rebalance.is_balanced", lambda *_: asyncio.to_thread(bool))

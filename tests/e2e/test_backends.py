@@ -71,6 +71,7 @@ NODE_JOBS = {
     "drive-gauges",
     "repair-gauges",
     "scrub-status",
+    "damage-search",
     "drive-capacity",
     "metrics-history",
     "share-counters",

@@ -22,6 +22,7 @@ __all__ = [
     "READ_ROW",
     "READ_SLICE",
     "REPLACE_FILE",
+    "SNAPSHOTS_OF",
     "SURVEY",
     "WRITE_ROW",
     "CatalogFile",
@@ -186,6 +187,8 @@ WRITE_ROW: Final = SizedMethod[RowPatch, bool]("scrub.write_row", _TIMEOUT_S)
 """Returns whether the row was overwritten."""
 IS_SUPERSEDED: Final = SizedMethod[SupersededRequest, bool]("scrub.is_superseded", _TIMEOUT_S)
 """See `objstore.metadata.sqlite.superseded`."""
+SNAPSHOTS_OF: Final = SizedMethod[SupersededRequest, list[str]]("scrub.snapshots_of", _TIMEOUT_S)
+"""Returns the bucket snapshots that hold a version."""
 REPLACE_FILE: Final = SizedMethod[DriveId, None]("scrub.replace_file", _TIMEOUT_S)
 """Asks for the replacement of a drive's catalog file. The request expires unless it is repeated."""
 METHODS: Final = (
@@ -196,5 +199,6 @@ METHODS: Final = (
     READ_ROW,
     WRITE_ROW,
     IS_SUPERSEDED,
+    SNAPSHOTS_OF,
     REPLACE_FILE,
 )

@@ -16,10 +16,12 @@ from objstore.consensus import ReplicaId
 from objstore.integrity.scrub import calls, files, rows
 from objstore.integrity.scrub.parts import ScrubParts
 from objstore.metadata.replicas.store import ReplicaStore
+from objstore.metadata.sqlite.extent_owners import Owner
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS, WRONG_INLINE_ID
+from objstore.metadata.sqlite.superseded import snapshots_of
 from objstore.model.errors import CorruptRecord, DriveUnavailable
-from objstore.model.names import DriveId
+from objstore.model.names import BucketId, DriveId
 from objstore.observability.metrics import Totals
 
 __all__ = ["ClientLoad", "LocalScrub"]
@@ -74,6 +76,7 @@ class LocalScrub:
             calls.READ_ROW.name: self._read_row,
             calls.WRITE_ROW.name: self._write_row,
             calls.IS_SUPERSEDED.name: self._is_superseded,
+            calls.SNAPSHOTS_OF.name: self._snapshots_of,
             calls.REPLACE_FILE.name: self._replace_file,
         }
 
@@ -131,6 +134,11 @@ class LocalScrub:
 
     async def _is_superseded(self, request: calls.SupersededRequest) -> bool:
         return await self._read(request.drive, partial(rows.is_superseded, request=request))
+
+    async def _snapshots_of(self, request: calls.SupersededRequest) -> list[str]:
+        subject = request.subject
+        owner = Owner(BucketId(subject.bucket_id), subject.key, subject.version_id)
+        return await self._read(request.drive, partial(snapshots_of, owner=owner))
 
     async def _write_row(self, patch: calls.RowPatch) -> bool:
         def write(connection: apsw.Connection) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
@@ -42,6 +42,9 @@ class Survey(NamedTuple):
     def holders(self, partition: PartitionId) -> list[DriveId]:
         """Return the drives whose file has a partition. During a rebalance they can differ from `homes`."""
         return [drive for drive, file in self.files.items() if partition in file.partitions]
+
+    def newest_first(self, partition: PartitionId) -> list[DriveId]:
+        return sorted(self.holders(partition), key=lambda drive: -self.applied(drive, partition))
 
     def applied(self, drive: DriveId, partition: PartitionId) -> int:
         file = self.files.get(drive)
@@ -85,6 +88,18 @@ class Nodes:
         if drive not in self._owners:
             raise DriveUnavailable("the drive is offline")
         return await self._call(self._owners[drive], method, request)
+
+    async def slices(
+        self, survey: Survey, partition: PartitionId, start: calls.RowPosition
+    ) -> AsyncIterator[calls.RowSlice]:
+        """Yield the rows after a position from the newest replica. A position in a bucket limits them to that bucket."""
+        drive = next(iter(survey.newest_first(partition)), DriveId(""))
+        after: calls.RowPosition | None = start
+        while after is not None:
+            request = calls.SliceRequest(drive, partition, after, start.bucket_id, 2**62)
+            found = await self.call(drive, calls.READ_SLICE, request)
+            yield found
+            after = found.end
 
     async def are_busy(self) -> bool:
         """Return whether any node is serving clients. A connected node that cannot tell counts as busy."""

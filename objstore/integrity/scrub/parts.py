@@ -16,6 +16,7 @@ from objstore.model.instant import Clock
 from objstore.observability.metrics import Metrics
 from objstore.replication.locations import Drives, ShardLocations
 from objstore.rpc.client import RemoteNode
+from objstore.service.lost_data import LostData
 from objstore.service.registry import BucketRegistry
 
 __all__ = ["ScrubParts"]
@@ -34,6 +35,7 @@ class ScrubParts:
     """The drives of all nodes."""
     locations: ShardLocations
     repairer: Repairer
+    lost_data: LostData
     sites: Sequence[DataDirectory]
     """The directories of this node."""
     host: ReplicaHost | None

@@ -23,6 +23,7 @@ from objstore.integrity.scrub.state import PassRecord
 from objstore.metadata.sqlite.superseded import former_name
 from objstore.model.names import PartitionId
 from objstore.model.objects import BucketRecord, Extent
+from objstore.model.restore_window import RETIRED
 
 __all__ = ["Report"]
 
@@ -44,6 +45,8 @@ class Report:
         self._superseded_list = Findings(parts.control, SUPERSEDED)
         self._superseded: dict[str, Finding] = {}
         self._buckets: dict[bytes, BucketRecord] = {}
+        self.losses_count = 0
+        """The calls of `add`, including those for superseded damage."""
 
     @property
     def has_overflowed(self) -> bool:
@@ -55,6 +58,10 @@ class Report:
         self._superseded = dict(await self._superseded_list.page())
         listed = sum(one.pass_number == self._record.number for one in self._known.values())
         self._record.unrecoverable = max(self._record.unrecoverable, listed)
+
+    def is_listed(self, subject: Subject, extent: Extent) -> bool:
+        finding = self._known.get(finding_id(subject))
+        return finding is not None and finding.data_id == extent.data_id
 
     async def bucket(self, bucket_id: bytes) -> BucketRecord | None:
         """Return None if the bucket has been deleted."""
@@ -74,6 +81,9 @@ class Report:
     ) -> bool:
         """List an object as unrecoverable. Return False instead if its damage is superseded."""
         record, cause = self._record, cause[:_CAUSE_CHARS_MAX]
+        self.losses_count += 1
+        if data_id:
+            await self._parts.lost_data.mark(data_id)
         name = finding_id(subject, cause)
         listed = self._known.get(name)
         if listed is not None and listed.pass_number == record.number:
@@ -103,8 +113,9 @@ class Report:
         """Return the entries that may describe the same damage, also from before its version was retired."""
         key, version_id = former_name(subject.key, subject.version_id)
         former = finding_id(msgspec.structs.replace(subject, key=key, version_id=version_id))
-        lists = self._known, self._superseded
-        return [entries[one] for one in (name, former) for entries in lists if one in entries]
+        in_window = finding_id(msgspec.structs.replace(subject, key=RETIRED + key))
+        lists, names = (self._known, self._superseded), (name, former, in_window)
+        return [entries[one] for one in names for entries in lists if one in entries]
 
     async def _move_if_superseded(self, name: str, finding: Finding) -> bool:
         if not finding.subject.version_id:
@@ -138,10 +149,9 @@ class Report:
 
     async def note_intact(self, subject: Subject, extent: Extent) -> None:
         """Clear the entry of an extent that can be read again."""
-        finding = self._known.get(name := finding_id(subject)) if self._known else None
-        if finding is not None and finding.data_id == extent.data_id:
-            await self._findings.remove(name, finding)
-            del self._known[name]
+        if self._known and self.is_listed(subject, extent):
+            name = finding_id(subject)
+            await self._findings.remove(name, self._known.pop(name))
 
     async def clear_unconfirmed(self) -> None:
         """After a complete pass, clear the entries in its scope that it did not find again."""

@@ -87,6 +87,8 @@ class ScrubPass:
             return
         if not record.skipped:
             await self._report.clear_unconfirmed()
+        lost_data = self._parts.lost_data
+        await lost_data.recheck((await lost_data.marks()).values())
         await change_state(self._parts.control, self._finish)
         _log.info(
             "scrub_ended",

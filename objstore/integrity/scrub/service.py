@@ -1,4 +1,4 @@
-"""The scrub as the rest of a node sees it: its two jobs, its RPC handlers, the operator's commands and its metrics.
+"""The scrub as the rest of a node sees it: its jobs, its RPC handlers, the operator's commands and its metrics.
 
 A server starts with this module only. The code that verifies and repairs is imported when the first pass needs it.
 """
@@ -6,7 +6,7 @@ A server starts with this module only. The code that verifies and repairs is imp
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from time import monotonic
@@ -23,6 +23,7 @@ from objstore.model.names import PartitionId
 from objstore.model.plural import counted
 from objstore.observability.metrics import Gauge, Totals
 from objstore.rpc.router import Router
+from objstore.service.lost_data import LISTED, NEW
 
 if TYPE_CHECKING:
     from objstore.integrity.scrub.local import LocalScrub
@@ -34,6 +35,8 @@ __all__ = ["Scrub"]
 _FIRST_PASS_S: Final = 600.0
 """No scheduled pass starts this soon after the node, so short-lived servers never scrub."""
 _PRUNE_BATCH: Final = 100
+_SEARCH_WAIT_S: Final = 5.0
+_SEARCH_POLL_S: Final = 0.02
 _LOSS_REPORT_S: Final = 10.0
 """Losses within this time share one `Report`, because loading it reads the whole list."""
 
@@ -47,7 +50,8 @@ class Scrub:
         """As of the last `refresh`."""
         self.unrecoverable_count = 0
         self.wake = asyncio.Event()
-        self.jobs = (_Scrubber(self), _ScrubStatus(self))
+        self._search = _DamageSearch(self)
+        self.jobs = (_Scrubber(self), _ScrubStatus(self), self._search)
         self._findings = Findings(parts.control)
         self._loss_report: tuple[int, float, Report] | None = None
         """Its pass number, its expiry time and the report."""
@@ -80,7 +84,7 @@ class Scrub:
         from objstore.integrity.scrub.report import Report  # noqa: PLC0415 - see the module docstring
 
         state = await read_state(self.parts.control)
-        number = latest.number if (latest := state.current or state.last) else 0
+        number = state.latest_number
         cached = self._loss_report
         if cached is None or cached[0] != number or cached[1] < monotonic():
             report = Report(self.parts, self.connect(), PassRecord(number, self.parts.clock.now()))
@@ -115,6 +119,23 @@ class Scrub:
         kept = await prune(self.parts, self.connect(), entries)
         self.unrecoverable_count = await self._findings.count()
         return kept, entries[-1][0] if len(entries) == limit else None
+
+    async def wait_for_names(self) -> bool:
+        """Wait briefly until the names of all unreadable data are listed, and return whether they are."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_SEARCH_WAIT_S):
+                while any(
+                    one.value == NEW for one in (await self.parts.lost_data.marks()).values()
+                ):
+                    self._search.wake.set()
+                    await asyncio.sleep(_SEARCH_POLL_S)
+                return True
+        return False
+
+    async def snapshots_holding(self, findings: Sequence[Finding]) -> list[list[str]]:
+        from objstore.integrity.scrub.pruning import snapshots_holding  # noqa: PLC0415 - see the module docstring
+
+        return await snapshots_holding(self.parts, self.connect(), findings) if findings else []
 
     async def dismiss(self, bucket: str, key: bytes, version_id: str) -> int:
         """End the alarm for damaged versions that are no longer current, and return their number."""
@@ -156,6 +177,12 @@ class Scrub:
         return self.parts.metrics.totals()
 
 
+async def _wait(event: asyncio.Event, seconds: float) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()
+
+
 class _Scrubber(Job):
     """Starts scheduled passes, and runs the current one."""
 
@@ -180,9 +207,7 @@ class _Scrubber(Job):
         return JobState.IDLE
 
     async def wait_for_work(self) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(self.interval_s):
-                await self._scrub.wake.wait()
+        await _wait(self._scrub.wake, self.interval_s)
 
     async def status(self) -> JobStatus | None:
         # A rebuild that has just ended may have added to the list.
@@ -198,6 +223,35 @@ class _Scrubber(Job):
         now = self._scrub.parts.clock.now()
         if self._scrub.next_pass(state, now) == now:
             state.start(now)
+
+
+class _DamageSearch(Job):
+    """Lists all names of the data that a read, a repair or a pass has found unreadable."""
+
+    name = "damage-search"
+    scope = Scope.COORDINATOR
+    interval_s = 2.0
+
+    def __init__(self, scrub: Scrub) -> None:
+        super().__init__()
+        self._scrub = scrub
+        self.wake = asyncio.Event()
+
+    async def work(self) -> JobState:
+        scrub, parts = self._scrub, self._scrub.parts
+        self.wake.clear()
+        if marks := [
+            one for one in (await parts.lost_data.marks()).values() if one.value != LISTED
+        ]:
+            from objstore.integrity.scrub.search import NameSearch  # noqa: PLC0415 - see the module docstring
+
+            record = PassRecord((await read_state(parts.control)).latest_number, parts.clock.now())
+            await NameSearch(parts, scrub.connect(), record, marks).run()
+            await scrub.refresh()
+        return JobState.IDLE
+
+    async def wait_for_work(self) -> None:
+        await _wait(self.wake, self.interval_s)
 
 
 class _ScrubStatus(Job):

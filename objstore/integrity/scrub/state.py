@@ -107,6 +107,11 @@ class ScrubState(Struct, array_like=True):
     """The end of the last pass over the whole store if it was incomplete, or the time of an unlisted loss. Otherwise 0."""
     first_started: Instant = Instant(0)
 
+    @property
+    def latest_number(self) -> int:
+        """The number of the current or the last pass; 0 before the first."""
+        return latest.number if (latest := self.current or self.last) else 0
+
     def start(self, now: Instant, bucket: BucketRecord | None = None) -> None:
         """Start a pass, or continue the current one if it has the same scope. Raises `OperationAborted` if it has another."""
         name, bucket_id = ("", b"") if bucket is None else (bucket.name, bucket.bucket_id)

@@ -46,6 +46,7 @@ from objstore.service.lifecycle import LifecycleService
 from objstore.service.linked_copies import LinkedCopies
 from objstore.service.linking import Linker
 from objstore.service.listing import ListingService
+from objstore.service.lost_data import LostData
 from objstore.service.merge import MergeService
 from objstore.service.minio_replication import MinioReplicationService
 from objstore.service.multipart import MultipartService
@@ -122,7 +123,8 @@ class Services:
         self.deliveries = deliveries = DeliveryAuthorizer(directory, data_keys)
         self.access_logs = AccessLogTargets(registry, control, self.configurations, deliveries)
         self.inventories = InventoryService(registry, control, deliveries)
-        self._linker = Linker(catalog, data, FeatureGate(control), ids)
+        self.lost_data = LostData(control)
+        self._linker = Linker(catalog, data, FeatureGate(control), ids, self.lost_data)
         self.snapshots = SnapshotRegistry(registry, control, catalog, ids, clock)
         self._all: tuple[object, ...] = (
             *self._data_services(settings, registry, catalog, writes, data, ids),

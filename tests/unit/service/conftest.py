@@ -44,6 +44,7 @@ from objstore.service.ingest import Ingest
 from objstore.service.linked_copies import LinkedCopies
 from objstore.service.linking import Linker
 from objstore.service.listing import ListingService
+from objstore.service.lost_data import LostData
 from objstore.service.multipart import MultipartService
 from objstore.service.objects import ObjectService
 from objstore.service.ports import Call, Ids
@@ -171,7 +172,9 @@ class World:
         self.objects = ObjectService(
             self.catalog, self.writes, self.ingest, self.reader, self.ids, self.keys
         )
-        self.linker = Linker(self.catalog, self.store, FeatureGate(self.control), self.ids)
+        self.linker = Linker(
+            self.catalog, self.store, FeatureGate(self.control), self.ids, LostData(self.control)
+        )
         links = self.links(self.writes)
         self.copies = CopyService(
             self.catalog, self.writes, self.ingest, self.sources, self.ids, self.keys, links=links

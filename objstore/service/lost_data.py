@@ -1,0 +1,83 @@
+"""Marks for data that was found unreadable: one item of the control store for each origin (`objstore.model.names.origin_of`).
+
+A mark is only a suspicion. It makes copies read the data instead of linking it, and makes the coordinator search the catalog for
+all names of the data (`objstore.integrity.scrub.search`). Only that search removes a mark.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+from objstore.cluster.control.cache import ControlCache
+from objstore.cluster.control.store import ControlStore, Item
+from objstore.model.errors import ObjstoreError
+from objstore.model.names import DataId, origin_of
+from objstore.model.objects import Extent
+
+__all__ = ["LISTED", "NEW", "LostData", "mark_key"]
+
+MARKS_MAX: Final = 10_000
+NEW: Final = b"new"
+"""The names of the data are not known yet."""
+LISTED: Final = b"listed"
+_STALE: Final = b"stale"
+"""The names were listed, but the data may be gone or readable by now."""
+_PREFIX: Final = "scrub/lost/"
+_SAVE_S: Final = 1.0
+"""How long a failed read waits for the control store before it returns its error."""
+
+
+def mark_key(data_id: bytes) -> str:
+    return _PREFIX + origin_of(DataId(data_id), 0)[0].hex()
+
+
+class LostData:
+    """Reads and changes the marks."""
+
+    def __init__(self, control: ControlStore) -> None:
+        self._control = control
+        self._cache = ControlCache[Mapping[str, Item]](control)
+        self._unsaved: set[str] = set()
+        """Marks that the control store did not accept. They still protect the copies of this process."""
+
+    async def marks(self) -> Mapping[str, Item]:
+        cached = self._cache.entries()
+        if _PREFIX not in cached:
+            cached[_PREFIX] = {item.key: item for item in await self._control.list(_PREFIX)}
+        return cached[_PREFIX]
+
+    async def suspects(self, extents: Sequence[Extent]) -> Sequence[Extent]:
+        """Return the extents that may be unreadable. If there is no room for further marks, those are all."""
+        marks = await self.marks()
+        if len(marks) >= MARKS_MAX:
+            return extents
+        keys = ((mark_key(one.data_id), one) for one in extents if marks or self._unsaved)
+        return [one for key, one in keys if key in marks or key in self._unsaved]
+
+    async def mark(self, data_id: bytes) -> None:
+        """Mark data as unreadable, unless it has a mark. This never fails."""
+        key = mark_key(data_id)
+        if len(self._unsaved) < MARKS_MAX:
+            self._unsaved.add(key)
+        with suppress(ObjstoreError, TimeoutError):
+            async with asyncio.timeout(_SAVE_S):
+                marks = await self.marks()
+                if key not in marks and len(marks) < MARKS_MAX:
+                    await self._control.put(key, NEW, expected_revision=0)
+            self._unsaved.discard(key)
+
+    async def recheck(self, marks: Iterable[Item]) -> None:
+        """Request another search for these marks."""
+        for mark in marks:
+            if mark.value == LISTED:
+                await self._control.put(mark.key, _STALE, expected_revision=mark.revision)
+
+    async def settle(self, mark: Item, *, is_lost: bool) -> None:
+        """Record the result of a search."""
+        if is_lost:
+            await self._control.put(mark.key, LISTED, expected_revision=mark.revision)
+        else:
+            await self._control.delete(mark.key, expected_revision=mark.revision)
