@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -11,8 +12,10 @@ import msgspec
 
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
+from objstore.cluster.control.store import ControlStore
 from objstore.drives.directories import DataDirectories
 from objstore.drives.published import PublishedDirectory
+from objstore.jobs.rebalance_progress import read_progress, space_advice
 from objstore.model.errors import ObjstoreError
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
@@ -88,6 +91,7 @@ class StoreView:
     is_reduced: bool
     readiness: Readiness
     metrics: Metrics
+    control: ControlStore
 
     def operations(self) -> Iterator[Operation]:
         yield Operation(
@@ -108,10 +112,19 @@ class StoreView:
             state=readiness.state.value,
             scheme=f"{scheme.k}+{scheme.m}",
             durable_shards_min=write_quorum(scheme, self.rings.tolerance),
-            problems={**readiness.problems(), **readiness.notices()},
+            problems={**readiness.problems(), **readiness.notices(), **await self._rebalance()},
             drives=await self.list_drives(),
             ring=_shape(self.rings.current),
         )
+
+    async def _rebalance(self) -> dict[str, str]:
+        """This problem is no readiness notice, because those are public and it names directories."""
+        with suppress(ObjstoreError, TimeoutError):
+            async with asyncio.timeout(_TIMEOUT_S):
+                move = await read_progress(self.control)
+            if move and move.ring_version == self.rings.version and move.missing_bytes:
+                return {"rebalance": space_advice(move)}
+        return {}
 
     async def list_drives(self) -> list[Drive]:
         """Return the drives of all nodes."""

@@ -5,6 +5,10 @@ old data for garbage collection. Readers see either version whole. If only the p
 (`replication.migration`). A rewrite needs room on most drives. If the old drives are full, the extent is first migrated in its
 old scheme, which needs room only on the new ones.
 
+Moves leave a margin for uploads on each drive (`replication.upload_margin`). While a round could reach it, the coordinator runs
+the round itself, so that one process admits all steps. A drive that is down to its margin gives up its trash, which holds the
+old copies of moved data.
+
 Extents that one more loss would destroy go first, then extents with reduced redundancy, then the rest (`healing`). The control
 store records the last balanced ring, so a start skips the walk. An unrecoverable extent is reported, and blocks the rebalance
 until it is deleted.
@@ -17,7 +21,7 @@ can still be committed. The control store records that period and the position o
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from time import monotonic
 from typing import Final, Protocol
 
@@ -25,9 +29,11 @@ import msgspec
 import structlog
 
 from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_capacities import read_drive_counts
 from objstore.cluster.rings import BALANCED_RING, is_balanced
 from objstore.jobs.heal_batch import BATCH_TIMEOUT_S, Batch, Failure, Outcomes, Task, Verdict
 from objstore.jobs.heal_checkpoint import Goal, HealCheckpoint, Urgency
+from objstore.jobs.heal_progress import cost_of
 from objstore.jobs.healing import Found, HealingJob, HealingNodes, LossReport
 from objstore.jobs.job import NO_BUCKET, JobState, JobStatus, Pause
 from objstore.jobs.partition_walk import PartitionWalk, ReferenceWalk
@@ -36,6 +42,7 @@ from objstore.jobs.rebalance_progress import (
     note_progress,
     read_progress,
     read_throttle,
+    space_advice,
 )
 from objstore.jobs.repair import MoveGuard
 from objstore.metadata.catalog import Catalog
@@ -62,7 +69,9 @@ from objstore.model.versioned import RecordCodec
 from objstore.observability.metrics import Gauge
 from objstore.replication.extent_copy import copy_extent
 from objstore.replication.locations import located
+from objstore.replication.migration import as_placed_by
 from objstore.replication.store import DataStore
+from objstore.replication.upload_margin import MarginReached, UploadMargin
 from objstore.rpc.method import SizedMethod
 from objstore.service.ports import Ids
 
@@ -76,6 +85,9 @@ _LOST_RETRY_S_MAX: Final = 30.0
 _POLL_S: Final = 1.0
 _SAVE_EVERY_S: Final = 2.0
 _COPY_STREAMS: Final = 2
+_TRASH_MS: Final = 5000
+"""How long a drive that is down to its margin keeps deleted shards, for downloads that are in flight."""
+_NO_SPACE: Final = "a destination drive is offline or short of free space"
 _NO_NODE: Final = NodeId("")
 replace = msgspec.structs.replace
 _log = structlog.get_logger("objstore.mover")
@@ -128,6 +140,7 @@ class Rebalancer(HealingJob):
         on_loss: LossReport | None = None,
         nodes: HealingNodes | None = None,
         pause: Pause | None = None,
+        directory_of: Callable[[DriveId], str] = str,
     ) -> None:
         """`late_writes_s` is how long after a ring change a write placed by the old ring can still be committed."""
         super().__init__(control, catalog, nodes, pause)
@@ -142,6 +155,10 @@ class Rebalancer(HealingJob):
         self._guard = guard
         self._on_loss = on_loss
         self._node = node
+        self._directory_of = directory_of
+        self._margin = UploadMargin(data)
+        self._is_tight = False
+        """The current round could reach the margin of a drive."""
         self._balanced_version = 0
         self.interval_s = _IDLE_S
         self._throttle_read_s = 0.0
@@ -159,6 +176,7 @@ class Rebalancer(HealingJob):
     async def work(self) -> JobState:
         """Move all data that does not match the current ring and scheme, unless the ring is recorded as balanced."""
         version = self._ring_version()
+        self._margin.shortages.clear()
         if await is_balanced(self._control, version):
             self._balanced_version, self.saved_progress = version, None
             if not await self._has_late_writes(version):
@@ -180,13 +198,22 @@ class Rebalancer(HealingJob):
         return JobState.IDLE if self._ring_version() == version else JobState.BUSY
 
     async def wait_for_work(self) -> None:
-        """Wait for the next attempt. A new ring or a drive that returns ends the backoff of a blocked rebalance."""
+        """Wait for the next attempt. A new ring, a drive that returns or free space ends the backoff of a blocked rebalance."""
         before, waited_s = (self._ring_version(), dict(self._data.lives())), 0.0
         while waited_s < self.interval_s:
             await self.pause(min(_POLL_S, self.interval_s))
             waited_s += _POLL_S
-            if before != (self._ring_version(), self._data.lives()):
+            if before != (self._ring_version(), self._data.lives()) or await self._find_space():
                 return
+
+    async def _find_space(self) -> bool:
+        """Purge the trash of the drives that refused a step. Return whether one of them could take its step now."""
+        shortages = dict(self._margin.shortages)
+        for drive in filter(None, map(self._data.drives.get, shortages)):
+            with suppress(ObjstoreError):
+                await drive.purge_trash(Instant(self._clock.now() - _TRASH_MS))
+        found = await self._margin.measure(shortages)
+        return any(space >= shortages[slot][0] for slot, (space, _) in found.items())
 
     async def _has_late_writes(self, version: int) -> bool:
         """If a check is due, look for an extent that an older ring placed and that has to move."""
@@ -270,6 +297,8 @@ class Rebalancer(HealingJob):
             await self._end()
             await self._report(state)
         done = self.progress
+        if done.missing_bytes.keys() - earlier.missing_bytes.keys():
+            _log.warning("rebalance_lacks_space", advice=space_advice(done))
         if done.moved or done.waiting:
             _log.info(
                 "data_moved",
@@ -290,6 +319,7 @@ class Rebalancer(HealingJob):
         is_done, progress = state.is_complete, state.progress()
         # `cluster status` takes this share of the data as safe while the urgency is `last`.
         percent = 100 if is_done else 0 if state.has_missed_urgent else progress.percent
+        shortages = {} if is_done else self._margin.shortages
         self.progress = replace(
             self.progress,
             partitions_done=PARTITIONS_COUNT * percent // 100,
@@ -300,6 +330,7 @@ class Rebalancer(HealingJob):
             cause="" if is_done else state.cause,
             is_stopped=self._is_paused,
             is_done=is_done,
+            missing_bytes={self._directory_of(slot): one[1] for slot, one in shortages.items()},
             progress=None if is_done else progress,
         )
         await note_progress(self._control, self._node, self.progress)
@@ -313,8 +344,19 @@ class Rebalancer(HealingJob):
     async def _assess(self, _goal: Goal, extent: Extent) -> Urgency:
         return await self._urgency(extent)
 
+    async def _spread(self, goal: Goal, taken: list[Found]) -> Outcomes:
+        if await self._find_space():
+            self._margin.shortages.clear()
+        with suppress(ObjstoreError):
+            self._margin.sharing = await read_drive_counts(self._control)
+        size = cost_of(len(taken), sum(found.reference.extent.size for found in taken))
+        self._is_tight = not await self._margin.is_ample(size)
+        return await super()._spread(goal, taken)
+
     def _sources(self, _goal: Goal, extent: Extent) -> Sequence[DriveId]:
         """Return the online drives that give up a shard of the first block, or else all that hold one."""
+        if self._is_tight:
+            return ()
         locations, online = self._data.locations, self._data.lives()
         moved = replace(extent, ring_version=locations.version, misplaced=())
         places = zip(located(locations, extent, 0), located(locations, moved, 0), strict=True)
@@ -383,7 +425,9 @@ class Rebalancer(HealingJob):
             if not has_scheme:
                 return await self._rewrite_or_make_room(partition, reference)
             if not await self._migrate(partition, reference):
-                return Failure("a destination drive is offline or full")
+                return Failure(_NO_SPACE)
+        except MarginReached:
+            return Failure(_NO_SPACE)
         except (StorageFull, DriveUnavailable) as error:
             return Failure(str(error), Verdict.WAITS if has_scheme else Verdict.BLOCKS_ALL)
         except ObjstoreError as error:
@@ -397,11 +441,11 @@ class Rebalancer(HealingJob):
     ) -> Failure | None:
         try:
             await self._rewrite(partition, reference)
-        except StorageFull as error:
+        except (StorageFull, MarginReached) as error:
             if not self._migration_makes_room(reference.extent):
                 raise
             await self._migrate(partition, reference)
-            return Failure(str(error))
+            return Failure(str(error) or _NO_SPACE)
         return None
 
     def _migration_makes_room(self, extent: Extent) -> bool:
@@ -418,10 +462,13 @@ class Rebalancer(HealingJob):
         """Copy an extent with the current scheme, and point its record to the copy."""
         old, lives = reference.extent, self._data.lives()
         data_id = self._ids.data(self._clock.now())
+        scheme, version = self._target_scheme(old), self._data.locations.version
+        planned = replace(old, data_id=data_id, scheme=scheme, ring_version=version, misplaced=())
         self._nodes.throttle.own_streams_count += _COPY_STREAMS
         try:
             is_reduced = self._data.is_reduced(old)
-            extent = await copy_extent(self._data, old, data_id, is_reduced=is_reduced)
+            async with self._margin.rewriting(old, planned) if self._is_tight else nullcontext():
+                extent = await copy_extent(self._data, old, data_id, is_reduced=is_reduced)
         finally:
             self._nodes.throttle.own_streams_count -= _COPY_STREAMS
         command = ReplaceExtent(
@@ -441,8 +488,12 @@ class Rebalancer(HealingJob):
     async def _migrate(self, partition: PartitionId, reference: Reference) -> bool:
         """Move the misplaced shards of an extent and record that. Return whether all reached their primary drives."""
         old, lives = reference.extent, self._data.lives()
+        store = self._margin if self._is_tight else self._data
         async with self._guard.moving(old):
-            extent = await self._data.rehome(old)
+            extent = await store.rehome(old)
+            is_refused = self._margin.shortages and extent.misplaced
+            if is_refused and extent == as_placed_by(old, self._data.locations):
+                return False  # Recording that would only fill the repair queue.
             command = MoveShards(
                 op_id=self._ids.op(),
                 at=self._clock.now(),

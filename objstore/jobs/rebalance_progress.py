@@ -21,6 +21,7 @@ __all__ = [
     "read_progress",
     "read_throttle",
     "set_throttle",
+    "space_advice",
 ]
 
 KIND: Final = "move"
@@ -68,6 +69,8 @@ class MoveProgress(msgspec.Struct, frozen=True, kw_only=True):
     """The last attempt moved everything but the unrecoverable extents."""
     superseded: str = ""
     """Names an unrecoverable version that `scrub list` omits, because it was uploaded again or dismissed."""
+    missing_bytes: dict[str, int] = {}
+    """For each directory that stops the rebalance, the free space that it lacks for the next move and for uploads."""
 
 
 def obstacle(progress: MoveProgress | None, ring_version: int, throttle: int) -> str:
@@ -78,10 +81,24 @@ def obstacle(progress: MoveProgress | None, ring_version: int, throttle: int) ->
         return ""
     if progress.lost == progress.waiting:
         return loss_advice(progress)
-    return (
+    return space_advice(progress) or (
         f"the rebalance cannot move {counted(progress.waiting, 'object or part', 'objects or parts')}: "
         f"{progress.cause or 'a drive is offline'}. Start the offline node, free space on its drives, or "
         "`objstore-node cluster remove` it. The rebalance retries automatically."
+    )
+
+
+def space_advice(progress: MoveProgress) -> str:
+    """Explain which drives are down to their upload margin, or return an empty string."""
+    if not progress.missing_bytes:
+        return ""
+    lacks = ", ".join(
+        f"{directory} lacks at least {size:,} bytes"
+        for directory, size in sorted(progress.missing_bytes.items())
+    )
+    return (
+        f"the rebalance is paused to leave free space for uploads: {lacks}. Grow the filesystem, add a drive, or delete "
+        "objects together with their copies and snapshots. The rebalance resumes automatically."
     )
 
 

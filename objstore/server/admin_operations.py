@@ -45,6 +45,7 @@ def store_operations(
         is_reduced=backend.settings.s3.is_reduced,
         readiness=readiness,
         metrics=path.parts.metrics,
+        control=backend.control,
     )
     yield from store.operations()
     yield capacity_operation(

@@ -14,6 +14,7 @@ from objstore.jobs.healing import HealingJob, HealingNodes
 from objstore.jobs.rebalance import Rebalancer
 from objstore.jobs.rebuild import Rebuilder
 from objstore.model.errors import ObjstoreError
+from objstore.model.names import DriveId
 from objstore.observability.metrics import Gauge
 from objstore.server.backends.interface import Backend
 from objstore.server.request_path import RequestPath
@@ -34,6 +35,13 @@ def healing_jobs(backend: Backend, path: RequestPath, scrub: Scrub) -> tuple[Reb
     node_of = None if peers is None else cast("ClusterDrives", backend.drives).node_of
     nodes = HealingNodes(repairer.heal_throttle, node_of)
     rebuilder = Rebuilder(control, catalog, path.data, scrub.report_loss, nodes=nodes)
+
+    def directory_of(slot: DriveId) -> str:
+        known = {one.slot: one.directory for one in backend.remote_directories()}
+        prefix = "" if peers is None else f"{peers.address} "
+        known |= {one.slot: prefix + one.path for one in backend.directories.listed}
+        return known.get(slot, slot)
+
     rebalancer = Rebalancer(
         control,
         catalog,
@@ -46,6 +54,7 @@ def healing_jobs(backend: Backend, path: RequestPath, scrub: Scrub) -> tuple[Reb
         late_writes_s=0.0 if peers is None else backend.settings.storage.sweep_age_s,
         on_loss=scrub.report_loss,
         nodes=nodes,
+        directory_of=directory_of,
     )
 
     async def status(_request: None) -> HealingStatus:
@@ -64,6 +73,13 @@ def healing_jobs(backend: Backend, path: RequestPath, scrub: Scrub) -> tuple[Reb
         rebalancer.register(peers.router)
         peers.router.register(HEALING, status)
     path.parts.metrics.add(*_progress_gauges((rebuilder, rebalancer), backend.is_coordinator))
+    path.parts.metrics.add(
+        Gauge(
+            "objstore_rebalance_missing_bytes",
+            "The free space that drives lack for the rebalance to continue. Only the coordinator reports it.",
+            lambda: sum(rebalancer.progress.missing_bytes.values()) * backend.is_coordinator(),
+        )
+    )
     return rebuilder, rebalancer
 
 

@@ -209,8 +209,8 @@ def test_moved_data_can_always_be_read(run_anew):
 
 BROKEN = {
     "the old copies go before the new places are known": (
-        mover, mover.Rebalancer, "_migrate", "extent = await self._data.rehome(old)",
-        "extent = await self._data.rehome(old); await self._data.leave(old, extent)",
+        mover, mover.Rebalancer, "_migrate", "extent = await store.rehome(old)",
+        "extent = await store.rehome(old); await self._data.leave(old, extent)",
     ),
     "what could not move is forgotten": (
         store, store.DataStore, "rehome", "misplaced=tuple(misplaced)", "misplaced=()",

@@ -1,0 +1,204 @@
+"""The upload margin: the free space above a drive's reserve that moves of intact data leave to uploads.
+
+A step of a move starts only if each of its target drives keeps the margin. A step that gives a drive back as much as it takes may
+borrow from the margin, because a nearly full store could otherwise never make room. The loan is at most half of the most space
+that the drive has had under the current ring, because shared data gives nothing back until its last name has moved.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from itertools import chain
+from typing import Final
+
+import msgspec
+
+from objstore.model.errors import ObjstoreError
+from objstore.model.limits import MIB
+from objstore.model.names import DriveId
+from objstore.model.objects import Extent, Misplaced
+from objstore.replication.coding import shard_bytes
+from objstore.replication.domains import count_by_node
+from objstore.replication.locations import block_id, located, shard_ids
+from objstore.replication.migration import as_placed_by, gone_for_good
+from objstore.replication.parallel import in_parallel
+from objstore.replication.repair import BLOCKS_AT_ONCE
+from objstore.replication.store import DataStore
+from objstore.storage.format import PREFIX_BYTES, ShardId
+from objstore.storage.headroom import default_reserve_bytes
+from objstore.tasks import gather
+
+__all__ = ["MarginReached", "UploadMargin"]
+
+_USAGE_S: Final = 2.0
+_USELESS_BYTES: Final = 8 * MIB
+"""A drive with less space above its reserve has no margin to protect."""
+_OVERLAP: Final = 8
+"""Steps overlap only while this multiple of their bytes fits, because other nodes may be writing to the drive too."""
+_Link = Callable[[DriveId], Awaitable[bool]]
+
+
+class MarginReached(Exception):
+    """A step was not started. Nothing was written."""
+
+
+class UploadMargin:
+    """Admits the steps of one job."""
+
+    def __init__(self, data: DataStore) -> None:
+        self._data = data
+        self._in_flight: Counter[DriveId] = Counter()
+        self._admitting = asyncio.Lock()
+        self._step_ended = asyncio.Event()
+        self._most: dict[DriveId, tuple[int, int]] = {}
+        """For each drive, the latest ring version and the most space that was measured under it."""
+        self.sharing: Mapping[str, int] = {}
+        """How many drives share the filesystem of each drive."""
+        self.shortages: dict[DriveId, tuple[int, int]] = {}
+        """For each drive that refused a step: the space that the smallest one needs, and how much of it was missing."""
+
+    async def is_ample(self, size_bytes: int) -> bool:
+        """Return whether every drive could take this many bytes and keep its margin."""
+        slots = self._data.lives().keys() - set(self._data.locations.leaving)
+        found = await self.measure(slots)
+        return all(
+            space - margin >= size_bytes * self.sharing.get(slot, 1)
+            for slot, (space, margin) in found.items()
+        )
+
+    async def measure(self, slots: Iterable[DriveId]) -> dict[DriveId, tuple[int, int]]:
+        """Return the space above the reserve, and the margin, of each drive that responds."""
+        found, locations = {}, self._data.locations
+
+        async def measure(slot: DriveId) -> None:
+            with suppress(KeyError, ObjstoreError, TimeoutError):
+                async with asyncio.timeout(_USAGE_S):
+                    usage = await self._data.drives[slot].usage()
+                space = usage.free_bytes - usage.reserve_bytes
+                # With erasure coding, a drive takes at most half of an upload.
+                margin = default_reserve_bytes(usage.total_bytes) * (1 + (locations.scheme.k == 1))
+                found[slot], now = (space, margin), (locations.version, space)
+                self._most[slot] = max(now, self._most.get(slot, now))
+
+        await gather(map(measure, slots))
+        return found
+
+    async def rehome(self, extent: Extent) -> Extent:
+        """Like `DataStore.rehome`, for the blocks that the margin admits."""
+        seen = as_placed_by(extent, self._data.locations)
+        blocks = sorted({entry.block for entry in seen.misplaced})
+        move = partial(self.repair, seen, is_migration=True)
+        misplaced = chain.from_iterable(await in_parallel(blocks, move, BLOCKS_AT_ONCE))
+        return msgspec.structs.replace(seen, misplaced=tuple(misplaced))
+
+    async def repair(
+        self, extent: Extent, block: int, *, is_migration: bool = False
+    ) -> tuple[Misplaced, ...]:
+        """Like `DataStore.repair`, but leave a block with full redundancy where it is if the margin does not allow its move."""
+        locations = self._data.locations
+        await locations.catch_up(extent.ring_version)
+        places = located(locations, extent, block)
+        name = block_id(extent.data_id, extent.part, block)
+        homes = locations.homes(name, extent.ring_version)[: extent.scheme.width]
+        size = _file_bytes(extent, block)
+        shards = zip(homes, places, shard_ids(extent, block), strict=False)
+        moves = {home: shard_id for home, place, shard_id in shards if home != place}
+        held = [place for place in places if place is not None]
+        is_crowded = len(count_by_node(held, locations.nodes)) < len(
+            count_by_node(homes, locations.nodes)
+        )
+        is_exempt = self._lost_shards(extent, [block]) or (is_crowded and not is_migration)
+        needs, frees = {} if is_exempt else dict.fromkeys(moves, size), dict.fromkeys(held, size)
+        gone = tuple(gone_for_good(self._data.drives, locations)) if is_migration else ()
+        try:
+            async with self._step(needs, frees, partial(self._link, moves)):
+                return await self._data.repair(
+                    extent, block, lost_drives=gone, is_migration=is_migration
+                )
+        except MarginReached:
+            return tuple(entry for entry in extent.misplaced if entry.block == block)
+
+    async def _link(self, moves: Mapping[DriveId, ShardId], slot: DriveId) -> bool:
+        """Link a shard to the file that a drive has under another name, if any. Writing the shard then takes no space."""
+        with suppress(KeyError, ObjstoreError):
+            await self._data.drives[slot].link([(moves[slot].origin, moves[slot])])
+            return True
+        return False
+
+    @asynccontextmanager
+    async def rewriting(self, old: Extent, new: Extent) -> AsyncIterator[None]:
+        """Admit the replacement of `old` by `new`, or raise `MarginReached`. Data that has lost all redundancy passes."""
+        is_exempt = self._lost_shards(old, range(old.blocks_count)) >= max(1, old.scheme.m)
+        needs = {} if is_exempt else self._bytes(new)
+        async with self._step(needs, self._bytes(old), partial(self._link, {})):
+            yield
+
+    def _lost_shards(self, extent: Extent, blocks: Iterable[int]) -> int:
+        """Return how many shards the worst of these blocks lacks."""
+        locations = self._data.locations
+        gone = {None, *gone_for_good(self._data.drives, locations)}
+        return max(
+            (sum(place in gone for place in located(locations, extent, one)) for one in blocks),
+            default=0,
+        )
+
+    def _bytes(self, extent: Extent) -> Counter[DriveId]:
+        found: Counter[DriveId] = Counter()
+        for block in range(extent.blocks_count):
+            for place in filter(None, located(self._data.locations, extent, block)):
+                found[place] += _file_bytes(extent, block)
+        return found
+
+    @asynccontextmanager
+    async def _step(
+        self, needs: Mapping[DriveId, int], frees: Mapping[DriveId, int], link: _Link
+    ) -> AsyncIterator[None]:
+        async with self._admitting:
+            while True:
+                ended, others = self._step_ended, self._in_flight.copy()
+                if await self._fits(needs, frees, others, link):
+                    break
+                await ended.wait()
+            self._in_flight.update(needs)
+        try:
+            yield
+        finally:
+            self._in_flight.subtract(needs)
+            self._step_ended.set()
+            self._step_ended = asyncio.Event()
+
+    async def _fits(
+        self,
+        needs: Mapping[DriveId, int],
+        frees: Mapping[DriveId, int],
+        others: Counter[DriveId],
+        link: _Link,
+    ) -> bool:
+        """Return False if the answer depends on the bytes of the `others` in flight. Raises `MarginReached`."""
+        lacking, is_clear = {}, True
+        for slot, (space, margin) in (await self.measure(needs)).items():
+            most, floor, count = self._most[slot][1], margin, self.sharing.get(slot, 1)
+            if frees.get(slot, 0) >= needs[slot]:
+                if most < _USELESS_BYTES:
+                    continue
+                floor = min(margin, most // 2)
+            wanted = floor + needs[slot] * count
+            if space < wanted and await link(slot):
+                continue
+            if space < wanted:
+                lacking[slot] = wanted, wanted - space
+            is_clear &= space >= wanted + _OVERLAP * others[slot] * count
+        for slot, shortage in lacking.items():
+            self.shortages[slot] = min(shortage, self.shortages.get(slot, shortage))
+        if lacking:
+            raise MarginReached
+        return is_clear
+
+
+def _file_bytes(extent: Extent, block: int) -> int:
+    size = min(extent.block_size, extent.size - block * extent.block_size)
+    return shard_bytes(extent.scheme, size) + PREFIX_BYTES
