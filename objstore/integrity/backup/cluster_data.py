@@ -145,7 +145,8 @@ class BlockSaver:
         for source in (saved_path(drive, shard_id) for drive in drives):
             with suppress(FileNotFoundError, Corrupt):
                 if not link_shard(source, path, shard_id):
-                    copy_shard(source, path, shard_id)
+                    size_bytes = copy_shard(source, path, shard_id)
+                    self.copied_bytes += size_bytes
                 return True
         return False
 
