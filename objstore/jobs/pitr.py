@@ -22,6 +22,7 @@ from objstore.cluster.control.cache import ControlCache
 from objstore.cluster.control.store import ControlStore
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
 from objstore.metadata.catalog import Catalog
+from objstore.model.charges import charge_of
 from objstore.model.encryption import EncryptionMode
 from objstore.model.errors import (
     ConditionalRequestConflict,
@@ -353,6 +354,7 @@ class _Copy(NamedTuple):
     replaced: ObjectVersion | None
     is_linked: bool
     is_kept: bool
+    is_counted: bool
 
 
 def _scan(catalog: Catalog, run: RestoreRun, bucket: BucketRecord) -> HistoryScan | SnapshotScan:
@@ -370,8 +372,13 @@ async def _measure(restorer: KeyRestorer, history: KeyHistory) -> _Copy | None:
         return None
     is_linked = await restorer.writer.can_link(restorer.bucket, change.source)
     replaced = await restorer.losses.replaced(history.key)
-    is_kept = replaced is not None and restorer.losses.snapshots.may_keep(replaced)
-    return _Copy(change.source, replaced, is_linked, is_kept)
+    charge = await restorer.writer.predict_charge(change.to, change.source, can_link=is_linked)
+    is_kept = replaced is not None and (
+        restorer.losses.snapshots.may_keep(replaced)
+        or (charge is not None and charge.key == charge_of(replaced).key)
+        or await restorer.writer.is_shared(restorer.bucket, replaced)
+    )
+    return _Copy(change.source, replaced, is_linked, is_kept, charge is not None)
 
 
 def _is_deleted_last(history: KeyHistory) -> bool:

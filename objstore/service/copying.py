@@ -218,7 +218,9 @@ class CopyService:
             await call.permission.to_copy_tags(source)
         if request.conditions != Conditions():
             await judge_early(self._catalog, call.bucket, request.key, request.conditions)
-        await judge_room(self._catalog, call.bucket, request.key, source.size)
+        call = replace(call, restores=await self._links.source_address(call, request, opened))
+        if call.restores is None:
+            await judge_room(self._catalog, call.bucket, request.key, source.size)
         algorithm = _algorithm(request, source)
         new = _copied_attributes(request.destination, source)
         copied = await self._links.copy_object(call, request, opened, new, algorithm)

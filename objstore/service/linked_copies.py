@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from objstore.encryption.cipher import DataKey
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import CopyVersion, PutPart, Written
+from objstore.model.charges import SourceAddress
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.digests import combine_full
 from objstore.model.encryption import EncryptionRequest
@@ -76,6 +77,20 @@ class LinkedCopies:
         self._ids = ids
         self._keys = keys
         self._default_class = default_class
+
+    async def source_address(
+        self, call: Call, request: CopyObjectInput, opened: OpenedSource
+    ) -> SourceAddress | None:
+        """Return the source if quotas can count the copy with it: a version of the same key, with the same encryption."""
+        source = opened.version
+        if (opened.bucket.bucket_id, source.key) != (call.bucket.bucket_id, request.key):
+            return None
+        wanted = await self._keys.choose(call.bucket, request.destination.new.sse)
+        if not (
+            _keeps_ciphertext(request, source, wanted) and await self._linker.charges.is_enabled()
+        ):
+            return None
+        return SourceAddress(source.version_id, snapshot=opened.bucket.snapshot)
 
     async def copy_object(
         self,

@@ -6,20 +6,17 @@ command is rejected, and kept if its outcome is unknown.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Sequence
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from time import monotonic
-from typing import Final
 
 from msgspec.structs import replace
 
 from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata.catalog import Catalog
-from objstore.model.errors import InvalidPart, ObjstoreError
-from objstore.model.features import LINKED_DATA
+from objstore.model.errors import InvalidPart
+from objstore.model.features import LINKED_DATA, SHARED_CHARGES
 from objstore.model.instant import Instant
 from objstore.model.limits import COPY_SOURCE_BYTES_MAX, PARTS_MAX
 from objstore.model.objects import (
@@ -37,14 +34,11 @@ from objstore.replication.store import DataStore
 from objstore.s3.storage_class import REDUCED
 from objstore.service.ingest import DISCARD_S, is_rejection
 from objstore.service.lost_data import LostData
+from objstore.service.optional_feature import OptionalFeature
 from objstore.service.ports import Ids
 from objstore.tasks import shielded
 
 __all__ = ["Duplicate", "Linker", "extents_of"]
-
-_LEVEL_S: Final = 1.0
-"""How long a copy waits for the cluster feature level, which can need etcd, before it copies the bytes instead."""
-_LEVEL_AGAIN_S: Final = 2.0
 
 
 @dataclass
@@ -79,24 +73,11 @@ class Linker:
         self._lost = lost
         self._catalog = catalog
         self._data = data
-        self._gate = gate
         self._ids = ids
-        self._is_enabled = False
-        self._disabled_until_s = 0.0
-
-    async def is_enabled(self, *, is_fresh: bool = False) -> bool:
-        """An ordinary copy never raises the feature level of an upgraded store, because that would prevent a rollback."""
-        if not self._is_enabled and (is_fresh or monotonic() >= self._disabled_until_s):
-            with suppress(ObjstoreError, TimeoutError):
-                async with asyncio.timeout(_LEVEL_S):
-                    self._is_enabled |= await self._gate.is_available(LINKED_DATA)
-            self._disabled_until_s = monotonic() + _LEVEL_AGAIN_S
-        return self._is_enabled
-
-    async def enable(self) -> None:
-        """Raise the feature level if necessary. Raises `UpgradeIncomplete`."""
-        await self._gate.require(LINKED_DATA)
-        self._is_enabled = True
+        links = OptionalFeature(gate, LINKED_DATA)
+        self.is_enabled, self.enable = links.is_enabled, links.enable
+        self.charges = OptionalFeature(gate, SHARED_CHARGES)
+        """Whether quotas can count a renamed or restored version together with its source."""
 
     async def parts_of(self, bucket: BucketRecord, version: ObjectVersion) -> list[Part] | None:
         """Return the parts of an object with their inline bytes, or None if it has been deleted meanwhile."""

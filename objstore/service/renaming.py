@@ -163,6 +163,7 @@ class RenameService:
             if is_protected(source.lock, call.now, bypass_governance=False):
                 raise ObjectLocked
             await self._linker.enable()
+        shares_charge = await self._shares_charge(call, source)
         extents, may_copy = extents_of(source, parts), source.size <= COPY_SOURCE_BYTES_MAX
         try:
             async with self._linker.duplicated(
@@ -172,12 +173,27 @@ class RenameService:
                     raise BadRequestError(_TOO_LARGE)
                 body, new_parts = duplicate.content(source, parts, self._ids, call.now)
                 command = self._command(call, request, replace(source, body=body))
-                command = replace(command, parts=new_parts, conditions=conditions)
+                command = replace(
+                    command,
+                    parts=new_parts,
+                    conditions=conditions,
+                    shares_charge=shares_charge,
+                )
                 result = await self._writes.commit(call, command, deletion)
                 duplicate.is_unused = isinstance(result, Done)
         except PreconditionFailed:
             return False
         return True
+
+    async def _shares_charge(self, call: Call, source: ObjectVersion) -> bool:
+        """Under a quota, a client's rename raises the feature level if all nodes allow that."""
+        charges = self._linker.charges
+        may_raise = self._writes.has_quota(call.bucket) and not call.is_from_console
+        return await charges.is_enabled() or (
+            may_raise
+            and not is_protected(source.lock, call.now, bypass_governance=False)
+            and await charges.try_enable()
+        )
 
     async def _is_repeated(
         self, call: Call, request: RenameObjectInput, deletion: Permission

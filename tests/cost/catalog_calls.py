@@ -16,6 +16,7 @@ from objstore.metadata.sqlite.row_verifier import TABLES
 from objstore.metadata.state_machine import commands as c
 from objstore.metadata.state_machine.due import REDUCED, VERSION
 from objstore.model.changes import FROM_END
+from objstore.model.charges import SourceAddress
 from objstore.model.encryption import Encryption, EncryptionMode, WrappedKey
 from objstore.model.names import NULL_VERSION
 from objstore.model.objects import PartRun, PartsBody, Versioning
@@ -210,6 +211,9 @@ def _write_objects(store: FilledStore, kit) -> None:
     fields = {"source": b"source", "source_sequence": source.sequence, "parameters": b""}
     ids = {"marker_id": kit.next_id().hex(), "token": kit.next_id().hex()}
     _each(store, kit.make(c.RenameKey, version=kit.version(b"renamed"), **fields, **ids))
+    for copied in (kit.version(key("unchanged", 4)), kit.version(b"renamed")):
+        address = SourceAddress(NULL_VERSION)
+        _each(store, kit.make(c.RestoreVersion, version=copied, source=address))
 
 
 def _rewrap(kit, name, upload_id):

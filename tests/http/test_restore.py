@@ -10,6 +10,7 @@ from base64 import b64encode
 from datetime import datetime
 from functools import partial
 from random import Random
+from unittest.mock import AsyncMock
 
 import anyio
 import pytest
@@ -225,6 +226,13 @@ def test_writes_during_a_restore_are_kept(play, before, monkeypatch):
     play(story)
 
 
+@pytest.fixture
+def without_links(monkeypatch):
+    """A multipart object that cannot be linked is copied through an upload."""
+    monkeypatch.setattr("objstore.service.linking.link_extents", AsyncMock(return_value=None))
+
+
+@pytest.mark.usefixtures("without_links")
 def test_an_outage_is_shown_and_a_restart_continues_an_upload(play, before):
     copied = []
 
@@ -260,6 +268,7 @@ def test_an_outage_is_shown_and_a_restart_continues_an_upload(play, before):
     assert copied == [1, "up", 2]
 
 
+@pytest.mark.usefixtures("without_links")
 @pytest.mark.parametrize("cause", ["cancel", "window", "policy"])
 def test_a_restore_ends_early(play, before, monkeypatch, cause):
     monkeypatch.setattr(history, "PAGE_ROWS", 1)
@@ -409,7 +418,7 @@ def test_command_line(server, s3, bucket):
     run = json.loads(command("restore", "--at", at, "--json"))
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"old"
     assert command("status").startswith(f"{run['id']}  Restore of {bucket}/ to ")
-    assert command("status", run["id"]).endswith(f"To undo it, restore to {run['started']}\n")
+    assert command("status", run["id"]).endswith(f"restore {bucket} --at {run['started']}\n")
     assert "(done)" in command("cancel", run["id"])
     assert command("window", "off").startswith("The restore window is off.")
 

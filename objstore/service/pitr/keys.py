@@ -7,9 +7,13 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from objstore.metadata.catalog import Catalog
+from objstore.model.charges import SourceAddress
 from objstore.model.errors import CorruptRecord, NoSuchVersion, PreconditionFailed
 from objstore.model.objects import BucketRecord, ObjectVersion
+from objstore.model.restore_window import RETIRED
 from objstore.service.pitr.attributes import is_copy_of
 from objstore.service.pitr.history import KeyHistory, Listed
 from objstore.service.pitr.losses import LossCheck, key_failure
@@ -83,6 +87,7 @@ class KeyRestorer:
             raise PreconditionFailed
         if source is not None and target is not None:
             call = await self.permissions.to_restore(key, target, source, current)
+            call = replace(call, restores=await self._address(source, target))
         elif current is not None:
             call = self.permissions.to_delete(current)
         else:
@@ -110,6 +115,15 @@ class KeyRestorer:
         else:
             await self.writer.copy(change.to, change.source)
         return change
+
+    async def _address(self, source: ObjectVersion, target: Listed) -> SourceAddress | None:
+        """Return where the catalog finds the source of a copy, if quotas can count the two together."""
+        if not await self.writer.shares_charges(self.run, self.bucket):
+            return None
+        if not source.key.startswith(RETIRED):
+            return SourceAddress(source.version_id, snapshot=target.snapshot)
+        snapshot = await self.losses.snapshots.keeper_of(source)
+        return SourceAddress(source.version_id, is_retired=not snapshot, snapshot=snapshot)
 
     async def _find(self, listed: Listed | None) -> ObjectVersion | None:
         """Return the record of a listed object, or None for a delete marker or a missing key."""

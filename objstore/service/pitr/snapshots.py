@@ -15,6 +15,7 @@ from objstore.metadata.partitioning import partition_of
 from objstore.model.errors import Corrupt, NoSuchSnapshot
 from objstore.model.names import ObjectKey, PartitionId
 from objstore.model.objects import BucketRecord, ObjectVersion
+from objstore.model.restore_window import object_key_of
 from objstore.model.snapshots import SnapshotRow, SnapshotState
 from objstore.service.pitr.attributes import has_same_content
 from objstore.service.pitr.history import KeyHistory, Listed
@@ -98,6 +99,20 @@ class SnapshotKeepers:
                 if found and not found.is_delete_marker and has_same_content(found, version):
                     return True
         return False
+
+    async def keeper_of(self, retired: ObjectVersion) -> int:
+        """Return the last snapshot before a version entered the restore window if it holds that version, or else 0."""
+        key = object_key_of(retired.key)
+        rows = self._rows.get(partition_of(self._bucket.bucket_id, self._bucket.spread, key), ())
+        snapshot = max((row.id for row in rows if row.cut < retired.sequence), default=0)
+        if not snapshot:
+            return 0
+        with suppress(NoSuchSnapshot):
+            view = view_of(self._bucket, snapshot)
+            found = (await self._catalog.find(view, key, with_data=False)).version
+            if found is not None and found.sequence == retired.sequence:
+                return snapshot
+        return 0
 
     def _newer_than(self, version: ObjectVersion) -> list[int]:
         partition = partition_of(self._bucket.bucket_id, self._bucket.spread, version.key)

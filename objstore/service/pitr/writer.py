@@ -22,18 +22,21 @@ from objstore.metadata.state_machine.commands import (
     AbortUpload,
     CompletePart,
     CompleteUpload,
+    CopyVersion,
     CreateUpload,
     DeleteKey,
     PutPart,
     PutVersion,
 )
 from objstore.model.changes import Actor, Cause
+from objstore.model.charges import Holders, charge_for_copy, charge_of
 from objstore.model.errors import NoSuchUpload, ObjstoreError, Unavailable
 from objstore.model.instant import Clock, Instant
-from objstore.model.limits import PARTS_MAX
-from objstore.model.names import ObjectKey, UploadId, make_stamped_id
+from objstore.model.limits import COPY_SOURCE_BYTES_MAX, PARTS_MAX
+from objstore.model.names import NULL_VERSION, ObjectKey, UploadId, make_stamped_id
 from objstore.model.objects import (
     BucketRecord,
+    Charge,
     Conditions,
     ExtentBody,
     Identity,
@@ -45,6 +48,7 @@ from objstore.model.objects import (
     new_upload,
     new_version,
 )
+from objstore.model.restore_window import parse_totals
 from objstore.service.copying import StoredSource
 from objstore.service.encryption import DataKeys, stored_checksum, stored_part
 from objstore.service.ingest import Ingest
@@ -149,6 +153,8 @@ class RestoreWriter:
             encryption=source.encryption if data_key is None else data_key.encryption,
         )
         if isinstance(source.body, PartsBody):
+            if data_key is None and await self._copy_in_one_commit(to, source, attributes):
+                return
             try:
                 await self._copy_parts(to, source, source.body, attributes)
             except ObjstoreError as error:
@@ -158,28 +164,102 @@ class RestoreWriter:
             return
         async with self._copied(source.body, 0, source.storage_class, data_key) as taken:
             await to.before_commit()
-            header = self._header(to.run)
-            version = new_version(
-                to.key,
-                self._ids.version(),
-                header["at"],
-                attributes,
-                size=source.size,
-                etag=source.etag if data_key is None else taken.etag,
-                body=taken.body,
-                checksum=stored_checksum(source.checksum, data_key),
-            )
-            command = PutVersion(
-                **header,
-                version=version,
-                conditions=to.conditions,
-                actor=to.actor(Cause.COPY),
-            )
-            await self._writes.commit(to.call, command)
+            etag = source.etag if data_key is None else taken.etag
+            checksum = stored_checksum(source.checksum, data_key)
+            content = replace(source, etag=etag, body=taken.body, checksum=checksum)
+            await self._writes.commit(to.call, PutVersion(**self._put(to, content, attributes)))
+
+    def _put(
+        self, to: Destination, content: ObjectVersion, attributes: ObjectAttributes
+    ) -> dict[str, Any]:
+        """Return the fields of the command that writes a copy."""
+        header = self._header(to.run)
+        version = new_version(
+            to.key,
+            self._ids.version(),
+            header["at"],
+            attributes,
+            size=content.size,
+            etag=content.etag,
+            body=content.body,
+            checksum=content.checksum,
+        )
+        return header | {
+            "version": version,
+            "conditions": to.conditions,
+            "actor": to.actor(Cause.COPY),
+        }
+
+    async def _copy_in_one_commit(
+        self, to: Destination, source: ObjectVersion, attributes: ObjectAttributes
+    ) -> bool:
+        """Copy a multipart object without an upload, whose parts a quota would count. Return False if it needs one."""
+        parts = to.call.restores and await self._linker.parts_of(to.bucket, source)
+        if not parts:
+            return False
+        extents, now, may_copy = (
+            extents_of(source, parts),
+            self._clock.now(),
+            self._may_copy(to, source),
+        )
+        async with self._linker.duplicated(
+            extents, source.storage_class, now, may_copy=may_copy
+        ) as copy:
+            if copy is None:
+                return False
+            copy.is_unused = True  # until the bytes are verified
+            await self.read_through(to, source)
+            await to.before_commit()
+            copy.is_unused = False
+            body, new_parts = copy.content(source, parts, self._ids, now)
+            fields = self._put(to, replace(source, body=body), attributes)
+            await self._writes.commit(to.call, CopyVersion(**fields, parts=new_parts))
+        return True
+
+    def _may_copy(self, to: Destination, source: ObjectVersion) -> bool:
+        """An upload can continue after an interruption, so it is preferred for bytes that cannot be linked."""
+        return self._writes.has_quota(to.bucket) and source.size <= COPY_SOURCE_BYTES_MAX
+
+    async def shares_charges(self, run: RestoreRun, bucket: BucketRecord) -> bool:
+        """Return whether quotas can count a copy together with its source. Under a quota, this raises the feature level."""
+        charges = self._linker.charges
+        return await charges.is_enabled() or (
+            self._writes.has_quota(bucket) and await charges.try_enable(is_dry_run=run.is_dry_run)
+        )
+
+    async def predict_charge(
+        self, to: Destination, source: ObjectVersion, *, can_link: bool
+    ) -> Charge | None:
+        """Return the quota charge that `copy` will share with its source, if any."""
+        address = to.call.restores
+        if address is None or not self._writes.has_quota(to.bucket):
+            return None
+        is_copied = self._may_copy(to, source) and not await self._encrypts(to.bucket, source)
+        if isinstance(source.body, PartsBody) and not (can_link or is_copied):
+            return None
+        parts = await self._linker.parts_of(to.bucket, source) or ()
+        is_linked = can_link and all(isinstance(part.body, ExtentBody) for part in parts)
+        holders = await self._holders(to.bucket, source)
+        return charge_for_copy(
+            source, holders, is_counted=not address.is_retired, is_linked=is_linked
+        )
+
+    async def is_shared(self, bucket: BucketRecord, version: ObjectVersion) -> bool:
+        """Return whether a quota still counts the bytes of a version without it, because another one holds its charge."""
+        return (
+            self._writes.has_quota(bucket) and (await self._holders(bucket, version)).versions > 1
+        )
+
+    async def _holders(self, bucket: BucketRecord, version: ObjectVersion) -> Holders:
+        row = (await self._catalog.find(bucket, charge_of(version).key, NULL_VERSION)).version
+        return Holders() if row is None else Holders(*parse_totals(row.etag))
+
+    async def _encrypts(self, bucket: BucketRecord, source: ObjectVersion) -> bool:
+        return source.encryption is None and bool(await self._keys.choose(bucket, None))
 
     async def can_link(self, bucket: BucketRecord, source: ObjectVersion) -> bool:
         """Predict whether `copy` will need no space on the drives."""
-        if source.encryption is None and await self._keys.choose(bucket, None):
+        if await self._encrypts(bucket, source):
             return False
         extents = extents_of(source, await self._linker.parts_of(bucket, source) or ())
         return bool(extents) and await self._linker.can_link(extents, source.storage_class)
