@@ -28,8 +28,15 @@ import { ask } from "./request.js";
  * @property {number} unrecoverable
  */
 /**
- * @typedef {{bucket: string, key: string, version_id: string, upload_id: string, cause: string, found: string}} Unrecoverable
- *   `key` is empty for catalog damage that belongs to no known object
+ * @typedef {object} Unrecoverable
+ * @property {string} bucket
+ * @property {string} key empty for catalog damage that belongs to no known object
+ * @property {string} version_id
+ * @property {string} upload_id
+ * @property {string} cause
+ * @property {string} found
+ * @property {string[]} snapshots
+ * @property {boolean} is_in_window
  */
 /** @typedef {"start" | "pause" | "resume" | "cancel"} ScrubAction */
 

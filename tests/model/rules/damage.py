@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import json
+import os
+from contextlib import ExitStack, contextmanager
 from random import Random
 
 from hypothesis import strategies as st
 from hypothesis.stateful import precondition
 
+from objstore.storage.format import PREFIX_BYTES
 from tests.kit.machines.corruptions import catalog_rows, damage_row, damage_shard, shard_files
 from tests.model.client import ROOT
 from tests.model.entry_points import delete_object, put_object
-from tests.model.invariants import READ_BACK, require
-from tests.model.machine import pick, picks, step
+from tests.model.invariants import NO_LOSS, READ_BACK, require
+from tests.model.machine import keys, pick, picks, step
 from tests.model.reference import ENABLED, NULL
 from tests.model.rules.backups import Backups
 from tests.model.rules.locks import Locks
-from tests.model.rules.snapshots import Snapshots
+from tests.model.rules.snapshots import SnapshotClient, Snapshots
+from tests.model.store import INLINE_BYTES
 from tests.model.wire import get_version, list_versions
 
 faults = st.sampled_from(["payload", "header", "truncated", "deleted", "record"])
@@ -36,6 +40,19 @@ def irreplaceable(machine):
     bucket = machine.bucket
     current = {(one.key, one.body): one for one in bucket.visible()}
     return [one for one in bucket.objects() if current.get((one.key, one.body), one) is one]
+
+
+@contextmanager
+def unreadable(paths):
+    """Damage the same chunk of every file in place, under all its names, for the length of the block."""
+    with ExitStack() as stack:
+        for path in paths:
+            fd = os.open(path, os.O_RDWR)
+            stack.callback(os.close, fd)
+            intact = os.pread(fd, 1, PREFIX_BYTES)
+            stack.callback(os.pwrite, fd, intact, PREFIX_BYTES)
+            os.pwrite(fd, bytes([intact[0] ^ 1]), PREFIX_BYTES)
+        yield
 
 
 class Damage(Backups, Snapshots, Locks):
@@ -93,6 +110,83 @@ class Damage(Backups, Snapshots, Locks):
         if self.window_ms:  # The model does not track damage inside the window.
             self.set_window(0)
             self.measure_window()
+
+    @step(
+        at_most=2,
+        key=keys,
+        copies=st.lists(keys, max_size=2),
+        has_snapshot=st.booleans(),
+        is_found_by_read=st.booleans(),
+        is_renamed=st.booleans(),
+    )
+    def damage_shared_data(self, key, copies, has_snapshot, is_found_by_read, is_renamed):
+        """Make data unreadable after it got further names, try to spread it, delete a name, and make it readable again."""
+        self.upload(ROOT, put_object, self.new_object(key, 3 * INLINE_BYTES))
+        self.compare()
+        for target in copies:
+            if source := self.bucket.current(key):
+                self._copy(ROOT, source, target, source.storage_class, source.encryption)
+        if has_snapshot:
+            self.take_snapshot(ROOT)
+        self.compare()
+        source, name = self.bucket.current(key), self.bucket.name
+        if source is None or not (data_id := self._row_of(source)[1].data_id):
+            return
+        self._require_scrub(unrecoverable=[])  # This also completes a write with late shards.
+        with unreadable(shard_files(self.store.directories, data_id)):
+            if is_found_by_read:
+                read = get_version(self.root, name, *source.name)
+                require(read.status == 500, READ_BACK, f"damaged {source} reads as {read}")
+            else:
+                self.store.admin_command("scrub", "start", name, "--wait")
+            self.use_next_node()
+            self._try_to_spread(source, is_renamed)
+            self._require_alarm()
+            self.delete_key(ROOT, delete_object, key)
+            self._require_alarm()
+        self._require_scrub(unrecoverable=[])
+        self.read_again()
+
+    def _try_to_spread(self, source, is_renamed):
+        name = self.bucket.name
+        target = next((one.key for one in self.bucket.visible() if one.key != source.key), "new")
+        path, origin = f"/{name}/{target}", f"/{name}/{source.key}"
+        if is_renamed:
+            response = self.root.s3("PUT", path, {"x-amz-rename-source": origin}, renameObject="")
+        else:
+            response = self.root.s3("PUT", path, {"x-amz-copy-source": origin})
+        require(not response.ok, NO_LOSS, f"unreadable {source} was written to {target}")
+
+    def _require_alarm(self):
+        """Every unreadable current version and snapshot must be listed, and nothing that can be read."""
+        name, listing = self.bucket.name, self.store.admin_command("scrub", "list", "--json")
+        entries = json.loads(listing.stdout)["objects"]
+        live = {(one["key"], one["version_id"]) for one in entries if ":" not in one["version_id"]}
+        held = {(snapshot, one["key"]) for one in entries for snapshot in one["snapshots"]}
+
+        def lost(client, versions):
+            return {
+                one.name for one in versions if get_version(client, name, *one.name).status == 500
+            }
+
+        current, stored = (
+            lost(self.root, self.bucket.visible()),
+            lost(self.root, self.bucket.objects()),
+        )
+        require(
+            current <= live <= stored, READ_BACK, f"{live} are listed, but {current} are unreadable"
+        )
+        names = {
+            one["id"]: one["name"] or one["id"]
+            for one in self.root.admin("GET", f"buckets/{name}/snapshots").json()["snapshots"]
+        }
+        expected = {
+            (names[snapshot], key)
+            for snapshot, state in self.snapshots.items()
+            for key, _ in lost(SnapshotClient(self.root, snapshot), state.versions)
+        }
+        require(held == expected, READ_BACK, f"the snapshots {held} are listed, not {expected}")
+        require(listing.code == bool(entries), READ_BACK, f"the list ends with {listing}")
 
     def damage_kept_shard(self):
         """Damage a version that only a snapshot keeps. The check must find that, and the scrub repair it from redundancy."""

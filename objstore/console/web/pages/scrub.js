@@ -120,7 +120,7 @@ function Losses({ count }) {
 }
 
 /** @param {{loss: import("../scrub.js").Unrecoverable}} props */
-function Loss({ loss: { bucket, key, version_id: version, upload_id: upload, cause, found } }) {
+function Loss({ loss: { bucket, key, version_id: version, upload_id: upload, cause, found, snapshots, is_in_window: isInWindow } }) {
   // An incomplete upload has no page of its own. The bucket's settings list it.
   const link = upload ? href("settings", bucket) : href("object", bucket, key, { version });
   return h(
@@ -131,6 +131,8 @@ function Loss({ loss: { bucket, key, version_id: version, upload_id: upload, cau
       null,
       key ? h("a", { href: link }, h(Name, null, `${bucket}/${key}`)) : h(Name, null, bucket || t("unrecoverable.catalog")),
       upload && h("span", { class: "state" }, t("unrecoverable.upload")),
+      isInWindow && h("span", { class: "state" }, t("unrecoverable.window")),
+      snapshots.length > 0 && h("p", null, h(Name, null, t("unrecoverable.snapshots", { names: snapshots.join(", ") }))),
       h("p", { class: "quiet" }, h(Name, null, said(cause)), ` · ${formatTime(new Date(found))}`),
     ),
   );
