@@ -53,7 +53,7 @@ class BlockReader:
         drives: Drives,
         homes: ShardLocations,
         on_damage: DamageReport,
-        on_loss: LossReport | None,
+        on_loss: LossReport | None = None,
         ways: Ways | None = None,
     ) -> None:
         """Without `ways`, all drives are local."""
