@@ -66,6 +66,7 @@ class NewRestore(RestoreBucket, frozen=True, forbid_unknown_fields=True):
     snapshot: str = ""
     """The name or ID of a snapshot, instead of `at`."""
     prefix: str = ""
+    """For an undo snapshot, the default is the prefix of the restore that took it."""
     dry_run: bool = False
     allow_incomplete: bool = False
     """Use the remaining versions of a versioned bucket if no restore window covers the time."""
@@ -229,7 +230,11 @@ class RestoreViews:
         )
 
     async def _start(self, principal: AdminPrincipal, request: NewRestore) -> Restore:
-        bucket, prefix = await find_bucket(self._registry, request.bucket), request.prefix.encode()
+        bucket = await find_bucket(self._registry, request.bucket)
+        if request.snapshot and not request.prefix:
+            undone = await self._records.undone_prefix(bucket, request.snapshot)
+            request = msgspec.structs.replace(request, prefix=undone.decode())
+        prefix = request.prefix.encode()
         if len(prefix) > KEY_BYTES_MAX:
             raise ConsoleError(400, "InvalidParameter", "`prefix` is longer than 1,024 bytes.")
         _require_listing(principal, bucket, prefix)

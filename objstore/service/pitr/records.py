@@ -6,7 +6,7 @@ and is deleted with the bucket.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from enum import StrEnum
 from typing import Final
 
@@ -222,6 +222,12 @@ class RestoreRecords:
         newest_first = (runs[name] for name in sorted(runs, reverse=True))
         return [run for run in newest_first if run.bucket_id == bucket.bucket_id]
 
+    async def undone_prefix(self, bucket: BucketRecord, snapshot: str) -> bytes:
+        """Return the prefix of the restore whose undo snapshot has this name or ID. Empty for any other snapshot."""
+        runs = (run for run in await self.of_bucket(bucket) if run.undo_snapshot)
+        names = ((run, (str(run.undo_snapshot), f"before-restore-{run.id}")) for run in runs)
+        return next((run.prefix for run, known in names if snapshot in known), b"")
+
     async def save(self, run: RestoreRun, cursor: tuple[Phase | None, bytes]) -> bool:
         """Store progress that continues from `cursor`. Return False if another coordinator got there first."""
         while found := await self.running(run.id):
@@ -239,15 +245,26 @@ class RestoreRecords:
             if await self._swap(replace(run, is_cancel_requested=True), revision):
                 return
 
-    async def archive(self, run: RestoreRun, bucket: BucketRecord | None) -> None:
-        """Move an ended restore to its bucket, or drop it if that is gone."""
+    async def archive(
+        self, run: RestoreRun, bucket: BucketRecord | None, snapshots: Collection[int] = ()
+    ) -> None:
+        """Move an ended restore to its bucket, or drop it if that is gone.
+
+        An old restore of a prefix stays, without its lists of keys, while its undo snapshot is among `snapshots`.
+        """
         if bucket is not None:
             prefix = _ended_prefix(bucket)
             ended = replace(run, requester=Requester(run.requester.arn, ""))
             await self._control.put(prefix + run.id, _CODEC.encode(ended))
             for item in (await self._control.list(prefix))[:-_KEPT_PER_BUCKET]:
-                if item.key != prefix + run.id:
+                old = _CODEC.decode(item.value)
+                if old.id == run.id:
+                    continue
+                if not (old.prefix and old.undo_snapshot in snapshots):
                     await self._control.delete(item.key)
+                elif old.progress.changes or old.progress.failures:
+                    old.progress.changes, old.progress.failures = [], []
+                    await self._control.put(item.key, _CODEC.encode(old))
         await self._control.delete(RUNNING + run.id)
 
     async def _swap(self, run: RestoreRun, revision: int) -> bool:

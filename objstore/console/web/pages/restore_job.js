@@ -73,7 +73,7 @@ function Review({ request, dryRun, changed, close }) {
     h(
       "p",
       null,
-      t("pitr.question", { name: quoted(`${request.bucket}/${request.prefix}`), time: formatFullTime(new Date(dryRun.at)) }),
+      t("pitr.question", { name: quoted(`${dryRun.bucket}/${dryRun.prefix}`), time: formatFullTime(new Date(dryRun.at)) }),
     ),
     request.snapshot
       ? !request.allow_data_loss && h("p", null, t("snapshot.restore.undo"))
