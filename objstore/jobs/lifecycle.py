@@ -23,7 +23,8 @@ from objstore.metadata.state_machine.commands import (
     PostponeDue,
     WalkBucket,
 )
-from objstore.metadata.state_machine.due import METADATA_LANE, WALK
+from objstore.metadata.state_machine.deferred_rewrites import DEFERRED
+from objstore.metadata.state_machine.due import METADATA_LANE, VERSION, WALK
 from objstore.metadata.state_machine.records import DueEntry
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
@@ -64,6 +65,8 @@ class LifecycleContext:
     active_until_s: float = 0.0
     on_action: Callable[[BucketId, bytes, str, str], Awaitable[None]] | None = None
     """Receives the bucket, key, version or upload ID, and action of each rule that was carried out."""
+    keeps_snapshots: Callable[[BucketId], Awaitable[bool]] | None = None
+    """Returns `ApplyLifecycle.keeps_snapshots` for a bucket. Raises `UpgradeIncomplete` if it is needed but not available."""
 
     @property
     def is_active(self) -> bool:
@@ -158,8 +161,15 @@ class LifecycleJob(Job):
             entry_id=entry.id,
             marker_id=context.ids.version(),
             has_failed_rewrite=has_failed_rewrite,
+            keeps_snapshots=await self._keeps_snapshots(item),
         )
         return await self._catalog.submit_to(item.partition, command)
+
+    async def _keeps_snapshots(self, item: DueItem) -> bool:
+        check, kind = self._context.keeps_snapshots, item.entry.kind
+        return kind == DEFERRED or (
+            kind == VERSION and check is not None and await check(item.bucket_id)
+        )
 
     def is_failure_of_entry(self, error: Exception) -> bool:
         """Return whether an error postpones its entry. An unavailable partition does not: the entry is retried at once."""

@@ -81,6 +81,7 @@ class TransitionJob(LifecycleJob):
             now=context.trusted_now(),
             storage_class=plan.rewrite_class,
             replacements=tuple(replacements),
+            keeps_snapshots=await self._keeps_snapshots(item),
         )
         try:
             result = await self._catalog.submit_to(item.partition, command)

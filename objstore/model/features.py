@@ -22,6 +22,7 @@ __all__ = [
     "ENCRYPTION",
     "ETCD_ZONES",
     "FEATURES",
+    "FROZEN_CLASSES",
     "INVENTORY",
     "INVENTORY_MAPS",
     "LIFECYCLE",
@@ -153,7 +154,14 @@ SHARED_CHARGES: Final = Feature(
     ("RestoreVersion", "RenameKey.shares_charge", "ObjectVersion.charge"),
 )
 
+FROZEN_CLASSES: Final = Feature(
+    "lifecycle transitions in buckets with snapshots",
+    4,
+    ("ApplyLifecycle.keeps_snapshots", "TransitionVersion.keeps_snapshots"),
+)
+
 FEATURES: Final = (
+    FROZEN_CLASSES,
     SHARED_CHARGES,
     PACKED_RECORDS,
     BATCHED_PURGES,

@@ -239,10 +239,10 @@ class CatalogReader:
                 (sql.READ_CUT, partitions) if len(partitions) == 1 else (sql.READ_CUTS, ())
             )
             rows: list[Any] = self._execute(query, (bucket_id, snapshot, *terms)).fetchall()
-            for partition, number, versioning, record in rows:
+            for partition, number, _, record in rows:
                 row = SNAPSHOTS.codec.decode(record)
                 if row.state == SnapshotState.READY:
-                    found[partition] = Cut(number, row.cut, is_versioned=bool(versioning))
+                    found[partition] = Cut(number, row.cut)
         if not found.keys() >= set(partitions):
             raise NoSuchSnapshot(snapshot=str(snapshot))
         return [found[partition] for partition in partitions]
@@ -263,7 +263,7 @@ class CatalogReader:
         """Return the bucket's versioning state, and the key's object version in a bucket snapshot (None if it has none)."""
         self._execute("SAVEPOINT in_snapshot")
         try:
-            ((number, cut, _),) = self.cuts(bucket_id, [partition], snapshot)
+            ((number, cut),) = self.cuts(bucket_id, [partition], snapshot)
             entries = ENTRIES.select(
                 self._connection, snapshot_rows.NEXT_ENTRY, number, key, snapshot
             )
@@ -281,7 +281,10 @@ class CatalogReader:
                 )
                 if found is not None:
                     return versioning, msgspec.structs.replace(
-                        found, key=key, version_id=entry.version_id
+                        found,
+                        key=key,
+                        version_id=entry.version_id,
+                        storage_class=entry.storage_class,
                     )
             raise CorruptRecord("the version of a snapshot entry is missing")
         finally:

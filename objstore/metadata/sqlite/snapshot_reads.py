@@ -40,7 +40,6 @@ class Cut(NamedTuple):
 
     number: int
     sequence: int
-    is_versioned: bool
 
 
 class Selection(Enum):
@@ -68,10 +67,8 @@ class SnapshotCursor:
         self.cuts = cuts
         self._execute = connection.execute
         self._snapshot = snapshot
-        # Only in a versioned bucket can an old version become current again, so that a key has two rows below the cut.
-        has_overlaps = selection is Selection.CHANGES or any(cut.is_versioned for cut in cuts)
-        self._statement = _listing(len(cuts), selection, has_overlaps=has_overlaps)
-        self._partitions = tuple(chain.from_iterable(cut[:2] for cut in cuts))
+        self._statement = _listing(len(cuts), selection)
+        self._partitions = tuple(chain.from_iterable(cuts))
 
     def scan(self, start: Position, upper: bytes, limit: int) -> Sequence[Row]:
         # A snapshot has one version of a key, so continuing after a row means continuing after its key.
@@ -90,14 +87,11 @@ class SnapshotCursor:
 
 
 @cache
-def _listing(count: int, selection: Selection, *, has_overlaps: bool) -> str:
+def _listing(count: int, selection: Selection) -> str:
     columns, of_objects, of_entries = selection.value
     tables = (
-        ("objects", f"{of_objects} AND {_UNCHANGED if has_overlaps else 'TRUE'}"),
-        (
-            "snapshot_entries",
-            f"snapshot>=?2 AND {of_entries} AND {_FIRST if has_overlaps else 'TRUE'}",
-        ),
+        ("objects", f"{of_objects} AND {_UNCHANGED}"),
+        ("snapshot_entries", f"snapshot>=?2 AND {of_entries} AND {_FIRST}"),
     )
     terms = (
         f"SELECT {columns} FROM {table} t WHERE shard=?{number} AND key>=?1 AND key<?3 "

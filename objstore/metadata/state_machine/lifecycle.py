@@ -27,7 +27,8 @@ from objstore.metadata.state_machine.commands import (
     TransitionVersion,
     UpdateAttributes,
 )
-from objstore.metadata.state_machine.due import UPLOAD, VERSION, KeySchedule, needs_rewrite
+from objstore.metadata.state_machine.deferred_rewrites import DEFERRED, defer_rewrite, record_class
+from objstore.metadata.state_machine.due import REDUCED, UPLOAD, VERSION, KeySchedule, needs_rewrite
 from objstore.metadata.state_machine.maintenance import replace_extent
 from objstore.metadata.state_machine.objects import (
     check_fence,
@@ -61,7 +62,24 @@ def apply_lifecycle(state: CatalogState, command: ApplyLifecycle) -> LifecycleAp
     if command.key.startswith(RETIRED):
         expire_retired(state, bucket, command.key, command.entry_id, command.now)
         return _NOTHING
+    if command.entry_kind == DEFERRED:
+        return _plan_deferred(state, bucket, command)
     return _apply_rules(state, bucket, command)
+
+
+def _plan_deferred(
+    state: CatalogState, bucket: BucketPartition, command: ApplyLifecycle
+) -> LifecycleApplied:
+    """Name the extents of a deferred rewrite, unless it is obsolete or a snapshot still needs them."""
+    row = KeySchedule(state, bucket, command.key).find(VersionId(command.entry_id))
+    entry = state.due(bucket, command.key, DEFERRED, command.entry_id)
+    if entry is None or row is None or row.storage_class != REDUCED:
+        state.remove_due(bucket, command.key, DEFERRED, command.entry_id)
+    elif not defer_rewrite(state, bucket, row):
+        extents = _extents(state, bucket, version_of(row))
+        state.put_due(bucket, entry._replace(sequence=row.sequence))
+        return LifecycleApplied(rewrite_class=REDUCED, extents=extents)
+    return _NOTHING
 
 
 def _apply_rules(
@@ -90,7 +108,7 @@ def _apply_rules(
         return _NOTHING
     if due.action is not Action.TRANSITION:
         _remove(state, bucket, command, row, due.action)
-    elif needs_rewrite(row, due.storage_class):
+    elif _must_copy(state, bucket, command, row, due.storage_class):
         extents = _extents(state, bucket, version_of(row))
         schedule.schedule_version(row)
         return LifecycleApplied(rewrite_class=due.storage_class, extents=extents)
@@ -98,6 +116,22 @@ def _apply_rules(
         _set_class(state, bucket, command, row, due.storage_class)
     schedule.schedule_changed(VersionId(command.entry_id))
     return LifecycleApplied(due.action.value)
+
+
+def _must_copy(
+    state: CatalogState,
+    bucket: BucketPartition,
+    command: ApplyLifecycle | TransitionVersion,
+    row: VersionRow,
+    storage_class: str,
+) -> bool:
+    """Prepare the bucket snapshots for a due transition, and return whether it has to rewrite the data now."""
+    if not command.keeps_snapshots:
+        return needs_rewrite(row, storage_class)
+    record_class(state, bucket, row)
+    return needs_rewrite(row, storage_class) and not (
+        storage_class == REDUCED and defer_rewrite(state, bucket, row)
+    )
 
 
 def transition_version(state: CatalogState, command: TransitionVersion) -> LifecycleApplied:
@@ -117,18 +151,36 @@ def transition_version(state: CatalogState, command: TransitionVersion) -> Lifec
     present = {(extent.data_id, extent.part) for extent in _extents(state, bucket, version)}
     if any((new.data_id, new.part) in present for _, new in command.replacements):
         return _TRANSITIONED
+    is_deferred = command.keeps_snapshots and row.storage_class == command.storage_class == REDUCED
     due = schedule.next_action(row)
-    if (
-        due is None
-        or due.at > command.now
-        or due.storage_class != command.storage_class
-        or any((old, new.part) not in present for old, new in command.replacements)
+    is_due = (
+        due is not None and due.at <= command.now and due.storage_class == command.storage_class
+    )
+    if not (is_due or is_deferred) or any(
+        (old, new.part) not in present for old, new in command.replacements
     ):
         return _NOTHING
     for _, new in command.replacements:
         check_fence(state, new)
     # Writes begin here.
-    _set_class(state, bucket, command, row, command.storage_class)
+    if is_deferred:
+        if defer_rewrite(state, bucket, row):
+            return _NOTHING
+        state.remove_due(bucket, command.key, DEFERRED, command.version_id)
+    elif command.keeps_snapshots and not _must_copy(
+        state, bucket, command, row, command.storage_class
+    ):
+        return _NOTHING  # A snapshot was taken during the copy.
+    else:
+        _set_class(state, bucket, command, row, command.storage_class)
+    _replace_extents(state, bucket, command, version)
+    schedule.schedule_changed(command.version_id)
+    return _TRANSITIONED
+
+
+def _replace_extents(
+    state: CatalogState, bucket: BucketPartition, command: TransitionVersion, version: ObjectVersion
+) -> None:
     upload_id = version.body.upload_id if type(version.body) is PartsBody else None
     for old, new in command.replacements:
         replacement = ReplaceExtent(
@@ -141,8 +193,6 @@ def transition_version(state: CatalogState, command: TransitionVersion) -> Lifec
             extent=new,
         )
         replace_extent(state, bucket, replacement)
-    schedule.schedule_changed(command.version_id)
-    return _TRANSITIONED
 
 
 def abort_idle_upload(

@@ -16,6 +16,7 @@ from objstore.metadata.state_machine.commands import (
     DropSnapshot,
     SnapshotDropped,
 )
+from objstore.metadata.state_machine.deferred_rewrites import wake_rewrite
 from objstore.metadata.state_machine.retired import release_kept
 from objstore.metadata.state_machine.snapshot_entries import (
     count_retained,
@@ -95,6 +96,7 @@ def drop_snapshot(
         state.remove_entry(bucket, entry)
         if heir is not None:
             state.put_entry(bucket, heir)
+        wake_rewrite(state, bucket, entry)
         if keepers := _keepers(state, bucket, entry):
             count_retained(state, bucket, keepers, 1)
         elif entry.retired_id:

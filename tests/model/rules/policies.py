@@ -29,6 +29,11 @@ DENIES = {
     "deletes of logs": Deny("DeleteObject", "logs/"),
     "uploads of logs": Deny("PutObject", "logs/"),
     "reads of docs": Deny("GetObject GetObjectVersion", "docs/"),
+    "reads of the tag no": Deny(
+        "GetObject GetObjectVersion",
+        condition={"StringEquals": {"s3:ExistingObjectTag/keep": "no"}},
+        applies=lambda change: change.source.tag == "no",
+    ),
     "tagging": Deny("PutObjectTagging PutObjectVersionTagging"),
     "retention changes": Deny("PutObjectRetention"),
     "bypasses": Deny("BypassGovernanceRetention"),
@@ -79,6 +84,16 @@ class Policies(Machine):
 
     def objections(self, change):
         yield from super().objections(change)
+        yield from self._denials(change)
+        current = self.bucket.current(change.key)
+        is_same_key = change.source and change.source.key == change.key
+        if is_same_key and current and change.actor == USER and not self.user_may_read(current):
+            yield Objection("a restore also needs the current tags", is_binding=False)
+
+    def user_may_read(self, version):
+        return not any(self._denials(Change(USER, version.key, frozenset(), source=version)))
+
+    def _denials(self, change):
         needs = dict.fromkeys(change.actions, change.key)
         if change.source:
             needs["GetObject"] = change.source.key

@@ -69,6 +69,8 @@ class Rename(Machine):
             actor, source.key, frozenset({"DeleteObject"}), old=bucket.replaced_by_write(source.key)
         )
         more = [*self.objections(deletion)]
+        if source.encryption and actor != ROOT and getattr(self, "denied", ()):
+            more.append(Objection("policies also see the default encryption", is_binding=False))
         if source.is_locked:
             more.append(Objection("the source is locked"))
         if stored.encryption != source.encryption:

@@ -18,6 +18,7 @@ from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.state_machine.commands import (
     ApplyLifecycle,
     ApplySettings,
+    BeginSnapshot,
     CloseShard,
     DropShard,
     OpenShard,
@@ -27,7 +28,7 @@ from objstore.metadata.state_machine.commands import (
 )
 from objstore.metadata.state_machine.lifecycle_walk import WALK_ROWS
 from objstore.model.bucket_settings import BucketSettings
-from objstore.model.errors import DriveUnavailable, StorageFull
+from objstore.model.errors import DriveUnavailable, StorageFull, UpgradeIncomplete
 from objstore.model.instant import MS_PER_DAY
 from objstore.model.lifecycle import Expiration, Lifecycle, NoncurrentAction, Rule, Transition
 from objstore.model.objects import Scheme, Versioning
@@ -404,5 +405,45 @@ def test_idle_jobs_poll_rarely_until_one_finds_work(play):
         await world.bucket(1, EXPIRE)
         await world.run()
         assert await waits() == [1, 1]
+
+    play(story)
+
+
+def test_a_snapshot_during_the_copy_keeps_the_old_data(play):
+    async def story(world):
+        bucket = await world.bucket(1, REDUCE)
+        await bucket.put(b"key", size=SIZE)
+        before = await bucket.version(b"key")
+
+        async def is_enabled(_bucket_id):
+            return True
+
+        async def take_snapshot(_partition, command):
+            if type(command) is TransitionVersion:
+                await bucket.everywhere(BeginSnapshot, snapshot=7, name="", holds_writes=False)
+
+        world.context.keeps_snapshots, world.before = is_enabled, take_snapshot
+        await world.run(days=3)
+        assert await bucket.version(b"key") == replace(before, storage_class="REDUCED_REDUNDANCY")
+        assert (
+            await world.catalog.find(replace(bucket.record, snapshot=7), b"key")
+        ).version == before
+        assert (world.data.writes, world.data.copies) == (1, [])
+
+    play(story)
+
+
+def test_a_transition_waits_until_all_nodes_can_keep_snapshots(play):
+    async def story(world):
+        bucket = await world.bucket(1, REDUCE)
+        await bucket.put(b"key", size=SIZE)
+
+        async def refuse(_bucket_id):
+            raise UpgradeIncomplete("an old node")
+
+        world.context.keeps_snapshots = refuse
+        await world.run(days=3)
+        assert (await bucket.version(b"key")).storage_class == "STANDARD"
+        assert "an old node" in (await world.transitions.status()).error
 
     play(story)

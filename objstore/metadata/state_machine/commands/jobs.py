@@ -79,6 +79,8 @@ class ApplyLifecycle(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
     """The version ID to use if the lifecycle action adds a delete marker."""
     has_failed_rewrite: bool = False
     """True if the lifecycle job failed to copy the data for a transition. If an expiration is also due, that runs instead."""
+    keeps_snapshots: bool = False
+    """Whether a transition leaves bucket snapshots unchanged (`objstore.metadata.state_machine.deferred_rewrites`)."""
 
     def parts_visited(self) -> int:
         return PARTS_MAX if self.entry_kind == UPLOAD_ENTRY else 0
@@ -97,6 +99,8 @@ class TransitionVersion(Command, frozen=True, array_like=True, tag=True, kw_only
     storage_class: str
     replacements: tuple[tuple[DataId, Extent], ...]
     """Pairs of an old extent's data ID and the rewritten extent that replaces it."""
+    keeps_snapshots: bool = False
+    """As in `ApplyLifecycle`."""
 
     def replaced_extents(self) -> Sequence[tuple[DataId, Extent]]:
         return self.replacements
