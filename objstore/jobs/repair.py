@@ -24,6 +24,7 @@ from objstore.model.instant import Clock
 from objstore.model.names import DataId, DriveId, PartitionId
 from objstore.model.objects import Extent, Misplaced
 from objstore.replication.store import DataStore
+from objstore.replication.upload_margin import UploadMargin
 from objstore.service.ports import Ids
 
 __all__ = ["MoveGuard", "Repairer", "survives"]
@@ -121,6 +122,7 @@ class Repairer(Job):
     def serve(self, data: DataStore) -> None:
         """Set the data store. It is built later than this job, because it needs `report_damage`."""
         self._data = data
+        self._margin = UploadMargin(data)
 
     def report_damage(self, extent: Extent, block: int, shard: int, error: ObjstoreError) -> None:
         """Queue a damaged shard. A report beyond the limit is dropped, because the next read repeats it."""
@@ -211,7 +213,7 @@ class Repairer(Job):
         misplaced: list[Misplaced] = []
         for block in sorted({entry.block for entry in extent.misplaced}):
             try:
-                misplaced += await data.repair(extent, block)
+                misplaced += await self._margin.repair(extent, block)
             except ObjstoreError as error:
                 await _note_failure(data, extent, block, error)
                 misplaced += [entry for entry in extent.misplaced if entry.block == block]
