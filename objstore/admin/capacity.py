@@ -13,6 +13,7 @@ from objstore.admin.principal import AdminPrincipal
 from objstore.admin.store import Drive
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_capacities import read_drive_counts, sum_filesystems
+from objstore.drives.space_meter import SpaceMeter
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import NoSuchBucket
 from objstore.model.objects import Usage
@@ -32,6 +33,12 @@ class Capacity(msgspec.Struct, frozen=True, kw_only=True):
     """Size of all object versions and incomplete multipart uploads, before replication or erasure coding."""
     objects: int
     buckets: int
+    logical_bytes: int = 0
+    """The same as `stored_bytes`. Every copy counts in full, and so does what snapshots keep."""
+    physical_bytes: int = 0
+    """Space that shard files and catalogs take, with redundancy and without the trash. A shared file counts once."""
+    is_physical_partial: bool = False
+    """A drive is offline or not measured yet, or its node runs an older release."""
 
 
 def capacity_operation(
@@ -39,6 +46,7 @@ def capacity_operation(
     control: ControlStore,
     registry: BucketRegistry,
     catalog: Catalog,
+    meter: SpaceMeter,
 ) -> Operation:
     async def serve(_principal: AdminPrincipal, _: Nothing) -> Capacity:
         drives, counts = await list_drives(), await read_drive_counts(control)
@@ -47,18 +55,22 @@ def capacity_operation(
             with suppress(NoSuchBucket):  # It was deleted after the listing.
                 usages.append(await catalog.usage(bucket))
             await asyncio.sleep(0)
+        space, logical_bytes = await meter.total(), sum(usage.used_bytes for usage in usages)
         return Capacity(
             size_bytes=sum_filesystems({one.slot: one.size_bytes for one in drives}, counts),
             free_bytes=sum_filesystems({one.slot: one.free_bytes for one in drives}, counts),
-            stored_bytes=sum(usage.used_bytes for usage in usages),
+            stored_bytes=logical_bytes,
             objects=sum(usage.objects for usage in usages),
             buckets=len(usages),
+            logical_bytes=logical_bytes,
+            physical_bytes=space.physical_bytes,
+            is_physical_partial=space.is_physical_partial,
         )
 
     return Operation(
         method="GET",
         path="capacity",
-        meaning="Get the filesystem space and the total size of the stored objects.",
+        meaning="Get the filesystem space and the logical and physical size of the stored objects.",
         serve=serve,
         gives=Capacity,
         action="objstore:GetCluster",

@@ -9,7 +9,7 @@ import click
 
 from objstore.config.text import printable
 
-__all__ = ["echo", "echo_json", "echo_response", "format_size"]
+__all__ = ["echo", "echo_json", "echo_response", "format_size", "space_line"]
 
 
 def echo(line: str, *, err: bool = False) -> None:
@@ -43,3 +43,8 @@ def format_size(size_bytes: float, *, is_decimal: bool = False) -> str:
         size_bytes /= step
         text = f"{size_bytes:.1f} {prefix}{suffix}"
     return text
+
+
+def space_line(logical_bytes: int, physical_bytes: int, *, is_physical_partial: bool) -> str:
+    physical = ("at least " if is_physical_partial else "") + format_size(physical_bytes)
+    return f"Data: {format_size(logical_bytes)} logical, {physical} physical (with redundancy; shared data counts once)"

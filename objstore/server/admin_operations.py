@@ -49,7 +49,11 @@ def store_operations(
     )
     yield from store.operations()
     yield capacity_operation(
-        store.list_drives, backend.control, path.gateway.registry, backend.catalog
+        store.list_drives,
+        backend.control,
+        path.gateway.registry,
+        backend.catalog,
+        backend.space_meter,
     )
     yield Operation(
         method="GET",

@@ -101,6 +101,7 @@ def node_jobs(
         RepairGauges(catalog),
         ImportGauges(ImportReports(control), clock),
         CapacityJob(control, local),
+        backend.space_meter,
         DataRingJob(control),
         SweepCleanup(sweeper),
         *_ldap_jobs(path),

@@ -80,12 +80,15 @@ HEAL_PROGRESS = {
     "bytes_left": 5,
     "left_s": 60,
 }
+SPACE = {"logical_bytes": 9, "physical_bytes": 3, "is_physical_partial": True}
 ADDED = {
     "cluster.healing": (
         Method,
         [b""],
         [pack({"rebuild": HEAL_PROGRESS, "rebalance": None, "unrecoverable": 1})],
     ),
+    "cluster.space": (Method, [b""], [pack(SPACE)]),
+    "node.physical-bytes": (Method, [b""], [pack(SPACE)]),
     "jobs.move": (SizedMethod, [pack(HEAL_BATCH)], [pack([None, ["cause", 2]])]),
     "jobs.rebuild": (SizedMethod, [pack(HEAL_BATCH)], [pack([None, ["cause", 1]])]),
     "cluster.fault_tolerance": (Method, [b""], [pack(TOLERANCE)]),

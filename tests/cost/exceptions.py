@@ -48,6 +48,7 @@ JOBS_WITHOUT_ROWS = {
         (
             "drive-gauges",
             "drive-capacity",
+            "space-meter",
             "home-watch",
             "trash-purger",
             "sweep-cleanup",

@@ -73,6 +73,7 @@ NODE_JOBS = {
     "scrub-status",
     "damage-search",
     "drive-capacity",
+    "space-meter",
     "metrics-history",
     "share-counters",
     "lifecycle",

@@ -31,8 +31,8 @@ TUNED = {
 class FullStore(MixedCluster):
     """Nodes on loop drives, with objects whose content is known."""
 
-    def __init__(self, folder, drives, *, nodes, per_node):
-        super().__init__(folder, nodes=nodes, tuned=TUNED)
+    def __init__(self, folder, drives, *, nodes, per_node, tuned=None):
+        super().__init__(folder, nodes=nodes, tuned=TUNED | (tuned or {}))
         self.drives, self.per_node = drives, per_node
         self.bodies = {f"k{n}": Random(n).randbytes(SIZES[n % len(SIZES)]) for n in range(20)}
 

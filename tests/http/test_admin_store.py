@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 import shutil
+from pathlib import Path
 
 import pytest
 
-from tests.kit.clients.browser import Browser
+from tests.kit.clients.browser import PAGE, Browser
 from tests.kit.waiting import until
 
 
@@ -84,5 +85,43 @@ def test_capacity_counts_a_shared_filesystem_once(run, directories):
         assert capacity["size_bytes"] == pytest.approx(size, rel=0.25)
         assert 0 < capacity["free_bytes"] < capacity["size_bytes"]
         assert (capacity["stored_bytes"], capacity["objects"], capacity["buckets"]) == (1000, 1, 1)
+
+    run(story, directories=directories)
+
+
+@pytest.mark.parametrize(("directories", "raw_per_byte"), [(1, 1), (4, 2)])
+def test_physical_bytes_count_shared_data_once(run, tmp_path, directories, raw_per_byte):
+    """The figure holds without the first name of the data, and when a backup has further links to its files."""
+    size = 8 << 20
+
+    async def story(web):
+        browser = Browser(web)
+        await browser.sign_in()
+
+        async def check(names_count):
+            found = (await browser.api("GET", "capacity"))[1]
+            assert found["logical_bytes"] == names_count * size
+            assert not found["is_physical_partial"]
+            files = [root / f"catalog.sqlite{end}" for root in roots for end in ("", "-wal")]
+            catalog_bytes = sum(path.stat().st_blocks * 512 for path in files)
+            expected = raw_per_byte * size + catalog_bytes
+            assert found["physical_bytes"] == pytest.approx(expected, abs=size // 4)
+
+        drives = (await browser.api("GET", "cluster"))[1]["drives"]
+        roots = [Path(drive["directory"]) for drive in drives]
+        await browser.ask("PUT", "/s3/box/first", body=os.urandom(size))
+        await check(1)
+        originals = [path for root in roots for path in root.glob("shards/*/*")]
+        for number in range(5):
+            source = (*PAGE, ("x-amz-copy-source", "box/first"))
+            await browser.ask("PUT", f"/s3/box/copy-{number}", headers=source)
+        await check(6)
+        for number, path in enumerate(originals):
+            os.link(path, tmp_path / f"backup-{number}")
+        await check(6)
+        await browser.ask("DELETE", "/s3/box/first")
+        for path in originals:  # The garbage collector would take some seconds.
+            path.unlink(missing_ok=True)
+        await check(5)
 
     run(story, directories=directories)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator, Mapping
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
@@ -14,7 +15,7 @@ from objstore.cli.admin.commands import admin_command
 from objstore.cli.admin.tolerance import report_lines
 from objstore.cli.errors import RequestError
 from objstore.cli.options import hidden_alias, json_option
-from objstore.cli.output import echo, echo_response, format_size
+from objstore.cli.output import echo, echo_response, format_size, space_line
 from objstore.model.plural import counted
 
 if TYPE_CHECKING:
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
 
 __all__ = ["explain", "locate", "search", "share", "status"]
 
+_SPACE_S: Final = 5.0
 _top: Final = click.Group()
 """Holds the top-level commands, which `cli/main.py` imports by name."""
 
@@ -77,7 +79,8 @@ def _placement_lines(found: Mapping[str, Any], places: Mapping[str, str]) -> Ite
 @admin_command(
     _top,
     "status",
-    "Show drive health, problems, background jobs and policy warnings.\n\nExit code: 0 no problems; 1 problems are listed.",
+    "Show drive health, logical and physical bytes, problems, background jobs and policy warnings.\n\n"
+    "Exit code: 0 no problems; 1 problems are listed.",
     "  objstore-node status",
 )
 @json_option
@@ -89,14 +92,19 @@ async def status(client: AdminClient, *, is_json: bool) -> int:
         "policy_warnings", []
     )
     tolerance = await _optional(client, "tolerance", "The fault tolerance is unknown")
+    space = await _space(client)
     jobs = activity["jobs"] + activity.get("other_jobs", [])
     lines = chain(
         _status_lines(cluster, jobs, is_stopped=client.has_store_open),
+        [space_line(**space)] if space else (),
         _warning_lines(warnings),
         report_lines(tolerance) if tolerance else (),
     )
     echo_response(
-        cluster | activity | {"policy_warnings": warnings, "fault_tolerance": tolerance or None},
+        cluster
+        | activity
+        | space
+        | {"policy_warnings": warnings, "fault_tolerance": tolerance or None},
         lines,
         is_json=is_json,
     )
@@ -111,6 +119,19 @@ async def _optional(client: AdminClient, path: str, failure: str) -> Any:
         if error.code != "NoSuchPath":  # an older server
             echo(f"{failure}: {error}", err=True)
         return {}
+
+
+async def _space(client: AdminClient) -> dict[str, Any]:
+    """Get the logical and physical bytes. An unavailable catalog must not hold up the status."""
+    failure = "The size of the data is unknown"
+    try:
+        async with asyncio.timeout(_SPACE_S):
+            found = await _optional(client, "capacity", failure)
+    except TimeoutError:
+        echo(f"{failure}: the catalog did not respond in time", err=True)
+        return {}
+    names = ("logical_bytes", "physical_bytes", "is_physical_partial")
+    return {name: found[name] for name in names if name in found}
 
 
 def _warning_lines(warnings: list[dict[str, Any]]) -> Iterator[str]:

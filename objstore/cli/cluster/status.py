@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -11,10 +12,12 @@ import msgspec
 
 from objstore.cli.cluster.connection import Given, dial_node
 from objstore.cli.healing import progress_text
+from objstore.cli.output import space_line
 from objstore.cluster.feature_level import FEATURE_LEVEL, LevelStatus
 from objstore.cluster.peers.handshake import CLOCK_ALARM_MS
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.peers import VIEWS
+from objstore.drives.space_meter import SPACE, Space
 from objstore.jobs.heal_progress import HEALING, HealingStatus
 from objstore.membership.diagnosis import PROBLEMS, Problem
 from objstore.membership.fault_tolerance import FAULT_TOLERANCE
@@ -52,6 +55,7 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     problems: Sequence[Problem] = ()
     fault_tolerance: FaultTolerance | None = None
     healing: HealingStatus | None = None
+    space: Space | None = None
 
     @property
     def loss(self) -> str:
@@ -83,6 +87,8 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
             yield f"WARNING: {self.loss}"
         for warning in self.policy_warnings:
             yield from warning.lines()
+        if self.space is not None:
+            yield space_line(**msgspec.structs.asdict(self.space))
         healing = self.healing or HealingStatus()
         for job, progress in (("Rebuild", healing.rebuild), ("Rebalance", healing.rebalance)):
             if progress is not None:
@@ -107,16 +113,17 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 def ask_for_status(given: Given, environ: Mapping[str, str], config: Path | None) -> ClusterStatus:
     """Fetch the cluster's status from the configured node. Raises `StartupError`."""
-    return dial_node(given, environ, config, query_status)
+    return dial_node(given, environ, config, partial(query_status, with_space=True))
 
 
-async def query_status(node: Client) -> ClusterStatus:
+async def query_status(node: Client, *, with_space: bool = False) -> ClusterStatus:
     async with asyncio.TaskGroup() as group:
         safety = _start(group, node, SAFETY)
         warnings = _start(group, node, POLICY_WARNINGS)
         level = _start(group, node, FEATURE_LEVEL)
         problems = _start(group, node, PROBLEMS)
         tolerance = _start(group, node, FAULT_TOLERANCE)
+        spaces = [_start(group, node, SPACE)] if with_space else []
     # Called last, so that it counts the losses of every rebuild that `safety` shows as finished.
     healing = await _call(node, HEALING)
     return ClusterStatus(
@@ -127,6 +134,7 @@ async def query_status(node: Client) -> ClusterStatus:
         problems=problems.result() or (),
         fault_tolerance=tolerance.result(),
         healing=healing,
+        space=spaces[0].result() if spaces else None,
     )
 
 

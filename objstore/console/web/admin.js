@@ -87,7 +87,10 @@ export const search = (query, signal) =>
 /** @param {AbortSignal} [signal] */
 export const readCluster = (signal) => /** @type {Promise<Cluster>} */ (ask("GET", "api/v1/cluster", undefined, signal));
 
-/** @typedef {{size_bytes: number, free_bytes: number, stored_bytes: number, objects: number, buckets: number}} Capacity */
+/**
+ * @typedef {{size_bytes: number, free_bytes: number, stored_bytes: number, objects: number, buckets: number,
+ *   physical_bytes: number, is_physical_partial: boolean}} Capacity
+ */
 
 /** @param {AbortSignal} [signal] */
 export const readCapacity = (signal) => /** @type {Promise<Capacity>} */ (ask("GET", "api/v1/capacity", undefined, signal));

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar
 
+import msgspec
 import structlog
 
 from objstore.cluster.cluster_time import CLOCK_WORD, CorrectedClock
@@ -31,6 +32,7 @@ from objstore.drives.degraded import offline_count
 from objstore.drives.directories import DataDirectories, DataDirectory
 from objstore.drives.monitor import DriveMonitor
 from objstore.drives.published import PublishedDirectory
+from objstore.drives.space_meter import PHYSICAL, SPACE, Space
 from objstore.integrity.cluster_check import ClusterCheck
 from objstore.membership.auto_encryption import record_auto_encryption
 from objstore.membership.catalog import open_catalog
@@ -140,7 +142,15 @@ class ClusterBackend(Backend):
 
         async def stored_bytes() -> int:
             usages = [await self.catalog.usage(bucket) async for bucket in gateway.registry.scan()]
-            return sum(usage.size_bytes + usage.part_bytes for usage in usages)
+            return sum(usage.used_bytes for usage in usages)
+
+        async def space(_request: None) -> Space:
+            return msgspec.structs.replace(
+                await self.space_meter.total(), logical_bytes=await stored_bytes()
+            )
+
+        peers.router.register(PHYSICAL, self.space_meter.local)
+        peers.router.register(SPACE, space)
 
         self.changes = RingChanges(
             self.control,

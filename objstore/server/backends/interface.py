@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, ClassVar
 from objstore.cluster.feature_level import FeatureGate
 from objstore.config.settings import Settings
 from objstore.drives.directories import DataDirectories
+from objstore.drives.space_meter import SpaceMeter
 from objstore.jobs.job import Job
 from objstore.jobs.rebalance import NodeCatalog
 from objstore.metadata.replicas.statistics import NO_REPLICAS, ReplicaStatistics
@@ -59,6 +60,10 @@ class Backend(Stores, ABC):
     def job_catalog(self) -> NodeCatalog:
         """The catalog behind the feature gate, for code that submits commands outside the gateway."""
         return GatedCatalog(self.catalog, FeatureGate(self.control))
+
+    @cached_property
+    def space_meter(self) -> SpaceMeter:
+        return SpaceMeter(self.directories, () if self.peers is None else self.peers.others)
 
     def is_coordinator(self) -> bool:
         return True

@@ -138,11 +138,17 @@ const totalsOf = (buckets) => ({
   buckets: buckets.filter((bucket) => bucket.objects !== null).length,
 });
 
-/** @param {{stored_bytes: number, objects: number, buckets: number}} props */
-const Stored = ({ stored_bytes: bytes, objects, buckets }) => [
+/** @param {{stored_bytes: number, objects: number, buckets: number} & Partial<import("../admin.js").Capacity>} props */
+const Stored = ({ stored_bytes: bytes, objects, buckets, physical_bytes: physical, is_physical_partial: isPartial }) => [
   h("p", { class: "figure" }, formatBytes(bytes)),
   h("p", null, t("overview.objects", { objects, buckets })),
-  h("p", { class: "quiet" }, t("overview.stored.about")),
+  physical !== undefined &&
+    h(
+      "p",
+      null,
+      t(isPartial ? "overview.sizes.partial" : "overview.sizes", { logical: formatBytes(bytes), physical: formatBytes(physical) }),
+    ),
+  h("p", { class: "quiet" }, t(physical === undefined ? "overview.stored.about" : "overview.sizes.about")),
 ];
 
 /** @param {import("../admin.js").Capacity} props */

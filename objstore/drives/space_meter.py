@@ -1,0 +1,157 @@
+"""The physical size of a store: the space that its shard files and catalogs take, with each shared file counted once.
+
+Only the filesystem knows which names share a file, so each node walks its drives in short steps, at a low duty cycle. A request
+gets the result of the last walk. If walks are short, it waits for a new one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import islice
+from pathlib import Path
+from time import monotonic
+from typing import Final
+
+import msgspec
+
+from objstore.drives.directories import DataDirectories
+from objstore.jobs.job import Job, JobState, Scope
+from objstore.metadata import CATALOG_FILE_NAME
+from objstore.observability.metrics import Gauge
+from objstore.rpc.client import RemoteNode
+from objstore.rpc.method import Method
+from objstore.storage.format import DIRECTORIES_COUNT, parse_name
+from objstore.storage.layout import SHARDS_NAME, shard_path
+
+__all__ = ["PHYSICAL", "SPACE", "Space", "SpaceMeter"]
+
+_STEP_FILES: Final = 1_000
+_DUTY_PERCENT: Final = 2
+_WAIT_S: Final = 1.0
+_SMALL_S: Final = 5.0
+"""A request helps with the walk if the last one took less work than this."""
+_TRACKED_MAX: Final = 100_000
+"""The most shared files without their original name that a walk tracks. Further ones are estimated from their link count."""
+
+
+class Space(msgspec.Struct, frozen=True, kw_only=True):
+    """The logical and the physical size of a store."""
+
+    logical_bytes: int = 0
+    physical_bytes: int = 0
+    is_physical_partial: bool = False
+    """A drive is offline or not measured yet, or its node runs an older release."""
+
+
+PHYSICAL: Final = Method[None, Space]("node.physical-bytes", 3.0)
+SPACE: Final = Method[None, Space]("cluster.space", 5.0)
+
+
+class SpaceMeter(Job):
+    """Measures the physical bytes of the local drives."""
+
+    name = "space-meter"
+    scope = Scope.NODE
+    interval_s = 10.0
+    first_delay_s = 2.0
+
+    def __init__(self, directories: DataDirectories, others: Sequence[RemoteNode]) -> None:
+        super().__init__()
+        self._directories = directories
+        self._others = others
+        self._bytes: dict[str, int] = {}
+        self._walk: Iterator[None] | None = None
+        self._step: asyncio.Future[int] | None = None
+        self._started_s = self._busy_s = 0.0
+        self._is_small = True
+
+    def gauges(self) -> Iterator[Gauge]:
+        meaning = "Space that shard files and the catalog take. A shared file counts once."
+        yield Gauge("objstore_drive_physical_bytes", meaning, lambda: self._bytes, "drive")
+
+    async def work(self) -> JobState:
+        started_s = monotonic()
+        is_done = await self._advance()
+        await self.throttle(min(_WAIT_S, monotonic() - started_s), _DUTY_PERCENT)
+        return JobState.IDLE if is_done else JobState.BUSY
+
+    async def total(self) -> Space:
+        """Return the physical bytes of all nodes."""
+        own, remote = await asyncio.gather(self.local(), PHYSICAL.broadcast(self._others, None))
+        nodes = [own, *remote.responses.values()]
+        return Space(
+            physical_bytes=sum(one.physical_bytes for one in nodes),
+            is_physical_partial=bool(remote.errors) or any(n.is_physical_partial for n in nodes),
+        )
+
+    async def local(self, _request: None = None) -> Space:
+        """Return the physical bytes of this node, within a second."""
+        asked_s = monotonic()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_WAIT_S):
+                while self._is_small:
+                    if await self._advance() and self._started_s >= asked_s:
+                        break
+        sizes = [self._bytes.get(one.slot) for one in self._directories.listed]
+        is_partial = None in sizes or bool(self._directories.unlisted)
+        return Space(physical_bytes=sum(filter(None, sizes)), is_physical_partial=is_partial)
+
+    async def _advance(self) -> bool:
+        """Take a step, or wait for the one in flight. Return whether the walk has ended."""
+        if self._step is None or self._step.done():
+            self._step = asyncio.get_running_loop().run_in_executor(None, self._take_step)
+        return await asyncio.shield(self._step) < _STEP_FILES
+
+    def _take_step(self) -> int:
+        now_s = monotonic()
+        if self._walk is None:
+            self._walk, self._started_s, self._busy_s = self._measure(), now_s, 0.0
+        count = len([*islice(self._walk, _STEP_FILES)])
+        self._busy_s += monotonic() - now_s
+        if count < _STEP_FILES:
+            self._walk, self._is_small = None, self._busy_s < _SMALL_S
+        return count
+
+    def _measure(self) -> Iterator[None]:
+        found = {}
+        for one in tuple(self._directories.listed):
+            if one.drive is not None and not one.drive.is_suspended:
+                with suppress(OSError):
+                    total = 0
+                    for size in _file_sizes(one.directory):
+                        total += size
+                        yield None
+                    found[str(one.slot)] = total
+        self._bytes = found
+
+
+def _file_sizes(directory: Path) -> Iterator[int]:
+    """Yield the bytes that each name adds. The link count alone would mislead, because the trash and backups hold links too."""
+    for name in (CATALOG_FILE_NAME, f"{CATALOG_FILE_NAME}-wal"):
+        with suppress(FileNotFoundError):
+            yield (directory / name).stat().st_blocks * 512
+    seen: set[int] = set()
+    for number in range(DIRECTORIES_COUNT):
+        with os.scandir(directory / SHARDS_NAME / f"{number:02x}") as entries:
+            for entry in entries:
+                with suppress(FileNotFoundError):
+                    yield _added_bytes(directory, entry, seen)
+
+
+def _added_bytes(directory: Path, entry: os.DirEntry[str], seen: set[int]) -> int:
+    status = entry.stat(follow_symlinks=False)
+    size = status.st_blocks * 512
+    shard_id = parse_name(entry.name) if status.st_nlink > 1 else None
+    if shard_id is None or shard_id.origin == shard_id:
+        return size
+    with suppress(FileNotFoundError):
+        origin = shard_path(directory, shard_id.origin)
+        if status.st_ino in seen or origin.stat().st_ino == status.st_ino:
+            return 0
+    if len(seen) >= _TRACKED_MAX:
+        return size // status.st_nlink
+    seen.add(status.st_ino)
+    return size
