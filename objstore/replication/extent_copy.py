@@ -1,11 +1,11 @@
-"""Copying an extent with the current ring and scheme, for the rebalancer, lifecycle transitions and renames."""
+"""Copying an extent with the current ring and scheme, for the rebalancer, transitions and data that cannot be linked."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
-from objstore.model.names import DataId
+from objstore.model.names import DataId, origin_of
 from objstore.model.objects import Extent
 from objstore.replication.store import DataStore
 from objstore.storage import Buffer
@@ -13,11 +13,22 @@ from objstore.storage import Buffer
 __all__ = ["copy_extent"]
 
 
-async def copy_extent(data: DataStore, old: Extent, data_id: DataId, *, is_reduced: bool) -> Extent:
-    """Write the stored bytes of an extent again under a new ID, in constant memory."""
+async def copy_extent(
+    data: DataStore, old: Extent, data_id: DataId, *, is_reduced: bool, part: int | None = None
+) -> Extent:
+    """Write the stored bytes of an extent again under a new ID, in constant memory. `part` replaces its part number.
+
+    No extent knows whether it has other names. Every copy therefore gets a linked ID, unless the store cannot have links yet.
+    """
+    is_linked = origin_of(old.data_id, old.part)[0] != old.data_id
+    may_link = is_linked or (data.has_links is not None and await data.has_links())
     async with aclosing(data.read(old, 0, old.size)) as pieces:
         return await data.write(
-            data_id, old.part, _PieceReader(old.size, pieces), is_reduced=is_reduced
+            data_id,
+            old.part if part is None else part,
+            _PieceReader(old.size, pieces),
+            is_reduced=is_reduced,
+            copy_of=old if may_link else None,
         )
 
 

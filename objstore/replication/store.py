@@ -13,8 +13,7 @@ leaves nothing that an extent references. The sweep finds shards that drives cou
 from __future__ import annotations
 
 import asyncio
-from collections import deque
-from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import chain
@@ -66,7 +65,7 @@ from objstore.replication.migration import (
     standing_of,
 )
 from objstore.replication.parallel import in_parallel
-from objstore.replication.reduced import ReducedWay, is_reduced, other_name
+from objstore.replication.reduced import ReducedWay, is_reduced
 from objstore.replication.repair import BLOCKS_AT_ONCE, BlockRepair
 from objstore.replication.scheme import (
     SMALL_BYTES_MAX,
@@ -74,6 +73,7 @@ from objstore.replication.scheme import (
     scheme_of_reduced,
     scheme_of_small,
 )
+from objstore.replication.upload import Upload
 from objstore.storage import BUFFERS, Buffer, NewShard, ShardHeader, ShardId
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.tasks import gather, shielded
@@ -120,7 +120,7 @@ class BodyReader(Protocol):
 class DataStore:
     """Stores extents. It is an async context manager that owns the background tasks."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - its dependencies
         self,
         drives: Drives,
         homes: ShardLocations,
@@ -129,10 +129,13 @@ class DataStore:
         block_bytes: int,
         times: WriteTimes | None = None,
         distance: Callable[[DriveId], int] | None = None,
+        has_links: Callable[[], Awaitable[bool]] | None = None,
     ) -> None:
         """In a cluster, `distance` ranks the drives for reads; it is 0 for local drives."""
         self._drives = drives
         self._homes = homes
+        self.has_links = has_links
+        """Returns whether the feature level allows linked data IDs."""
         self._on_damage = on_damage
         self.on_loss: LossReport | None = None
         self._block_bytes = block_bytes
@@ -183,18 +186,24 @@ class DataStore:
         return not is_large_copy and is_reduced(extent, self._homes)
 
     async def write(
-        self, data_id: DataId, part: int, source: BodyReader, *, is_reduced: bool = False
+        self,
+        data_id: DataId,
+        part: int,
+        source: BodyReader,
+        *,
+        is_reduced: bool = False,
+        copy_of: Extent | None = None,
     ) -> Extent:
         """Store a body durably and return its extent. If too few nodes are available, a reduced body gets the standard scheme.
 
         Raises the source's errors, `StorageFull`, `DriveUnavailable` or `QuorumNotReached`. Then, and after a cancellation, the
-        shards that were already written are removed.
+        shards that were already written are removed. `copy_of` is an extent with the same bytes, whose copies share their files.
         """
         homes = self._homes
         # The setting was checked at the start, but the store may have shrunk to fewer data shards since.
         block_bytes = min(self._block_bytes, block_bytes_max(homes.scheme))
         blank = Extent(data_id, part, 0, block_bytes, homes.scheme, homes.version)
-        upload = _Upload(blank, self._reduced.scheme() if is_reduced else None)
+        upload = Upload(blank, self._reduced.scheme() if is_reduced else None, copy_of)
         self._uploads_count += 1
         try:
             await self._write_blocks(upload, source)
@@ -366,7 +375,7 @@ class DataStore:
             self._remove_from(drive, ids, at_once=False) for drive, ids in by_drive.items()
         )
 
-    async def _write_blocks(self, upload: _Upload, source: BodyReader) -> None:
+    async def _write_blocks(self, upload: Upload, source: BodyReader) -> None:
         """Write the blocks while reading one ahead. If there are few uploads, several blocks are in flight.
 
         Blocks are written in the background, because a cancelled upload must wait for its last write before it removes its
@@ -390,14 +399,14 @@ class DataStore:
                 upload.pending.append(self._background.start(work))
         await upload.settle()
 
-    def _blocks_ahead(self, upload: _Upload) -> int:
+    def _blocks_ahead(self, upload: Upload) -> int:
         """Return how many blocks of an upload may be in flight when the next one starts."""
         if upload.is_reduced and upload.blocks_count == 1:
             return 0  # The first block decides the scheme of the upload.
         return min(_BLOCKS_AHEAD_MAX, _AHEAD_BYTES_MAX // (self._block_bytes * self._uploads_count))
 
     async def _write_reduced(
-        self, upload: _Upload, block: int, data: Buffer
+        self, upload: Upload, block: int, data: Buffer
     ) -> tuple[Misplaced, ...]:
         """Write a reduced-redundancy block. If the first block finds too few drives, switch to the standard scheme."""
         try:
@@ -410,7 +419,7 @@ class DataStore:
         return await self._write_block(upload, block, data)
 
     async def _write_block(
-        self, upload: _Upload, block: int, data: Buffer, *, has_other_way: bool = False
+        self, upload: Upload, block: int, data: Buffer, *, has_other_way: bool = False
     ) -> tuple[Misplaced, ...]:
         extent = upload.blank
         make = partial(_make_shards, extent, block, data)
@@ -432,12 +441,12 @@ class DataStore:
             has_other_way=has_other_way,
         )
 
-    async def _abandon(self, upload: _Upload) -> None:
+    async def _abandon(self, upload: Upload) -> None:
         """Remove the shards of a failed write. After a timeout, this continues in the background."""
         clean_up = self._background.start(partial(self._remove_upload, upload))
         await shielded(clean_up.settled(), timeout_s=_CLEAN_UP_S)
 
-    async def _remove_upload(self, upload: _Upload) -> None:
+    async def _remove_upload(self, upload: Upload) -> None:
         for pending in upload.pending:
             with suppress(ObjstoreError):  # A failed block has removed its own shards.
                 upload.misplaced.extend(await pending.result())
@@ -465,54 +474,6 @@ class DataStore:
         return None
 
 
-class _Upload:
-    """The progress of one write."""
-
-    def __init__(self, blank: Extent, reduced: Scheme | None = None) -> None:
-        self._usual = blank.scheme
-        self.blank = blank if reduced is None else msgspec.structs.replace(blank, scheme=reduced)
-        self.is_reduced = reduced is not None
-        """Whether it has the reduced scheme, which needs more drives and fewer bytes."""
-        self.is_copied = False
-        self.size = 0
-        self.blocks_count = 0
-        self.misplaced: list[Misplaced] = []
-        self.lives: list[Mapping[DriveId, DriveId]] = []
-        """The drive incarnation in each slot when the write of each block began."""
-        self.pending: deque[Pending[tuple[Misplaced, ...]]] = deque()
-        """Blocks that are being written, in their order."""
-
-    def add(self, size: int) -> int:
-        """Count a block and return its index."""
-        self.size += size
-        self.blocks_count += 1
-        return self.blocks_count - 1
-
-    def use_replication(self) -> None:
-        self.is_copied = True
-        scheme = scheme_of_small(self.blank.scheme)
-        self.blank = msgspec.structs.replace(self.blank, scheme=scheme)
-
-    def use_standard_scheme(self) -> None:
-        """Restart with the standard scheme and a new data ID, because the shards of the first attempt are being removed."""
-        self.is_reduced = False
-        self.blank = msgspec.structs.replace(
-            self.blank,
-            data_id=other_name(self.blank.data_id),
-            scheme=scheme_of_small(self._usual) if self.is_copied else self._usual,
-        )
-
-    async def settle(self, *, left: int = 0) -> None:
-        """Wait until at most `left` blocks are in flight, and raise their errors."""
-        while len(self.pending) > left:
-            self.misplaced.extend(await self.pending[0].result())
-            self.pending.popleft()
-
-    def extent(self) -> Extent:
-        """Return the extent of all blocks so far."""
-        return msgspec.structs.replace(self.blank, size=self.size, misplaced=tuple(self.misplaced))
-
-
 def _lives(drives: Drives) -> dict[DriveId, DriveId]:
     return {
         slot: drive.drive_id
@@ -521,7 +482,7 @@ def _lives(drives: Drives) -> dict[DriveId, DriveId]:
     }
 
 
-def _with_replaced(upload: _Upload, homes: ShardLocations, drives: Drives) -> list[Misplaced]:
+def _with_replaced(upload: Upload, homes: ShardLocations, drives: Drives) -> list[Misplaced]:
     """Return the misplaced shards, including those on drives that were replaced during the upload.
 
     The rebuild of a new drive follows the catalog, which does not know the upload yet. Raises `DriveUnavailable` if a block is no

@@ -15,10 +15,12 @@ from objstore.api.access_recorder import AccessRecorder
 from objstore.cluster.control.lease import Lease
 from objstore.cluster.control.propagating_store import PropagatingStore
 from objstore.cluster.control.store import ControlStore, MirroredStore
+from objstore.cluster.feature_level import mirrored_level
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.drives.write_fence import write_fence
 from objstore.metadata.catalog import Catalog
+from objstore.model.features import LINKED_DATA
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId
 from objstore.model.trusted_time import ReadTrustedTime
@@ -111,12 +113,17 @@ async def open_request_path(
     trusted_time: ReadTrustedTime,
 ) -> RequestPath:
     """Return when the gateway has loaded its users and can serve."""
+
+    async def has_links() -> bool:
+        return await mirrored_level(stores.control) >= LINKED_DATA.level
+
     data = DataStore(
         stores.drives,
         stores.rings,
         on_damage=on_damage,
         block_bytes=stores.settings.storage.block_bytes,
         distance=stores.distance,
+        has_links=has_links,
     )
     await process.stack.enter_async_context(data)
     control = PropagatingStore(stores.control)

@@ -124,6 +124,7 @@ class Data:
 
     def __init__(self):
         self.copies, self.error, self.is_degraded, self.writes = [], None, False, 0
+        self.has_links = None
 
     def is_reduced(self, extent):
         return extent.scheme.m == 1
@@ -134,7 +135,8 @@ class Data:
     async def read(self, _extent, _start, length):
         yield bytes(length)
 
-    async def write(self, data_id, part, source, *, is_reduced):
+    async def write(self, data_id, part, source, *, is_reduced, copy_of):
+        assert copy_of is None
         self.writes += 1
         is_reduced = is_reduced and not self.is_degraded
         if self.error:
