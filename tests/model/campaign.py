@@ -70,8 +70,10 @@ class Campaign:
             first_seed += 1
 
     def store(self) -> Store:
-        """Return a running store with the user and the KMS keys. Sequences share it until it has many buckets."""
-        if self._buckets >= _BUCKETS_PER_DIRECTORY * self.shape.nodes * self.shape.directories:
+        """Return a running store with the user and the KMS keys. Sequences share it until it has many buckets, or has grown."""
+        count = self.shape.nodes * self.shape.directories
+        has_grown = self._store is not None and len(self._store.directories) > count
+        if has_grown or self._buckets >= _BUCKETS_PER_DIRECTORY * count:
             self.close()
         if self._store is None:
             self._store = store = Store(

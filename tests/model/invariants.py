@@ -1,4 +1,4 @@
-"""The four invariants. Every failure of the model test names one of them."""
+"""The five invariants. Every failure of the model test names one of them."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ NO_LOSS = "content disappears only by a request or rule that was allowed to remo
 SAME_RULES = "every entry point accepts and denies the same changes"
 DRY_RUN = "a dry run changes nothing and predicts the real run"
 READ_BACK = "a reported success can be read back"
+NO_GROWTH = "no job multiplies the physical bytes"
 
 
 def require(condition: object, invariant: str, finding: str) -> None:

@@ -13,6 +13,7 @@ import time
 import uuid
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -30,7 +31,6 @@ from objstore.config.settings import (
     StorageSettings,
 )
 from objstore.jobs.job import JobState
-from objstore.jobs.lifecycle import LifecycleJob
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.server.http.listener import Listener
 from objstore.server.node import Node, open_node
@@ -150,6 +150,16 @@ class Store:
         yield
         self.start()
 
+    def add_directories(self, count: int) -> None:
+        """Give the first node more directories, while the store is stopped."""
+        server = self.servers[0]
+        added = [self.home / f"added-{len(self.directories) + n}" for n in range(count)]
+        storage = replace(server.settings.storage, dirs=(*server.settings.storage.dirs, *added))
+        server.settings = replace(server.settings, storage=storage)
+        self.directories += added
+        if not self.is_cluster:
+            self.shape = Shape(1, len(self.directories))
+
     def close(self) -> None:
         """Stop the store and delete its files."""
         with self._reservations:
@@ -173,9 +183,11 @@ class Store:
 
     def run_lifecycle(self) -> None:
         """Carry out all due lifecycle actions now, instead of at the next poll of the jobs."""
-        jobs = [
-            job for one in self.servers for job in one.node.jobs if isinstance(job, LifecycleJob)
-        ]
+        self.run_jobs("lifecycle", "transition")
+
+    def run_jobs(self, *names: str) -> None:
+        """Let the jobs with these names work on all nodes until they are idle."""
+        jobs = [job for one in self.servers for job in one.node.jobs if job.name in names]
 
         async def work() -> None:
             active = [job for job in jobs if not (job.is_suspended and await job.is_suspended())]

@@ -92,9 +92,24 @@ def maintain_what_only_a_snapshot_keeps(campaign):
     assert [version.key for version in machine.bucket.visible()] == [*uploads]
 
 
+def heal_shared_data(campaign):
+    """Another fixed sequence: copies, a deleted original and a snapshot, on a store that grows and loses a drive."""
+    machine = type("Server", (Healing, Damage), {})(campaign)
+    for key in ("kept/a", "kept/b"):
+        machine.put(ROOT, put_object, key, 3 * INLINE_BYTES, "", "STANDARD")
+    machine.copy_to_all_keys(0)
+    machine.copy(ROOT, 4, "kept/c", "STANDARD", keeps_encryption=True)
+    machine.delete(ROOT, delete_object, "kept/a")
+    machine.take_snapshot(ROOT)
+    machine.delete(ROOT, delete_object, "docs/a")
+    machine.add_drive()
+    machine.replace_drive(1)
+
+
 def test_requests_and_operations(campaign, shape):
     maintain_what_only_a_snapshot_keeps(campaign)
     run(campaign, OPERATIONS + REQUESTS, {"one": 24, "four": 4, "cluster": 2}[shape])
+    heal_shared_data(campaign)
 
 
 @pytest.mark.parametrize("shape", ["one"])

@@ -1,4 +1,4 @@
-"""Drive replacement. The rebuild restores everything that the drive held, and reports no loss."""
+"""Replaced and added drives. The rebuild and the rebalance report no loss, and shared data stays shared."""
 
 from __future__ import annotations
 
@@ -6,28 +6,67 @@ import json
 import shutil
 from pathlib import Path
 
-from hypothesis.stateful import precondition
+from hypothesis import strategies as st
+from hypothesis.stateful import initialize, precondition
 
 from tests.model.client import ROOT
+from tests.model.clock import now_ms
 from tests.model.invariants import READ_BACK, require
-from tests.model.machine import Machine, has_objects, pick, picks, step
+from tests.model.machine import has_objects, pick, picks, step
+from tests.model.physical import without_growth
+from tests.model.rules.objects import Objects
 
 
-class Healing(Machine):
+class Healing(Objects):
+    def __init__(self, campaign):
+        super().__init__(campaign)
+        self.began_ms = now_ms()
+
+    @initialize(may_grow=st.sampled_from([False, False, True, False]))
+    def choose_growth(self, may_grow):
+        """Few sequences add a drive, because the next one then needs a new store."""
+        self.may_grow = may_grow
+
+    @precondition(has_objects)
+    @step(at_most=2, position=picks)
+    def copy_to_all_keys(self, position):
+        source = pick(self.bucket.objects(), position)
+        for key in sorted({"docs/a", "docs/b", "logs/a"} - {source.key}):
+            self._copy(ROOT, source, key, source.storage_class, source.encryption)
+
+    @precondition(lambda self: self.may_grow and has_objects(self))
+    @step(at_most=1)
+    def add_drive(self):
+        """One directory becomes three, which rewrites all data with another scheme. In larger stores, shards move."""
+        store = self.store
+        with without_growth(store, self.began_ms, "the rebalance"):
+            with store.stopped():
+                store.add_directories(1 if len(store.directories) > 1 else 2)
+            store.wait_until(self._is_balanced, "the rebalance has ended")
+        self._require_whole()
+
     @precondition(lambda self: len(self.store.directories) > 1 and has_objects(self))
     @step(at_most=1, position=picks)
     def replace_drive(self, position):
         store = self.store
         directory = pick(store.directories, position)
-        with store.stopped():
-            for entry in directory.iterdir():
-                (shutil.rmtree if entry.is_dir() else Path.unlink)(entry)
-        store.wait_until(self._is_rebuilt, "the drive is rebuilt")
-        scrub = store.admin_command("scrub", "start", self.bucket.name, "--wait", "--json")
+        with without_growth(store, self.began_ms, "the rebuild"):
+            with store.stopped():
+                for entry in directory.iterdir():
+                    (shutil.rmtree if entry.is_dir() else Path.unlink)(entry)
+            store.wait_until(self._is_rebuilt, "the drive is rebuilt")
+        self._require_whole()
+
+    def _require_whole(self):
+        scrub = self.store.admin_command("scrub", "start", self.bucket.name, "--wait", "--json")
         is_whole = scrub.code == 0 and json.loads(scrub.stdout)["last"]["repaired"] == 0
-        require(is_whole, READ_BACK, f"the scrub after a rebuild ends with {scrub}")
+        require(is_whole, READ_BACK, f"the scrub after healing ends with {scrub}")
         self.read_again()
         self.require_readable(self.root)
+
+    def _is_balanced(self):
+        jobs = [job for one in self.store.servers for job in one.node.jobs if job.name == "mover"]
+        return any(job.is_done for job in jobs) and self._is_rebuilt()
 
     def _is_rebuilt(self):
         root = self.store.servers[0].clients[ROOT]
