@@ -55,7 +55,8 @@ def capacity_operation(
             with suppress(NoSuchBucket):  # It was deleted after the listing.
                 usages.append(await catalog.usage(bucket))
             await asyncio.sleep(0)
-        space, logical_bytes = await meter.total(), sum(usage.used_bytes for usage in usages)
+        space = await meter.total()
+        logical_bytes = sum(usage.used_bytes + usage.shared_bytes for usage in usages)
         return Capacity(
             size_bytes=sum_filesystems({one.slot: one.size_bytes for one in drives}, counts),
             free_bytes=sum_filesystems({one.slot: one.free_bytes for one in drives}, counts),

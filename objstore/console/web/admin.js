@@ -14,6 +14,8 @@ import { ask } from "./request.js";
  * @property {number | null} bytes
  * @property {number | null} upload_bytes of parts of uploads that are open
  * @property {number | null} [snapshot_bytes] of objects that only snapshots keep
+ * @property {number | null} [shared_bytes] of renamed and restored objects that the quota does not count again
+ * @property {number | null} [used_bytes] that the quota counts
  * @property {number | null} quota_bytes
  * @property {number | null} quota_objects
  * @property {boolean} is_public

@@ -131,7 +131,8 @@ class CatalogReader:
         if self._supports_snapshots():
             retained = self._execute(snapshot_rows.RETAINED_BYTES, (number,)).get
         shared = self._execute(sql.READ_SHARED_BYTES, (number,)).get or 0
-        return Usage(*counters, retained, shared)
+        counters = (*counters, retained, shared)
+        return Usage(*counters)
 
     def bucket_numbers(self, bucket_id: BucketId, partitions: Sequence[PartitionId]) -> list[int]:
         """Return the row IDs by which this catalog file's tables refer to the given partitions of a bucket.

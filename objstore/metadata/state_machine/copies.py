@@ -44,6 +44,7 @@ from objstore.model.instant import Instant
 from objstore.model.limits import DONE_UPLOAD_KEPT_MS
 from objstore.model.names import NULL_VERSION, ObjectKey, origin_of
 from objstore.model.objects import (
+    Body,
     Charge,
     ExtentBody,
     InlineBody,
@@ -175,7 +176,8 @@ def _is_linked(
     state: CatalogState, bucket: BucketPartition, source: ObjectVersion, command: CopyVersion
 ) -> bool:
     """Return whether a copy stores no bytes of its own. The extents of an object are linked all together or not at all."""
-    old, new = source.body, [part.body for part in command.parts] or [command.version.body]
+    old = source.body
+    new: list[Body] = [part.body for part in command.parts] or [command.version.body]
     if type(old) is PartsBody:
         row = state.part(bucket, old.upload_id, old.runs[0].first_number)
         if row is None or is_sealed(row.record):

@@ -74,7 +74,7 @@ export function* trafficAlerts(points) {
 }
 
 /** @param {BucketRow} bucket */
-export const usedBytes = (bucket) => (bucket.bytes ?? 0) + (bucket.upload_bytes ?? 0) + (bucket.snapshot_bytes ?? 0);
+export const usedBytes = (bucket) => bucket.used_bytes ?? 0;
 
 /** @param {BucketRow[]} buckets */
 export function* bucketAlerts(buckets) {

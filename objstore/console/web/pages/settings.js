@@ -272,6 +272,7 @@ function Deletion({ row, changed }) {
       t("bucket.holds", { count: objects, size: formatBytes(row.bytes ?? 0) }),
       versions > objects && ` ${t("bucket.holds-old", { count: versions - objects })}`,
       row.snapshot_bytes ? ` ${t("snapshot.usage", { size: formatBytes(row.snapshot_bytes) })}` : null,
+      row.shared_bytes ? ` ${t("quota.shared", { size: formatBytes(row.shared_bytes) })}` : null,
     ),
     h(
       "div",
