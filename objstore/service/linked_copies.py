@@ -34,6 +34,7 @@ from objstore.model.objects import (
     new_version,
 )
 from objstore.s3.inputs import CopyObjectInput, NewObject
+from objstore.s3.storage_class import REDUCED
 from objstore.service.attributes import resolve_attributes
 from objstore.service.encryption import DataKeys, shown_checksum, stored_version
 from objstore.service.linking import Linker, extents_of
@@ -118,7 +119,10 @@ class LinkedCopies:
         key = opened.key and await self._keys.create(bucket, new.sse, call.identity, opened.key)
         if _key_id(key) != _key_id(opened.key):
             return None
-        async with self._linker.duplicated(extents, attributes.storage_class, call.now) as linked:
+        may_copy = _keeps_redundancy(source, attributes.storage_class)
+        async with self._linker.duplicated(
+            extents, attributes.storage_class, call.now, may_copy=may_copy
+        ) as linked:
             if linked is None:
                 return None
             body, new_parts = linked.content(source, parts, ids, call.now)
@@ -159,8 +163,9 @@ class LinkedCopies:
             checksum = part.checksum
             if checksum is None or checksum.algorithm is not algorithm:
                 return None
+        may_copy = _keeps_redundancy(opened.version, upload.storage_class)
         async with self._linker.duplicated(
-            [part.body.extent], upload.storage_class, call.now, part=number
+            [part.body.extent], upload.storage_class, call.now, part=number, may_copy=may_copy
         ) as linked:
             if linked is None:
                 return None
@@ -211,6 +216,10 @@ def _keeps_ciphertext(
     old, new = request.source.customer_key, wanted.customer_key
     is_same_customer = old is None or new is None or hmac.compare_digest(old.secret, new.secret)
     return wanted.mode is source.encryption.mode and is_same_customer
+
+
+def _keeps_redundancy(source: ObjectVersion, storage_class: str) -> bool:
+    return (source.storage_class == REDUCED) == (storage_class == REDUCED)
 
 
 def _key_id(key: DataKey | None) -> str | None:

@@ -117,6 +117,7 @@ class Linker:
     ) -> AsyncIterator[Duplicate | None]:
         """Yield links to the extents. If that is impossible, yield None, or with `may_copy` copies of their bytes.
 
+        Such copies share files with their source wherever the drives can arrange that.
         Raises the error of a read if the data is known to be unreadable, and still is.
         """
         data, is_reduced = self._data, storage_class == REDUCED
@@ -131,7 +132,7 @@ class Linker:
         duplicate, is_complete = Duplicate(linked or []), False
         try:
             for extent in extents if linked is None else ():
-                copy = await copy_extent(data, extent, new_id(), is_reduced=is_reduced)
+                copy = await copy_extent(data, extent, new_id(), is_reduced=is_reduced, part=part)
                 duplicate.extents.append(copy)
             is_complete = True
             yield duplicate

@@ -193,3 +193,21 @@ def test_transitions_change_the_stored_bytes_and_nothing_else(run, tmp_path):
             assert await state() == ({name}, facts, factor)
 
     run(story, directories=3)
+
+
+def test_transitions_keep_copies_shared(run, tmp_path):
+    body = random.Random(1).randbytes(900_000)
+
+    async def story(web):
+        await web.ask("PUT", "/box/source", body=body)
+        for number in range(5):
+            await web.ask("PUT", f"/box/copy-{number}", (), [("x-amz-copy-source", "box/source")])
+        action = "<Days>1</Days><StorageClass>REDUCED_REDUNDANCY</StorageClass>"
+        await set_rule(web, f"<Transition>{action}</Transition>")
+        await advance(web, 2)
+        await next(job for job in web.node.jobs if job.name == "garbage-collector").work()
+        files = {path.stat().st_ino: path.stat().st_size for path in tmp_path.glob("d*/shards/*/*")}
+        assert round(sum(files.values()) / len(body), 1) == 1.5
+        assert (await web.ask("GET", "/box/copy-4")).body == body
+
+    run(story, directories=3)

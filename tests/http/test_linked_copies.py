@@ -225,8 +225,28 @@ def test_a_failed_link_leads_to_a_copy_and_leaves_no_names(bucket, monkeypatch):
     bucket.copy("copy", "source")
     bucket.rename_object("renamed", RenameSource="source")
     bucket.collect_garbage()
-    assert len(set(shard_files(bucket.directories)) - before) == 8
+    names = set(shard_files(bucket.directories)) - before
+    assert len(names) == 8
+    assert len({path.stat().st_ino for path in names}) == 3 + 2
     assert bucket.read("copy") == bucket.read("renamed") == BODY
+
+
+def test_copies_that_cannot_link_at_once_still_share_the_data(bucket, monkeypatch):
+    async def unbalanced(*_, **__):
+        return False
+
+    before = bucket.inodes()
+    bucket.put_object("source", Body=BODY)
+    bucket.upload("parts", [{"Body": BODY}] * 2)
+    stored = bucket.inodes() - before
+    monkeypatch.setattr("objstore.replication.linking.can_link", unbalanced)
+    bucket.copy("copy", "source")
+    bucket.copy("copied-parts", "parts")
+    first = {"CopySource": f"{bucket.name}/parts", "CopySourceRange": f"bytes=0-{len(BODY) - 1}"}
+    bucket.upload("joined", [first] * 2)
+    bucket.rename_object("renamed", RenameSource="copy")
+    assert bucket.inodes() - before == stored
+    assert [bucket.read(key) for key in ("renamed", "joined")] == [BODY, BODY * 2]
 
 
 def test_a_shard_that_was_written_late_is_linked_and_queued_for_repair(bucket):
@@ -265,6 +285,7 @@ def test_the_scrub_repairs_damage_under_every_name(bucket):
         bucket.node.portal.call(web.ask, "POST", "/_/api/v1/scrub", (), (), request).status == 200
     )
     wait_until(lambda: [read_if_present(path) for path in names] == [intact] * 2, "the repair")
+    assert names[0].samefile(names[1])
 
 
 def test_the_trash_counts_only_the_space_that_it_frees(bucket):

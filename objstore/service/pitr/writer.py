@@ -363,7 +363,9 @@ class RestoreWriter:
         """Link or store the bytes of one write again, for a block that commits them."""
         if isinstance(body, ExtentBody) and data_key is None:
             now = self._clock.now()
-            async with self._linker.duplicated([body.extent], storage_class, now) as linked:
+            async with self._linker.duplicated(
+                [body.extent], storage_class, now, may_copy=True
+            ) as linked:
                 if linked is not None:
                     linked.is_unused = True  # until the bytes are verified
                     await self._read_body(body)
