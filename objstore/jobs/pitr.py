@@ -190,9 +190,11 @@ class RestoreJob(Job):
             if not await self._records.save(run, cursor) or run.state is RestoreState.RUNNING:
                 return
             _log.info("restore_ended", id=run.id, bucket=run.bucket, state=run.state.value)
+        snapshots: set[int] = set()
         with suppress(NoSuchBucket):
             await parts.writer.clean_up(run, bucket)
-        await self._records.archive(run, bucket)
+            snapshots = {one.id for one in await parts.writer.snapshots.list(bucket)}
+        await self._records.archive(run, bucket, snapshots)
 
     async def _advance(self, run: RestoreRun, bucket: BucketRecord) -> None:
         """Process keys for one step. The requester's permissions are read again for each step."""

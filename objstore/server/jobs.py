@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
@@ -43,6 +44,7 @@ from objstore.service.imports import ImportReports
 from objstore.service.pitr.capacity import RestoreCapacity
 from objstore.service.pitr.master_keys import MasterKeyCheck
 from objstore.service.pitr.window import RestoreWindows
+from objstore.service.snapshots.transitions import keeps_snapshots
 
 if TYPE_CHECKING:
     from objstore.server.backends.single import SingleBackend
@@ -214,6 +216,10 @@ def _lifecycle_jobs(
     catalog = backend.job_catalog
     if (recorder := path.gateway.pipeline.recorder) is not None:
         context.on_action = recorder.lifecycle
+    gate, gateway = FeatureGate(backend.control), path.gateway
+    context.keeps_snapshots = partial(
+        keeps_snapshots, gate, gateway.registry, gateway.services.lifecycle
+    )
     queues = (LifecycleJob(catalog, context), TransitionJob(catalog, path.data, context))
     for job in queues:  # Test setups shorten the day.
         job.interval_s = min(job.interval_s, max(0.1, backend.settings.s3.lifecycle_day_s / 10))

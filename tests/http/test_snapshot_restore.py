@@ -279,3 +279,24 @@ def test_bad_requests_change_nothing(play, monkeypatch):
         assert (await client.contents(), await client.snapshots()) == (NEW, [snapshot])
 
     play(story)
+
+
+def test_an_undo_snapshot_restores_only_the_prefix_of_its_restore(play, monkeypatch):
+    monkeypatch.setattr("objstore.service.pitr.records._KEPT_PER_BUCKET", 1)
+
+    async def story(client):
+        await change_after_snapshot(client)
+        first = await client.restore("", snapshot="good", prefix="a/")
+        await client.ok("PUT", "b/later", b"work")
+        for _ in range(2):
+            await client.restore("", snapshot="good", dry_run=True)
+        await client.snapshots()
+        for name in (f"before-restore-{first['id']}", first["undo_snapshot"]):
+            assert (await client.restore("", snapshot=name))["prefix"] == "a/"
+            assert await client.contents() == NEW | {"b/later": b"work"}
+        await client.delete_snapshot(first["undo_snapshot"])
+        await client.restore("", snapshot="good", dry_run=True)
+        await client.snapshots()
+        assert (await client.api("GET", f"restores/{first['id']}"))["code"] == "NoSuchRestore"
+
+    play(story)

@@ -1,14 +1,15 @@
-"""Bucket snapshots: they never change, count toward the quota, and can be restored."""
+"""Bucket snapshots: they never change, show no more than a reader may read today, count toward the quota, and can be restored."""
 
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from typing import NamedTuple
 
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, precondition
 
-from tests.model.client import ROOT, Client
+from tests.model.client import ROOT, USER, Client
 from tests.model.invariants import NO_LOSS, READ_BACK, SAME_RULES, require
 from tests.model.machine import actors, pick, picks, step
 from tests.model.reference import SUSPENDED, Objection, Version
@@ -40,6 +41,10 @@ def identity(version):
     return version.name, version.modified, version.body
 
 
+def frozen(version):
+    return version.name, version.body, version.storage_class
+
+
 def has_snapshots(machine):
     return machine.snapshots
 
@@ -52,11 +57,21 @@ class Snapshots(Restore, Limits):
     def kept(self):
         """Return the versions that have left the bucket, once for each snapshot that has them."""
         live = set(map(identity, self.bucket.objects()))
-        held = (version for one in self.snapshots.values() for version in one.versions)
-        return [self.last_state(version) for version in held if identity(version) not in live]
+        return [
+            self.last_state(version) for version in self._held() if identity(version) not in live
+        ]
 
     def recoverable(self):
-        return super().recoverable() + self.kept()
+        return super().recoverable() + [self.last_state(one) for one in self._held()]
+
+    def last_state(self, version):
+        """A snapshot keeps the storage class."""
+        found = super().last_state(version)
+        if found.storage_class != version.storage_class and any(
+            version is one for one in self._held()
+        ):
+            return replace(found, storage_class=version.storage_class)
+        return found
 
     def used_bytes(self):
         return super().used_bytes() + sum({identity(one): one.size for one in self.kept()}.values())
@@ -78,8 +93,21 @@ class Snapshots(Restore, Limits):
         super().compare()
         for snapshot, (_, expected) in self.snapshots.items():
             found = list_versions(SnapshotClient(self.root, snapshot), self.bucket.name)
-            is_same = [one[:4] for one in found] == [one[:4] for one in expected]
-            require(is_same, NO_LOSS, f"snapshot {snapshot} lists {found}, not {expected}")
+            require(
+                found == expected, NO_LOSS, f"snapshot {snapshot} lists {found}, not {expected}"
+            )
+            if any(name.startswith("reads") for name in getattr(self, "denied", ())):
+                self._require_read_rules(snapshot)
+
+    def _require_read_rules(self, snapshot):
+        """The user must be allowed to read both the snapshot's version and the key's current one."""
+        client = SnapshotClient(self.clients[USER], snapshot)
+        for held in self.snapshots[snapshot].versions:
+            both = self.last_state(held), self.bucket.current(held.key)
+            is_allowed = all(map(self.user_may_read, filter(None, both)))
+            status = client.s3("GET", f"/{self.bucket.name}/{held.key}").status
+            finding = f"the user's read of {both[0]} in a snapshot returns {status}, and the key has {both[1]}"
+            require((status != 403) == is_allowed, SAME_RULES, finding)
 
     def require_readable(self, client):
         super().require_readable(client)
@@ -87,9 +115,7 @@ class Snapshots(Restore, Limits):
         require(listed == [*self.snapshots], READ_BACK, f"{listed} are not {[*self.snapshots]}")
         for snapshot, (versions, _) in self.snapshots.items():
             found = read_bucket(SnapshotClient(client, snapshot), self.bucket.name)
-            is_same = [(one.name, one.body) for one in found] == [
-                (one.name, one.body) for one in versions
-            ]
+            is_same = [*map(frozen, found)] == [*map(frozen, versions)]
             require(is_same, NO_LOSS, f"snapshot {snapshot} holds {found}, not {versions}")
 
     @initialize(is_wanted=st.booleans())
@@ -145,8 +171,11 @@ class Snapshots(Restore, Limits):
             )
         return run
 
+    def _held(self):
+        return [version for one in self.snapshots.values() for version in one.versions]
+
     def _state(self):
-        visible = list(self.bucket.visible())
+        visible = [replace(one) for one in self.bucket.visible()]  # Copies, for `last_state`.
         names = {version.name for version in visible}
         return Snapshot(visible, [one for one in self._read if one[:2] in names])
 
