@@ -90,6 +90,7 @@ def maintain_what_only_a_snapshot_keeps(campaign):
     machine.back_up_and_restore(0)
     machine.restore_snapshot(ROOT, 0, "")
     assert [version.key for version in machine.bucket.visible()] == [*uploads]
+    machine.damage_shared_data("docs/a", ["logs/a"], True, True, False)
 
 
 def heal_shared_data(campaign):
