@@ -10,6 +10,7 @@ import pytest
 
 from objstore.admin import restores
 from objstore.jobs import pitr as restore_job
+from objstore.model import charges
 from objstore.model.errors import DriveUnavailable
 from objstore.service.pitr import snapshots
 from objstore.service.pitr.records import RestoreRecords
@@ -192,12 +193,13 @@ def test_a_damaged_record_does_not_look_like_a_missing_key(play, folder):
     play(story)
 
 
-def test_what_the_undo_snapshot_keeps_must_fit_the_quota(play):
+def test_a_copy_that_counts_must_fit_beside_what_the_undo_snapshot_keeps(play, monkeypatch):
     async def story(client):
         await client.ok("PUT", "k", b"o" * 100)
         snapshot = await client.snapshot("good")
         await client.ok("PUT", "k", b"n" * 100)
         await set_quota(client, 299)
+        monkeypatch.setattr(charges, "REWRITES_MAX", 0)
         run = await predicted(client)
         assert (run["state"], run["undo_snapshot"]) == ("failed", None)
         assert "quota of the bucket" in run["error"]
@@ -221,7 +223,9 @@ def test_a_null_version_that_no_snapshot_keeps_is_not_destroyed(play):
     play(story)
 
 
-def test_a_restore_to_a_time_knows_what_snapshots_keep(play):
+def test_a_restore_to_a_time_knows_what_snapshots_keep(play, monkeypatch):
+    monkeypatch.setattr(charges, "REWRITES_MAX", 0)  # so that an inline copy counts in full
+
     async def story(client):
         await client.versioning("Enabled")
         await client.ok("PUT", "k", b"o" * 100)
