@@ -12,7 +12,7 @@ from hypothesis.stateful import initialize, precondition
 from tests.model.client import ROOT, USER, Client
 from tests.model.invariants import NO_LOSS, READ_BACK, SAME_RULES, require
 from tests.model.machine import actors, pick, picks, step
-from tests.model.reference import SUSPENDED, Objection, Version
+from tests.model.reference import SUSPENDED, Version
 from tests.model.rules.limits import Limits
 from tests.model.rules.restore import Restore
 from tests.model.wire import Listed, list_versions, read_bucket
@@ -79,15 +79,6 @@ class Snapshots(Restore, Limits):
     def freed_bytes(self, version):
         held = (identity(old) for one in self.snapshots.values() for old in one.versions)
         return 0 if identity(version) in held else super().freed_bytes(version)
-
-    def objections(self, change):
-        """A renamed object may stay in a snapshot."""
-        yield from super().objections(change)
-        is_limited = (
-            self.quota_bytes is not None and self.snapshots and "PutObject" in change.actions
-        )
-        if is_limited and self.used_bytes() + change.new.size > self.quota_bytes:
-            yield Objection("snapshots may fill the quota", is_binding=False)
 
     def compare(self):
         super().compare()
