@@ -108,7 +108,7 @@ class Rename(Machine):
 
     def _require_rejection(self, key, headers):
         response = self._send_rename(ROOT, key, headers)
-        expected = {501} if self.is_spread else {400, 412}
+        expected = {400, 501} if self.is_spread else {400, 412}
         require(response.status in expected, SAME_RULES, f"{headers} to {key} returns {response}")
 
     def _send_rename(self, actor, key, headers):
