@@ -67,7 +67,7 @@ from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.model.objects import Extent, Scheme
 from objstore.model.versioned import RecordCodec
 from objstore.observability.metrics import Gauge
-from objstore.replication.extent_copy import copy_extent
+from objstore.replication.extent_copy import copy_extent, planned_copy
 from objstore.replication.locations import located
 from objstore.replication.migration import as_placed_by
 from objstore.replication.store import DataStore
@@ -462,8 +462,7 @@ class Rebalancer(HealingJob):
         """Copy an extent with the current scheme, and point its record to the copy."""
         old, lives = reference.extent, self._data.lives()
         data_id = self._ids.data(self._clock.now())
-        scheme, version = self._target_scheme(old), self._data.locations.version
-        planned = replace(old, data_id=data_id, scheme=scheme, ring_version=version, misplaced=())
+        planned = await planned_copy(self._data, old, data_id, self._target_scheme(old))
         self._nodes.throttle.own_streams_count += _COPY_STREAMS
         try:
             is_reduced = self._data.is_reduced(old)

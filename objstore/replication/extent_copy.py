@@ -6,11 +6,12 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
 from objstore.model.names import DataId, origin_of
-from objstore.model.objects import Extent
+from objstore.model.objects import Extent, Scheme
 from objstore.replication.store import DataStore
+from objstore.replication.upload import Upload
 from objstore.storage import Buffer
 
-__all__ = ["copy_extent"]
+__all__ = ["copy_extent", "planned_copy"]
 
 
 async def copy_extent(
@@ -20,16 +21,28 @@ async def copy_extent(
 
     No extent knows whether it has other names. Every copy therefore gets a linked ID, unless the store cannot have links yet.
     """
-    is_linked = origin_of(old.data_id, old.part)[0] != old.data_id
-    may_link = is_linked or (data.has_links is not None and await data.has_links())
     async with aclosing(data.read(old, 0, old.size)) as pieces:
         return await data.write(
             data_id,
             old.part if part is None else part,
             _PieceReader(old.size, pieces),
             is_reduced=is_reduced,
-            copy_of=old if may_link else None,
+            copy_of=old if await _may_link(data, old) else None,
         )
+
+
+async def planned_copy(data: DataStore, old: Extent, data_id: DataId, scheme: Scheme) -> Extent:
+    """Return the extent that `copy_extent` writes if it gets this scheme and all primary drives."""
+    upload = Upload(
+        data.blank(data_id, old.part), scheme, old if await _may_link(data, old) else None
+    )
+    upload.size = old.size
+    return upload.extent()
+
+
+async def _may_link(data: DataStore, old: Extent) -> bool:
+    is_linked = origin_of(old.data_id, old.part)[0] != old.data_id
+    return is_linked or (data.has_links is not None and await data.has_links())
 
 
 class _PieceReader:

@@ -185,6 +185,13 @@ class DataStore:
         is_large_copy = extent.scheme.k == 1 and extent.size > self.copied_bytes_max
         return not is_large_copy and is_reduced(extent, self._homes)
 
+    def blank(self, data_id: DataId, part: int) -> Extent:
+        """Return the empty extent with which a write starts."""
+        homes = self._homes
+        # The setting was checked at the start, but the store may have shrunk to fewer data shards since.
+        block_bytes = min(self._block_bytes, block_bytes_max(homes.scheme))
+        return Extent(data_id, part, 0, block_bytes, homes.scheme, homes.version)
+
     async def write(
         self,
         data_id: DataId,
@@ -199,10 +206,7 @@ class DataStore:
         Raises the source's errors, `StorageFull`, `DriveUnavailable` or `QuorumNotReached`. Then, and after a cancellation, the
         shards that were already written are removed. `copy_of` is an extent with the same bytes, whose copies share their files.
         """
-        homes = self._homes
-        # The setting was checked at the start, but the store may have shrunk to fewer data shards since.
-        block_bytes = min(self._block_bytes, block_bytes_max(homes.scheme))
-        blank = Extent(data_id, part, 0, block_bytes, homes.scheme, homes.version)
+        blank = self.blank(data_id, part)
         upload = Upload(blank, self._reduced.scheme() if is_reduced else None, copy_of)
         self._uploads_count += 1
         try:

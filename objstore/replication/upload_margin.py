@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from itertools import chain
@@ -39,7 +39,6 @@ _USELESS_BYTES: Final = 8 * MIB
 """A drive with less space above its reserve has no margin to protect."""
 _OVERLAP: Final = 8
 """Steps overlap only while this multiple of their bytes fits, because other nodes may be writing to the drive too."""
-_Link = Callable[[DriveId], Awaitable[bool]]
 
 
 class MarginReached(Exception):
@@ -115,17 +114,17 @@ class UploadMargin:
         needs, frees = {} if is_exempt else dict.fromkeys(moves, size), dict.fromkeys(held, size)
         gone = tuple(gone_for_good(self._data.drives, locations)) if is_migration else ()
         try:
-            async with self._step(needs, frees, partial(self._link, moves)):
+            async with self._step(needs, frees, moves):
                 return await self._data.repair(
                     extent, block, lost_drives=gone, is_migration=is_migration
                 )
         except MarginReached:
             return tuple(entry for entry in extent.misplaced if entry.block == block)
 
-    async def _link(self, moves: Mapping[DriveId, ShardId], slot: DriveId) -> bool:
+    async def _link(self, slot: DriveId, shard_id: ShardId) -> bool:
         """Link a shard to the file that a drive has under another name, if any. Writing the shard then takes no space."""
         with suppress(KeyError, ObjstoreError):
-            await self._data.drives[slot].link([(moves[slot].origin, moves[slot])])
+            await self._data.drives[slot].link([(shard_id.origin, shard_id)])
             return True
         return False
 
@@ -134,7 +133,16 @@ class UploadMargin:
         """Admit the replacement of `old` by `new`, or raise `MarginReached`. Data that has lost all redundancy passes."""
         is_exempt = self._lost_shards(old, range(old.blocks_count)) >= max(1, old.scheme.m)
         needs = {} if is_exempt else self._bytes(new)
-        async with self._step(needs, self._bytes(old), partial(self._link, {})):
+        # A drive that has its last shard of the copy under another name has the earlier ones too.
+        last = {
+            place: shard_id
+            for block in range(new.blocks_count)
+            for place, shard_id in zip(
+                located(self._data.locations, new, block), shard_ids(new, block), strict=True
+            )
+            if place is not None
+        }
+        async with self._step(needs, self._bytes(old), last):
             yield
 
     def _lost_shards(self, extent: Extent, blocks: Iterable[int]) -> int:
@@ -155,12 +163,15 @@ class UploadMargin:
 
     @asynccontextmanager
     async def _step(
-        self, needs: Mapping[DriveId, int], frees: Mapping[DriveId, int], link: _Link
+        self,
+        needs: Mapping[DriveId, int],
+        frees: Mapping[DriveId, int],
+        shards: Mapping[DriveId, ShardId],
     ) -> AsyncIterator[None]:
         async with self._admitting:
             while True:
                 ended, others = self._step_ended, self._in_flight.copy()
-                if await self._fits(needs, frees, others, link):
+                if await self._fits(needs, frees, others, shards):
                     break
                 await ended.wait()
             self._in_flight.update(needs)
@@ -176,7 +187,7 @@ class UploadMargin:
         needs: Mapping[DriveId, int],
         frees: Mapping[DriveId, int],
         others: Counter[DriveId],
-        link: _Link,
+        shards: Mapping[DriveId, ShardId],
     ) -> bool:
         """Return False if the answer depends on the bytes of the `others` in flight. Raises `MarginReached`."""
         lacking, is_clear = {}, True
@@ -187,7 +198,7 @@ class UploadMargin:
                     continue
                 floor = min(margin, most // 2)
             wanted = floor + needs[slot] * count
-            if space < wanted and await link(slot):
+            if space < wanted and await self._link(slot, shards[slot]):
                 continue
             if space < wanted:
                 lacking[slot] = wanted, wanted - space

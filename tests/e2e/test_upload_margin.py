@@ -111,6 +111,25 @@ def test_rebalance_that_frees_space_runs_inside_the_margin(tmp_path):
 
 
 @pytest.mark.extended
+def test_copies_need_space_only_once(tmp_path):
+    """The logical size is ten times the capacity. The new drive has space for one copy, but not for two."""
+    require("drives")
+    with (
+        LoopDrives(tmp_path, count=4, size_mib=96) as drives,
+        Store(tmp_path, drives, per_node=3, objects=0) as store,
+    ):
+        store.bodies = {"k": Random(1).randbytes(20 * MIB)}
+        store.start_all()
+        store.seed()
+        store.copy_all(50)
+        store.leave(3, store.reserve_bytes(3) + 28 * MIB)  # The catalog's ballast takes some.
+        store.restart_with(4)
+        store.await_metric("data_in_place")
+        assert store.spare_bytes(3) < store.reserve_bytes(3) + 10 * MIB
+        store.check_reads_and_deletes()
+
+
+@pytest.mark.extended
 @pytest.mark.parametrize("drives_count", [3, 4])
 def test_equal_drive_replaces_one_of_a_full_store(tmp_path, drives_count):
     require("drives")
