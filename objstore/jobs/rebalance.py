@@ -87,6 +87,8 @@ _SAVE_EVERY_S: Final = 2.0
 _COPY_STREAMS: Final = 2
 _TRASH_MS: Final = 5000
 """How long a drive that is down to its margin keeps deleted shards, for downloads that are in flight."""
+_STALLED_S: Final = 12.0
+"""A shortage is reported when nothing has moved for this long. Until then, the old copies of the last moves may end it."""
 _NO_SPACE: Final = "a destination drive is offline or short of free space"
 _NO_NODE: Final = NodeId("")
 replace = msgspec.structs.replace
@@ -157,6 +159,7 @@ class Rebalancer(HealingJob):
         self._node = node
         self._directory_of = directory_of
         self._margin = UploadMargin(data)
+        self._moved_s = -_STALLED_S
         self._is_tight = False
         """The current round could reach the margin of a drive."""
         self._balanced_version = 0
@@ -319,7 +322,8 @@ class Rebalancer(HealingJob):
         is_done, progress = state.is_complete, state.progress()
         # `cluster status` takes this share of the data as safe while the urgency is `last`.
         percent = 100 if is_done else 0 if state.has_missed_urgent else progress.percent
-        shortages = {} if is_done else self._margin.shortages
+        is_stalled = not is_done and monotonic() - self._moved_s >= _STALLED_S
+        shortages = self._margin.shortages if is_stalled else {}
         self.progress = replace(
             self.progress,
             partitions_done=PARTITIONS_COUNT * percent // 100,
@@ -403,7 +407,7 @@ class Rebalancer(HealingJob):
             return await self._confirm_loss(state, found, failure)
         if failure is None:
             size, done = found.reference.extent.size, self.progress
-            self.moved_bytes += size
+            self.moved_bytes, self._moved_s = self.moved_bytes + size, monotonic()
             self.progress = replace(done, moved=done.moved + 1, moved_bytes=done.moved_bytes + size)
         return failure
 
@@ -509,4 +513,6 @@ class Rebalancer(HealingJob):
             await self._catalog.submit_to(partition, command)
         self._data.report_replaced(extent, lives)
         await self._data.leave(old, extent)
+        if extent != old:
+            self._moved_s = monotonic()
         return not extent.misplaced
