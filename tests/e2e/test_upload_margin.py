@@ -136,7 +136,7 @@ def test_equal_drive_replaces_one_of_a_full_store(tmp_path, drives_count):
     require("drives")
     with (
         LoopDrives(tmp_path, count=drives_count, size_mib=96) as drives,
-        Store(tmp_path, drives, per_node=drives_count, objects=4) as store,
+        FullStore(tmp_path, drives, nodes=1, per_node=drives_count) as store,
     ):
         store.start_all()
         store.seed()
