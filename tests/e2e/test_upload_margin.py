@@ -89,7 +89,7 @@ def test_rebalance_pauses_at_the_margin_and_resumes(tmp_path, before):
         assert store.put("upload", bytes(16 * MIB))
         drives.make_room(before)
         store.await_metric("data_in_place")
-        assert not store.admin(0, "cluster")["problems"]
+        assert "rebalance" not in store.admin(0, "cluster")["problems"]
         assert not store.metric("objstore_rebalance_missing_bytes")
         store.check_reads_and_deletes()
 

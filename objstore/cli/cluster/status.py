@@ -123,7 +123,9 @@ async def query_status(node: Client, *, with_space: bool = False) -> ClusterStat
         level = _start(group, node, FEATURE_LEVEL)
         problems = _start(group, node, PROBLEMS)
         tolerance = _start(group, node, FAULT_TOLERANCE)
-        spaces = [_start(group, node, SPACE)] if with_space else []
+        space = None
+        if with_space:
+            space = await _call(node, SPACE)
     # Called last, so that it counts the losses of every rebuild that `safety` shows as finished.
     healing = await _call(node, HEALING)
     return ClusterStatus(
@@ -134,7 +136,7 @@ async def query_status(node: Client, *, with_space: bool = False) -> ClusterStat
         problems=problems.result() or (),
         fault_tolerance=tolerance.result(),
         healing=healing,
-        space=spaces[0].result() if spaces else None,
+        space=space,
     )
 
 
