@@ -84,6 +84,7 @@ class Machine(RuleBasedStateMachine):
         super().__init__()
         self.campaign, self.clock, self.store = campaign, campaign.clock, campaign.store()
         self.clock.advance_to_morning()
+        self.began_ms = now_ms()
         self.bucket = Bucket(campaign.new_bucket_name())
         self._node_number = campaign.started
         self.use_next_node()

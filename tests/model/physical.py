@@ -16,7 +16,8 @@ from tests.model.store import Store
 
 def stored_bytes(store: Store, since_ms: int) -> Fraction:
     """Return the bytes of the blocks that were first written since a time. A block counts once for each full set of files."""
-    store.run_jobs("garbage-collector")
+    if store.servers[0].node is not None:
+        store.run_jobs("garbage-collector")
     shares = {}
     for path in shard_files(store.directories):
         with suppress(FileNotFoundError, Corrupt):

@@ -10,6 +10,7 @@ from tests.model.client import ROOT
 from tests.model.clock import DAY
 from tests.model.invariants import READ_BACK, require, require_equal
 from tests.model.machine import Machine, step
+from tests.model.physical import require_no_growth, stored_bytes
 from tests.model.store import Shape, Store
 from tests.model.wire import read_bucket
 
@@ -17,11 +18,12 @@ from tests.model.wire import read_bucket
 class Backups(Machine):
     @step(at_most=2, days=st.sampled_from([0, 3]))
     def back_up_and_restore(self, days):
+        stored = stored_bytes(self.store, self.began_ms)
         saved, expected = self.back_up(), self.bucket.versions()
         require(saved.code == 0, READ_BACK, f"the backup of a healthy store ends with {saved}")
         self.clock.advance(days * DAY)
         self.store.run_lifecycle()
-        self.require_in_backup(expected)
+        self.require_in_backup(expected, stored)
 
     def back_up(self):
         """Add a backup to the store's series, which is on the same filesystem and therefore shares hard links."""
@@ -33,7 +35,7 @@ class Backups(Machine):
             ]
         return store.command("backup", *source, f"--to={store.home / 'backups'}", "--keep=2")
 
-    def require_in_backup(self, expected):
+    def require_in_backup(self, expected, stored=None):
         """Restore the last backup, start it, and read the bucket."""
         folder = max((self.store.home / "backups").glob("*Z"))
         with closing(
@@ -47,6 +49,8 @@ class Backups(Machine):
                 READ_BACK,
                 f"the backup succeeded, but its restore ends with {restored}",
             )
+            if stored is not None:
+                require_no_growth(stored, stored_bytes(copy, self.began_ms), "the restore")
             copy.start()
             copy.run_lifecycle()
             require_equal(expected, read_bucket(copy.servers[0].clients[ROOT], self.bucket.name))

@@ -16,6 +16,7 @@ from tests.model.client import ROOT
 from tests.model.entry_points import delete_object, put_object
 from tests.model.invariants import NO_LOSS, READ_BACK, require
 from tests.model.machine import keys, pick, picks, step
+from tests.model.physical import require_no_growth, stored_bytes
 from tests.model.reference import ENABLED, NULL
 from tests.model.rules.backups import Backups
 from tests.model.rules.locks import Locks
@@ -67,9 +68,12 @@ class Damage(Backups, Snapshots, Locks):
             self.store.admin_command("scrub", "start", self.bucket.name, "--wait")
             self._require_scrub(unrecoverable=[])
         else:
+            stored = stored_bytes(self.store, self.began_ms)
             for path in shard_files(self.store.directories, row.data_id):
                 damage_shard(path, fault, Random(0))
                 self._require_scrub(unrecoverable=[])
+            if fault != "deleted":  # A drive may not find the other names of a single missing one.
+                require_no_growth(stored, stored_bytes(self.store, self.began_ms), "the repair")
         self.read_again()
 
     @precondition(lambda self: not is_redundant(self) and not self.has_lock and irreplaceable(self))

@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 from hypothesis.stateful import initialize, precondition
 
 from tests.model.client import ROOT
-from tests.model.clock import now_ms
 from tests.model.invariants import READ_BACK, require
 from tests.model.machine import has_objects, pick, picks, step
 from tests.model.physical import without_growth
@@ -18,10 +17,6 @@ from tests.model.rules.objects import Objects
 
 
 class Healing(Objects):
-    def __init__(self, campaign):
-        super().__init__(campaign)
-        self.began_ms = now_ms()
-
     @initialize(may_grow=st.sampled_from([False, False, True, False]))
     def choose_growth(self, may_grow):
         """Few sequences add a drive, because the next one then needs a new store."""
