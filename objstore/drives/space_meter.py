@@ -24,7 +24,7 @@ from objstore.observability.metrics import Gauge
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
 from objstore.storage.format import DIRECTORIES_COUNT, parse_name
-from objstore.storage.layout import SHARDS_NAME, shard_path
+from objstore.storage.layout import SHARDS_NAME, origin_entry, shard_path
 
 __all__ = ["PHYSICAL", "SPACE", "Space", "SpaceMeter"]
 
@@ -151,7 +151,8 @@ def _added_bytes(directory: Path, entry: os.DirEntry[str], seen: set[int]) -> in
         origin = shard_path(directory, shard_id.origin)
         if status.st_ino in seen or origin.stat().st_ino == status.st_ino:
             return 0
-    if len(seen) >= _TRACKED_MAX:
-        return size // status.st_nlink
+    names = status.st_nlink - origin_entry(directory, shard_id).exists()
+    if names == 1 or len(seen) >= _TRACKED_MAX:
+        return size // names
     seen.add(status.st_ino)
     return size

@@ -8,7 +8,7 @@ from contextlib import aclosing
 from objstore.model.names import DataId, origin_of
 from objstore.model.objects import Extent, Scheme
 from objstore.replication.store import DataStore
-from objstore.replication.upload import Upload
+from objstore.replication.upload import CopySource, Upload
 from objstore.storage import Buffer
 
 __all__ = ["copy_extent", "planned_copy"]
@@ -27,22 +27,21 @@ async def copy_extent(
             old.part if part is None else part,
             _PieceReader(old.size, pieces),
             is_reduced=is_reduced,
-            copy_of=old if await _may_link(data, old) else None,
+            copy_of=await _source(data, old),
         )
 
 
 async def planned_copy(data: DataStore, old: Extent, data_id: DataId, scheme: Scheme) -> Extent:
     """Return the extent that `copy_extent` writes if it gets this scheme and all primary drives."""
-    upload = Upload(
-        data.blank(data_id, old.part), scheme, old if await _may_link(data, old) else None
-    )
+    upload = Upload(data.blank(data_id, old.part), scheme, await _source(data, old))
     upload.size = old.size
     return upload.extent()
 
 
-async def _may_link(data: DataStore, old: Extent) -> bool:
+async def _source(data: DataStore, old: Extent) -> CopySource | None:
     is_linked = origin_of(old.data_id, old.part)[0] != old.data_id
-    return is_linked or (data.has_links is not None and await data.has_links())
+    may_link = is_linked or (data.has_links is not None and await data.has_links())
+    return CopySource(old, data.cluster_id) if may_link else None
 
 
 class _PieceReader:

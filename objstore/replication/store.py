@@ -73,7 +73,7 @@ from objstore.replication.scheme import (
     scheme_of_reduced,
     scheme_of_small,
 )
-from objstore.replication.upload import Upload
+from objstore.replication.upload import CopySource, Upload
 from objstore.storage import BUFFERS, Buffer, NewShard, ShardHeader, ShardId
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.tasks import gather, shielded
@@ -129,11 +129,13 @@ class DataStore:
         block_bytes: int,
         times: WriteTimes | None = None,
         distance: Callable[[DriveId], int] | None = None,
+        cluster_id: str = "",
         has_links: Callable[[], Awaitable[bool]] | None = None,
     ) -> None:
         """In a cluster, `distance` ranks the drives for reads; it is 0 for local drives."""
         self._drives = drives
         self._homes = homes
+        self.cluster_id = cluster_id
         self.has_links = has_links
         """Returns whether the feature level allows linked data IDs."""
         self._on_damage = on_damage
@@ -199,12 +201,12 @@ class DataStore:
         source: BodyReader,
         *,
         is_reduced: bool = False,
-        copy_of: Extent | None = None,
+        copy_of: CopySource | None = None,
     ) -> Extent:
         """Store a body durably and return its extent. If too few nodes are available, a reduced body gets the standard scheme.
 
         Raises the source's errors, `StorageFull`, `DriveUnavailable` or `QuorumNotReached`. Then, and after a cancellation, the
-        shards that were already written are removed. `copy_of` is an extent with the same bytes, whose copies share their files.
+        shards that were already written are removed. Writes with `copy_of` share their files with other copies of that data.
         """
         blank = self.blank(data_id, part)
         upload = Upload(blank, self._reduced.scheme() if is_reduced else None, copy_of)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping
+from typing import NamedTuple
 
 import msgspec
 import xxhash
@@ -14,13 +15,21 @@ from objstore.replication.background import Pending
 from objstore.replication.reduced import other_name
 from objstore.replication.scheme import scheme_of_small
 
-__all__ = ["Upload"]
+__all__ = ["CopySource", "Upload"]
+
+
+class CopySource(NamedTuple):
+    """The extent whose bytes a write repeats."""
+
+    extent: Extent
+    cluster_id: str
+    """A cluster backup changes layouts without changing IDs. Its restore has a new cluster ID, and so derives other ones."""
 
 
 class Upload:
     """The progress of one write."""
 
-    def __init__(self, blank: Extent, reduced: Scheme | None, copy_of: Extent | None) -> None:
+    def __init__(self, blank: Extent, reduced: Scheme | None, copy_of: CopySource | None) -> None:
         self._usual, self._fresh, self._copy_of = blank.scheme, blank.data_id, copy_of
         self.blank = blank
         self._use(reduced or blank.scheme)
@@ -68,18 +77,19 @@ class Upload:
             self.blank = msgspec.structs.replace(self.blank, data_id=data_id)
 
 
-def _copy_id(source: Extent, copy: Extent) -> DataId:
-    """Return a linked ID for the bytes of `source` in the layout of `copy` (`docs/formats/shard.md`).
+def _copy_id(copy_of: CopySource, copy: Extent) -> DataId:
+    """Return a linked ID for the bytes of a source in the layout of `copy` (`docs/formats/shard.md`).
 
     Its origin depends only on the first write of the data and on that layout. The copies of all names therefore have the same
     drives and identical files, which the drives store once.
     """
+    source, salt = copy_of
     origin, part = origin_of(source.data_id, source.part)
-    number = int.from_bytes(origin) ^ _layout_tag(source) ^ _layout_tag(copy)
+    number = int.from_bytes(origin) ^ _layout_tag(source, salt) ^ _layout_tag(copy, salt)
     return linked_data_id(copy.data_id, DataId(number.to_bytes(len(origin))), part)
 
 
-def _layout_tag(extent: Extent) -> int:
+def _layout_tag(extent: Extent, cluster_id: str) -> int:
     """Return 80 bits, which leave the timestamp of an ID unchanged."""
-    layout = b"%d+%d/%d" % (extent.scheme.k, extent.scheme.m, extent.block_size)
-    return xxhash.xxh3_128_intdigest(layout) >> 48
+    layout = f"{cluster_id}/{extent.scheme.k}+{extent.scheme.m}/{extent.block_size}"
+    return xxhash.xxh3_128_intdigest(layout.encode()) >> 48

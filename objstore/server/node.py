@@ -121,6 +121,7 @@ async def open_node(
             backend,
             ids=ids,
             on_damage=repairer.report_damage,
+            cluster_id=backend.directories.cluster_id,
             host_id=new_host_id(os.urandom(HOST_ID_BYTES), cluster_id),
             trusted_time=guard.read,
         )

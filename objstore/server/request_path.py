@@ -103,12 +103,13 @@ async def new_ids(directories: Sequence[Path], clock: Clock) -> Ids:
     return Ids(os.urandom, floor=await asyncio.to_thread(write_fence, directories, clock.now()))
 
 
-async def open_request_path(
+async def open_request_path(  # noqa: PLR0913 - its dependencies
     process: Process,
     stores: Stores,
     *,
     ids: Ids,
     on_damage: DamageReport,
+    cluster_id: str,
     host_id: bytes,
     trusted_time: ReadTrustedTime,
 ) -> RequestPath:
@@ -123,6 +124,7 @@ async def open_request_path(
         on_damage=on_damage,
         block_bytes=stores.settings.storage.block_bytes,
         distance=stores.distance,
+        cluster_id=cluster_id,
         has_links=has_links,
     )
     await process.stack.enter_async_context(data)

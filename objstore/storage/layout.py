@@ -53,6 +53,7 @@ __all__ = [
     "files_in",
     "foreign_directories",
     "format_drive",
+    "origin_entry",
     "quarantine_files",
     "read_identity",
     "remove_files",
@@ -120,6 +121,11 @@ def files_in(folder: Path) -> Iterator[tuple[Path, os.stat_result]]:
                     yield folder / entry.name, entry.stat(follow_symlinks=False)
             except FileNotFoundError:
                 continue
+
+
+def origin_entry(directory: Path, shard_id: ShardId) -> Path:
+    """Return the path of a shard's entry in the origin index."""
+    return directory / ORIGINS_NAME / directory_name(shard_id.origin) / shard_id.origin.name
 
 
 def read_identity(directory: Path) -> DriveIdentity | None:

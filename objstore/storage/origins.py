@@ -17,8 +17,8 @@ from threading import Condition, Lock
 from time import time  # noqa: TID251 - only compared with the times of files
 from typing import Final
 
-from objstore.storage.format import DIRECTORIES_COUNT, ShardId, directory_name, parse_name
-from objstore.storage.layout import ORIGINS_NAME, files_in, shard_path
+from objstore.storage.format import DIRECTORIES_COUNT, ShardId, parse_name
+from objstore.storage.layout import ORIGINS_NAME, files_in, origin_entry, shard_path
 from objstore.storage.system import System
 
 __all__ = ["Origins"]
@@ -60,14 +60,16 @@ class Origins:
     def siblings(self, shard_id: ShardId) -> list[Path]:
         """Return the existing files that should have the same content as a shard. They are not verified."""
         origin = shard_id.origin
-        paths = [self._entry(origin)] if self._is_used or origin is not shard_id else []
+        paths = (
+            [origin_entry(self._root, shard_id)] if self._is_used or origin is not shard_id else []
+        )
         if origin is not shard_id:
             paths.append(shard_path(self._root, origin))
         return [path for path in paths if os.access(path, os.F_OK)]
 
     def remember(self, shard_id: ShardId, source: Path | None) -> None:
         """Index the file of a linked shard, which was just linked to `source` or newly written. It replaces an unusable one."""
-        if shard_id.origin is shard_id or source == (entry := self._entry(shard_id.origin)):
+        if shard_id.origin is shard_id or source == (entry := origin_entry(self._root, shard_id)):
             return
         self._is_used = True
         with suppress(OSError):
@@ -115,12 +117,9 @@ class Origins:
                 folder.rmdir()
         self._folder.rmdir()
 
-    def _entry(self, origin: ShardId) -> Path:
-        return self._folder / directory_name(origin) / origin.name
-
     def _find(self, name: str) -> tuple[Path, os.stat_result] | None:
         if self._is_used and (shard_id := parse_name(name)) is not None:
-            entry = self._entry(shard_id.origin)
+            entry = origin_entry(self._root, shard_id)
             with suppress(OSError):
                 return entry, entry.stat()
         return None

@@ -141,6 +141,7 @@ async def _open(
         stores,
         ids=ids,
         on_damage=reports.report,
+        cluster_id=context.cluster_id,
         host_id=assignment.host_id,
         trusted_time=partial(TRUSTED_TIME.call, context.main, None),
     )

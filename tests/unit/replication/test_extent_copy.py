@@ -77,3 +77,27 @@ def test_a_store_without_links_gets_ordinary_ids(world, body, data_id, payload):
             assert second == replace(first, data_id=fresh)
 
     anyio.run(story)
+
+
+def test_a_restored_cluster_backup_never_gives_two_layouts_one_origin(
+    world, body, data_id, payload
+):
+    """The backup stores an object and its transitioned copy under their IDs, both as one copy."""
+
+    async def story():
+        async with world(Scheme(1, 2), 3).store() as store:
+            store.has_links, store.cluster_id = has_links, "original"
+            first = await store.write(data_id, 0, body(payload))
+            reduced = await copy(store, first, is_reduced=True)
+        restored = world(Scheme(1, 2), 3)
+        async with restored.store() as store:
+            store.has_links, store.cluster_id = has_links, "restored"
+            restored.ring.scheme = Scheme(1, 0)
+            saved = [await store.write(one.data_id, 0, body(payload)) for one in (first, reduced)]
+            assert [*map(origin, saved)] == [origin(first), origin(reduced)]
+            assert {one.scheme for one in saved} == {Scheme(1, 0)}
+            restored.ring.scheme = Scheme(1, 2)
+            copies = [await copy(store, saved[0]), await copy(store, saved[1], is_reduced=True)]
+            assert origin(copies[0]) != origin(copies[1])
+
+    anyio.run(story)
