@@ -9,7 +9,6 @@ from urllib.parse import unquote
 import msgspec
 from starlette.types import Scope
 
-from objstore.admin.errors import ConsoleError
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal, find_bucket
 from objstore.iam.sessions import Sessions
@@ -201,9 +200,7 @@ class SnapshotsApi(NamedTuple):
 
     async def _delete(self, principal: AdminPrincipal, request: SnapshotNamed) -> Nothing:
         bucket, snapshot = await self._find(principal, request, "DeleteBucketSnapshot")
-        if restore := (await self.restores.snapshots_in_use(bucket)).get(snapshot.id):
-            message = f"Restore {restore} uses the snapshot. Wait for it or cancel it."
-            raise ConsoleError(409, "RestoreInProgress", message)
+        await self.restores.require_unused(bucket, snapshot.id)
         await self.snapshots.delete(bucket, snapshot.id)
         return Nothing()
 

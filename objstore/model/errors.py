@@ -508,6 +508,10 @@ class SnapshotAlreadyExists(Conflict):
     """The bucket has a snapshot of that name (`snapshot_name`)."""
 
 
+class RestoreInProgress(Conflict):
+    """A running restore needs the snapshot."""
+
+
 class OperationAborted(Conflict):
     """Another change of the same resource is in progress."""
 

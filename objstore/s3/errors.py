@@ -328,6 +328,7 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     model.SnapshotAlreadyExists: S3ErrorCode(
         "SnapshotAlreadyExists", 409, "The bucket already has a snapshot with this name."
     ),
+    model.RestoreInProgress: S3ErrorCode("RestoreInProgress", 409, "A restore uses the snapshot."),
     model.TooManySnapshots: S3ErrorCode(
         "TooManySnapshots", 400, "The bucket has the maximum number of snapshots. Delete one first."
     ),

@@ -32,6 +32,7 @@ from objstore.s3.auth_context import AuthorizationContext, Fact, FactAway, actio
 from objstore.s3.encryption import condition_headers
 from objstore.s3.inputs import UpdateObjectEncryptionInput
 from objstore.s3.operations import OPERATIONS_BY_NAME
+from objstore.s3.rename import parse_rename
 from objstore.s3.rules import judge
 from objstore.service.attributes import attribute_headers
 from objstore.service.ports import ImpliedRequest, Permission
@@ -311,13 +312,23 @@ class Permits:
 
     async def _with_encryption(self, asked: AuthorizationContext) -> AuthorizationContext:
         """Add the encryption that the request's own target will get. Only writes have one."""
-        own, find = self._asked, self._find_encryption
+        own = self._asked
         if asked.encryption is not None or own.operation.action != "s3:PutObject":
             return asked
         if own.encryption is None:
-            found = {} if find is None else await find(own)
+            found = await self._encryption_of(own)
             self._asked = replace(self._asked, encryption=found)
         return replace(asked, encryption=self._asked.encryption)
+
+    async def _encryption_of(self, write: AuthorizationContext) -> Mapping[str, str]:
+        """A rename keeps the encryption of its source. For a retry, that object is at the destination."""
+        if write.operation.name == "RenameObject" and write.bucket and write.key:
+            rename = parse_rename(write.bucket.name, ObjectKey(write.key), write.request.headers)
+            for key in (rename.source, rename.key):
+                found = await self._find_version(write.bucket, key, None)
+                if found is not None and not found.is_delete_marker:
+                    return condition_headers(found.encryption)
+        return {} if self._find_encryption is None else await self._find_encryption(write)
 
     def _ask_about(
         self,

@@ -371,6 +371,19 @@ def test_an_ambiguous_source_is_rejected(bucket, pattern):
     assert bucket.read("new") == inner.encode()
 
 
+def test_policies_see_the_encryption_that_a_rename_keeps(bucket):
+    bucket.put_object("plain", Body=b"x")
+    bucket.put_object("source", Body=b"x", **CUSTOMER)
+    condition = {"Null": {"s3:x-amz-server-side-encryption-customer-algorithm": "true"}}
+    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Condition": condition}
+    denial["Resource"] = f"arn:aws:s3:::{bucket.name}/*"
+    bucket.put_bucket_policy(Policy=json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
+    for _ in range(2):
+        bucket.rename_object("new", RenameSource="source", ClientToken="token")
+    assert code_of(bucket.rename_object, "new", RenameSource="plain") == "AccessDenied"
+    assert bucket.names() == ["new", "plain"]
+
+
 def test_a_retry_with_the_same_token_does_nothing(bucket):
     request = {"RenameSource": "source", "ClientToken": "token"}
     bucket.put_object("source", Body=b"first")

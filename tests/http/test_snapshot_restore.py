@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from random import Random
+from unittest.mock import AsyncMock
 
 import anyio
 import pytest
@@ -149,7 +150,12 @@ def test_deleting_either_snapshot_fails_the_restore(play, monkeypatch, index, ke
     async def story(client):
         async def delete():
             found = await client.ok("GET", "", b"", {"x-tigris-snapshot": "box"})
-            await client.delete_snapshot(found.body.decode().split("<Name>")[index + 1][:19])
+            snapshot = found.body.decode().split("<Name>")[index + 1][:19]
+            with pytest.raises(AssertionError, match="RestoreInProgress"):
+                await client.delete_snapshot(snapshot)
+            # A node that has not seen the restore yet accepts the request.
+            monkeypatch.setattr(RestoreRecords, "snapshots_in_use", AsyncMock(return_value={}))
+            await client.delete_snapshot(snapshot)
 
         await change_after_snapshot(client)
         before_first_copy(monkeypatch, delete)

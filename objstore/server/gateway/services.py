@@ -54,6 +54,7 @@ from objstore.service.notifications import NotificationService
 from objstore.service.object_encryption import ObjectEncryptionService
 from objstore.service.object_lock import ObjectLockService
 from objstore.service.objects import ObjectService
+from objstore.service.pitr.records import RestoreRecords
 from objstore.service.pitr.writer import RestoreWriter
 from objstore.service.ports import Ids
 from objstore.service.quota import QuotaService
@@ -141,7 +142,7 @@ class Services:
             self.configurations,
             CorsService(registry, default_configuration(settings.s3.default_cors_origins)),
             QuotaService(registry, catalog),
-            SnapshotService(self.snapshots),
+            SnapshotService(self.snapshots, RestoreRecords(control)),
             UnsetService(catalog),
         )
 

@@ -14,6 +14,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from objstore.cluster.control.store import ControlStore
+from objstore.model.errors import RestoreInProgress
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId
 from objstore.model.objects import BucketRecord
@@ -212,6 +213,11 @@ class RestoreRecords:
             for snapshot in (run.snapshot, run.undo_snapshot)
             if snapshot
         }
+
+    async def require_unused(self, bucket: BucketRecord, snapshot: int) -> None:
+        if restore := (await self.snapshots_in_use(bucket)).get(snapshot):
+            message = f"Restore {restore} uses the snapshot. Wait for it or cancel it."
+            raise RestoreInProgress(message)
 
     async def of_bucket(self, bucket: BucketRecord, restore_id: str = "") -> Sequence[RestoreRun]:
         """Return the restores of a bucket, or one of them, newest first."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from objstore.model.snapshots import Snapshot
+from objstore.service.pitr.records import RestoreRecords
 from objstore.service.ports import Call
 from objstore.service.snapshots.registry import SnapshotRegistry
 
@@ -14,8 +15,9 @@ __all__ = ["SnapshotService"]
 class SnapshotService:
     """CreateBucketSnapshot, ListBucketSnapshots and DeleteBucketSnapshot."""
 
-    def __init__(self, snapshots: SnapshotRegistry) -> None:
+    def __init__(self, snapshots: SnapshotRegistry, restores: RestoreRecords) -> None:
         self._snapshots = snapshots
+        self._restores = restores
 
     async def create_bucket_snapshot(self, call: Call, request: tuple[str, str]) -> int:
         name, token = request
@@ -26,4 +28,5 @@ class SnapshotService:
 
     async def delete_bucket_snapshot(self, call: Call, snapshot_id: int) -> None:
         snapshot = await self._snapshots.find(call.bucket, str(snapshot_id))
+        await self._restores.require_unused(call.bucket, snapshot.id)
         await self._snapshots.delete(call.bucket, snapshot.id)
