@@ -285,7 +285,7 @@ class RestoreViews:
         """Take the undo snapshot and record the restore. The snapshot is deleted if the record is certainly missing."""
         if run.needs_undo_snapshot and not run.is_dry_run:
             await self._records.exists(run.id, bucket)  # Fails now if etcd is unreachable.
-            run.undo_snapshot = await self._snapshots.create(bucket, f"before-restore-{run.id}")
+            run.undo_snapshot = await self._snapshots.create(bucket, run.undo_name)
         try:
             await self._records.add(run)
         except ObjstoreError:

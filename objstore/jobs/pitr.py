@@ -66,7 +66,7 @@ from objstore.service.pitr.records import (
     RestoreRun,
     RestoreState,
 )
-from objstore.service.pitr.snapshots import SnapshotKeepers, SnapshotScan
+from objstore.service.pitr.snapshots import SnapshotKeepers, SnapshotScan, has_nothing_to_undo
 from objstore.service.pitr.window import RestoreWindows, has_window
 from objstore.service.pitr.writer import RestoreWriter
 from objstore.service.registry import BucketRegistry
@@ -245,6 +245,8 @@ class RestoreJob(Job):
                 run.progress.deleted += max(plan.deletions, 0)
             else:
                 run.progress.skipped += max(plan.deletions, 0)
+            if await has_nothing_to_undo(self.parts.catalog, bucket, run):
+                run.undo_snapshot = 0  # The clean-up deletes it by name, once this is saved.
             raise _Ended(RestoreState.DONE)
 
     async def _restorer(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 import anyio
 import pytest
@@ -131,6 +132,9 @@ def test_a_repeated_snapshot_gets_its_first_id(play):
         both = await client.s3("DELETE", "", b"", {VERSION: found[0]["id"]}, **{VERSION: "1"})
         assert both.status == 400
         assert await client.snapshots() == [first.headers[VERSION], found[0]["id"]]
+        take_unnamed = partial(client.api, "POST", "buckets/box/snapshots")
+        one, other, again = [await take_unnamed(client_token=token) for token in "tut"]
+        assert (one == again != other, one["name"]) == (True, "")
 
     play(story)
 

@@ -270,9 +270,11 @@ def test_a_requester_needs_the_permissions_of_reading_a_snapshot(play):
             assert (await ann.restore("", snapshot="good"))["code"] == "AccessDenied"
         for read in ("GetObject", "GetObjectVersion"):
             await allow(*needed, read, "PutObject")
-            assert counts(await ann.restore("", snapshot="good")) == {"failed": 4}
+            run = await ann.restore("", snapshot="good")
+            assert (counts(run), run["undo_snapshot"]) == ({"failed": 4}, None)
         await allow(*needed, "GetObject", "GetObjectVersion", "PutObject", "DeleteObject")
         assert counts(await ann.restore("", snapshot="good")) == {"restored": 3, "deleted": 1}
+        assert len(await client.snapshots()) == 2
 
     play(story)
 

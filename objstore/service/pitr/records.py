@@ -158,6 +158,10 @@ class RestoreRun(Struct, array_like=True):
     """The snapshot that was taken at the start (`objstore.service.pitr.snapshots`)."""
 
     @property
+    def undo_name(self) -> str:
+        return f"before-restore-{self.id}"
+
+    @property
     def needs_undo_snapshot(self) -> bool:
         """Whether the restore takes one, or would if it were not a dry run."""
         return bool(self.snapshot) and not self.allows_data_loss
@@ -231,7 +235,7 @@ class RestoreRecords:
     async def undone_prefix(self, bucket: BucketRecord, snapshot: str) -> bytes:
         """Return the prefix of the restore whose undo snapshot has this name or ID. Empty for any other snapshot."""
         runs = (run for run in await self.of_bucket(bucket) if run.undo_snapshot)
-        names = ((run, (str(run.undo_snapshot), f"before-restore-{run.id}")) for run in runs)
+        names = ((run, (str(run.undo_snapshot), run.undo_name)) for run in runs)
         return next((run.prefix for run, known in names if snapshot in known), b"")
 
     async def save(self, run: RestoreRun, cursor: tuple[Phase | None, bytes]) -> bool:

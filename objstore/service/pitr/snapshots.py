@@ -22,10 +22,19 @@ from objstore.service.pitr.history import KeyHistory, Listed
 from objstore.service.pitr.records import RestoreRun
 from objstore.service.snapshots.registry import view_of
 
-__all__ = ["SnapshotKeepers", "SnapshotScan"]
+__all__ = ["SnapshotKeepers", "SnapshotScan", "has_nothing_to_undo"]
 
 PAGE_KEYS: Final = 64
 """The keys of a page are read concurrently."""
+
+
+async def has_nothing_to_undo(catalog: Catalog, bucket: BucketRecord, run: RestoreRun) -> bool:
+    """Return whether a restore with failed keys has changed nothing. Its counts can miss the writes of an interrupted step."""
+    if not (run.undo_snapshot and run.progress.failed):
+        return False
+    view = view_of(bucket, run.undo_snapshot)
+    page = await catalog.list_changed(view, prefix=run.prefix, after=b"", limit=PAGE_KEYS)
+    return not page.rows and page.next_after is None
 
 
 class SnapshotScan:

@@ -30,7 +30,7 @@ from objstore.metadata.state_machine.commands import (
 )
 from objstore.model.changes import Actor, Cause
 from objstore.model.charges import Holders, charge_for_copy, charge_of
-from objstore.model.errors import NoSuchUpload, ObjstoreError, Unavailable
+from objstore.model.errors import NoSuchSnapshot, NoSuchUpload, ObjstoreError, Unavailable
 from objstore.model.instant import Clock, Instant
 from objstore.model.limits import COPY_SOURCE_BYTES_MAX, PARTS_MAX
 from objstore.model.names import NULL_VERSION, ObjectKey, UploadId, make_stamped_id
@@ -290,8 +290,10 @@ class RestoreWriter:
 
     async def clean_up(self, run: RestoreRun, bucket: BucketRecord) -> None:
         """Abort the uploads that an ended restore has left unfinished, and delete an undo snapshot that keeps nothing for it."""
-        if run.undo_snapshot and run.has_ended_unchanged:
-            await self.snapshots.delete(bucket, run.undo_snapshot)
+        if run.snapshot and (run.has_ended_unchanged or not run.undo_snapshot):
+            with suppress(NoSuchSnapshot):
+                undo = await self.snapshots.find(bucket, run.undo_name)
+                await self.snapshots.delete(bucket, undo.id)
         async for upload in scan_uploads(self._catalog, bucket, run.prefix):
             if upload.upload_id == _upload_id(run, upload.key):
                 await self._abort(run, bucket, upload.key)

@@ -60,6 +60,8 @@ RELEASE_S: Final = 2.0
 """How long a request frees the data of a deleted snapshot. The snapshot job frees the rest."""
 _ATTEMPTS_MAX: Final = 16
 _ROLLBACK_S: Final = 5.0
+_UNNAMED: Final = "~"
+"""Starts the stored name of an unnamed snapshot with a client token, so that the catalog rejects its retries too."""
 
 _Survey = dict[int, dict[PartitionId, SnapshotRow]]
 """The rows of each snapshot by partition."""
@@ -104,18 +106,19 @@ class SnapshotRegistry:
         if not bucket.has_snapshots:
             bucket = await self._buckets.update(bucket, has_snapshots=True)
         newest = max(await self._settled(bucket), default=0)
-        seed = token.encode(errors="replace") if name and token else self._ids.op()
-        digits = xxhash.xxh3_64_intdigest(seed) % IDS_PER_MS
+        digest = xxhash.xxh3_64_intdigest(token.encode(errors="replace") or self._ids.op())
+        digits, stored_name = digest % IDS_PER_MS, name or (token and f"{_UNNAMED}{digest:x}")
         for _ in range(_ATTEMPTS_MAX):
             created_ms = max(self._clock.now(), newest // IDS_PER_MS + 1)
             newest = created_ms * IDS_PER_MS + digits
             try:
-                await self._take(bucket, newest, name)
+                await self._take(bucket, newest, stored_name)
             except NoSuchSnapshot:
                 continue  # A write has cancelled it.
             except SnapshotAlreadyExists:
-                if token and (first := await self.find(bucket, name)).id % IDS_PER_MS == digits:
-                    return first.id
+                named = [one.id for one in await self.list(bucket) if token and one.name == name]
+                if first := [one for one in named if one % IDS_PER_MS == digits]:
+                    return first[-1]
                 raise
             except OperationAborted as error:
                 if "newer_snapshot" not in error.detail:
@@ -260,7 +263,7 @@ def _summed(rows: Sequence[SnapshotRow]) -> Snapshot:
     sizes = [row.size_bytes for row in rows if row.size_bytes is not None]
     return Snapshot(
         rows[0].id,
-        rows[0].name,
+        "" if rows[0].name.startswith(_UNNAMED) else rows[0].name,
         objects=sum(row.objects for row in rows),
         size_bytes=sum(sizes) if len(sizes) == len(rows) else None,
         retained_bytes=sum(row.retained_bytes for row in rows),
