@@ -154,7 +154,9 @@ def test_a_rename_logs_both_keys_and_snapshots_have_their_own_operations(run):
         await web.ask("GET", "/", (), [("x-tigris-snapshot", "box")])
         header = "x-tigris-snapshot-version"
         await web.ask("DELETE", "/box", (), [(header, taken.headers[header])])
-        assert [(r.operation, r.key) for r in await records(web)][-5:] == [
+        # The log objects of one second have random names, but a process numbers its requests.
+        logged = sorted(await records(web), key=lambda record: record.request_id)
+        assert [(r.operation, r.key) for r in logged][-5:] == [
             ("REST.PUT.RENAME_OBJECT", "new"),
             ("REST.PUT.RENAME_OBJECT_SOURCE", "old"),
             ("REST.PUT.SNAPSHOT", "-"),

@@ -146,7 +146,10 @@ const Stored = ({ stored_bytes: bytes, objects, buckets, physical_bytes: physica
     h(
       "p",
       null,
-      t(isPartial ? "overview.sizes.partial" : "overview.sizes", { logical: formatBytes(bytes), physical: formatBytes(physical) }),
+      t(isPartial ? "overview.sizes.partial" : "overview.sizes", {
+        logical: formatBytes(bytes),
+        physical: formatBytes(physical),
+      }),
     ),
   h("p", { class: "quiet" }, t(physical === undefined ? "overview.stored.about" : "overview.sizes.about")),
 ];

@@ -120,7 +120,8 @@ function Losses({ count }) {
 }
 
 /** @param {{loss: import("../scrub.js").Unrecoverable}} props */
-function Loss({ loss: { bucket, key, version_id: version, upload_id: upload, cause, found, snapshots, is_in_window: isInWindow } }) {
+function Loss({ loss }) {
+  const { bucket, key, version_id: version, upload_id: upload, cause, found, snapshots, is_in_window: isInWindow } = loss;
   // An incomplete upload has no page of its own. The bucket's settings list it.
   const link = upload ? href("settings", bucket) : href("object", bucket, key, { version });
   return h(
