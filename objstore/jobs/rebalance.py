@@ -288,6 +288,8 @@ class Rebalancer(HealingJob):
         if earlier is None or earlier.ring_version != goal.ring_version:
             earlier = MoveProgress(ring_version=goal.ring_version, partitions=PARTITIONS_COUNT)
         self.progress = replace(earlier, superseded="")
+        for slot, space in earlier.most_free_bytes.items():
+            self._margin.note_space(slot, goal.ring_version, space)
         if (state := await self._load(goal)) is not None:
             await self._run(state)
         # A restored catalog can be older than the checkpoint, so a resumed run is confirmed by a new one. A run that
@@ -319,7 +321,7 @@ class Rebalancer(HealingJob):
 
     async def _report(self, state: HealCheckpoint) -> None:
         """Publish the progress in the record that `cluster plan` and older releases read."""
-        is_done, progress = state.is_complete, state.progress()
+        is_done, progress, version = state.is_complete, state.progress(), state.goal.ring_version
         # `cluster status` takes this share of the data as safe while the urgency is `last`.
         percent = 100 if is_done else 0 if state.has_missed_urgent else progress.percent
         is_stalled = not is_done and monotonic() - self._moved_s >= _STALLED_S
@@ -335,6 +337,7 @@ class Rebalancer(HealingJob):
             is_stopped=self._is_paused,
             is_done=is_done,
             missing_bytes={self._directory_of(slot): one[1] for slot, one in shortages.items()},
+            most_free_bytes={s: most for s, (v, most) in self._margin.most.items() if v == version},
             progress=None if is_done else progress,
         )
         await note_progress(self._control, self._node, self.progress)

@@ -9,7 +9,7 @@ import msgspec
 from objstore.cluster.control.store import ControlStore
 from objstore.jobs.heal_progress import HealProgress
 from objstore.jobs.heal_throttle import THROTTLE_DEFAULT
-from objstore.model.names import NodeId
+from objstore.model.names import DriveId, NodeId
 from objstore.model.plural import counted
 from objstore.model.versioned import RecordCodec
 
@@ -71,6 +71,8 @@ class MoveProgress(msgspec.Struct, frozen=True, kw_only=True):
     """Names an unrecoverable version that `scrub list` omits, because it was uploaded again or dismissed."""
     missing_bytes: dict[str, int] = {}
     """For each directory that stops the rebalance, the free space that it lacks for the next move and for uploads."""
+    most_free_bytes: dict[DriveId, int] = {}
+    """The most space that each drive has had above its reserve. It limits what moves borrow from the margin, across restarts."""
 
 
 def obstacle(progress: MoveProgress | None, ring_version: int, throttle: int) -> str:

@@ -53,7 +53,7 @@ class UploadMargin:
         self._in_flight: Counter[DriveId] = Counter()
         self._admitting = asyncio.Lock()
         self._step_ended = asyncio.Event()
-        self._most: dict[DriveId, tuple[int, int]] = {}
+        self.most: dict[DriveId, tuple[int, int]] = {}
         """For each drive, the latest ring version and the most space that was measured under it."""
         self.sharing: Mapping[str, int] = {}
         """How many drives share the filesystem of each drive."""
@@ -80,11 +80,15 @@ class UploadMargin:
                 space = usage.free_bytes - usage.reserve_bytes
                 # With erasure coding, a drive takes at most half of an upload.
                 margin = default_reserve_bytes(usage.total_bytes) * (1 + (locations.scheme.k == 1))
-                found[slot], now = (space, margin), (locations.version, space)
-                self._most[slot] = max(now, self._most.get(slot, now))
+                found[slot] = space, margin
+                self.note_space(slot, locations.version, space)
 
         await gather(map(measure, slots))
         return found
+
+    def note_space(self, slot: DriveId, ring_version: int, space: int) -> None:
+        """Record a measurement of this process or of an earlier one."""
+        self.most[slot] = max((ring_version, space), self.most.get(slot, (0, 0)))
 
     async def rehome(self, extent: Extent) -> Extent:
         """Like `DataStore.rehome`, for the blocks that the margin admits."""
@@ -192,7 +196,7 @@ class UploadMargin:
         """Return False if the answer depends on the bytes of the `others` in flight. Raises `MarginReached`."""
         lacking, is_clear = {}, True
         for slot, (space, margin) in (await self.measure(needs)).items():
-            most, floor, count = self._most[slot][1], margin, self.sharing.get(slot, 1)
+            most, floor, count = self.most[slot][1], margin, self.sharing.get(slot, 1)
             if frees.get(slot, 0) >= needs[slot]:
                 if most < _USELESS_BYTES:
                     continue

@@ -11,12 +11,14 @@ from objstore.jobs.rebalance import Rebalancer, Urgency
 from objstore.jobs.rebalance_progress import obstacle, read_progress, set_throttle
 from objstore.jobs.repair import MoveGuard
 from objstore.model.errors import DriveUnavailable, NoSuchKey
+from objstore.model.limits import GIB, MIB
 from objstore.model.names import DataId
 from objstore.model.objects import Extent, Scheme, Versioning
 from objstore.replication.hedged_read import ReadTimes
 from objstore.replication.locations import Ways
 from objstore.replication.migration import ExtentPlacement
 from objstore.s3.storage_class import REDUCED
+from objstore.storage.drive import DriveUsage
 
 OLD, NEW = Scheme(1, 0), Scheme(1, 2)
 BIG = bytes(range(256)) * 40
@@ -102,6 +104,39 @@ def test_everything_becomes_as_safe_as_new_data(grow):
         assert await grown.files_count() == 4 * 3 * 3
 
     grow(story)
+
+
+def test_restart_does_not_renew_the_loan_from_the_upload_margin(run, monkeypatch):
+    """Each restart could otherwise halve the space that is left for uploads."""
+    spare_bytes = 0
+
+    async def usage():
+        return DriveUsage(100 * GIB, GIB + spare_bytes, GIB, 0, 0, 0)
+
+    async def story(world):
+        nonlocal spare_bytes
+        await world.put(await world.bucket(), b"k", BIG)
+        for drive in world.store.drives.values():
+            monkeypatch.setattr(drive, "usage", usage)
+        while world.store.locations.version < 7:
+            world.store.locations.publish(world.places)
+
+        def restart():
+            mover = Grown(world).mover
+            world.store.locations.scheme = Scheme(2, 1)
+            return mover
+
+        first, spare_bytes = restart(), 100 * MIB
+        await first._margin.measure(world.store.drives)
+        spare_bytes = 50 * MIB
+        for mover in (first, restart()):
+            await mover.work()
+            assert mover.moved_bytes == 0
+        spare_bytes = 60 * MIB
+        await mover.work()
+        assert mover.moved_bytes == len(BIG)
+
+    run(story, drives_count=3, scheme=NEW)
 
 
 def test_what_is_in_place_is_not_looked_at_again(grow):
