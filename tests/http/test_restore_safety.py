@@ -293,6 +293,22 @@ def test_a_restore_by_links_needs_no_free_space(play, folder, monkeypatch):
     play(story)
 
 
+def test_a_restore_by_links_fails_first_on_drives_at_their_reserve(play, monkeypatch):
+    usage = PosixDrive.usage
+
+    async def full(self):
+        return replace(await usage(self), free_bytes=1, reserve_bytes=2)
+
+    async def story(client):
+        at = await move(client, {"file": LARGE})
+        monkeypatch.setattr(PosixDrive, "usage", full)
+        run = await predicted(client, at)
+        assert (run["state"], await client.contents()) == ("failed", {"a/file": LARGE})
+        assert "reached their reserve" in run["error"]
+
+    play(story)
+
+
 def test_copies_must_fit_the_drives_with_their_trash(play, monkeypatch):
     """As in an upgraded store whose feature level does not allow links yet."""
     monkeypatch.setattr(

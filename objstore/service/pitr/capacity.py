@@ -82,17 +82,20 @@ class RestoreCapacity:
 
     async def require_space(self, demand: Demand) -> None:
         """Raise `OperationAborted` if the drives lack the space. `StorageFull` would pause the restore instead of ending it."""
-        if not demand.drive_bytes or await self._fits(demand, with_trash=False):
+        if not demand.copies or await self._fits(demand, with_trash=False):
             return
         if not await self._fits(demand, with_trash=True):
             need = f"The copies need {demand.drive_bytes:,} bytes with redundancy, more than the drives have free."
+            if not demand.drive_bytes:
+                need = "The drives have reached their reserve, so they accept no copies, not even linked ones."
             remedy = "Free some space, add a drive, or restore a smaller prefix."
             raise OperationAborted(f"{need} Nothing was changed. {remedy}")
 
     async def _fits(self, demand: Demand, *, with_trash: bool) -> bool:
         """A full drive empties its trash, so that counts as free. Measuring it takes a directory scan."""
         scheme, sharing = self.scheme_of(_ANY_SIZE), await read_drive_counts(self.control)
-        share = -(-demand.drive_bytes // scheme.width)  # A drive takes one shard of a block.
+        # A drive takes one shard of a block. A link only needs the drive to be above its reserve.
+        share = max(1, -(-demand.drive_bytes // scheme.width))
 
         async def room(slot: DriveId, drive: Drive) -> int:
             try:
