@@ -115,14 +115,13 @@ async def open_node(
         ids = await new_ids(in_service(backend.directories), clock)
         repairer = Repairer(backend.job_catalog, ids, clock)
         guard = await _open_clock_guard(process, backend)
-        cluster_id = "" if backend.peers is None else backend.directories.cluster_id
         path = await open_request_path(
             process,
             backend,
             ids=ids,
             on_damage=repairer.report_damage,
             cluster_id=backend.directories.cluster_id,
-            host_id=new_host_id(os.urandom(HOST_ID_BYTES), cluster_id),
+            host_id=_host_id(backend),
             trusted_time=guard.read,
         )
         repairer.serve(path.data)
@@ -254,6 +253,11 @@ async def _record_program() -> None:
     from objstore.server.workers.program import running
 
     await asyncio.to_thread(running)
+
+
+def _host_id(backend: Backend) -> bytes:
+    cluster_id = "" if backend.peers is None else backend.directories.cluster_id
+    return new_host_id(os.urandom(HOST_ID_BYTES), cluster_id)
 
 
 async def _open_clock_guard(process: Process, backend: Backend) -> ClockGuard:

@@ -52,7 +52,7 @@ def retention_note(usage: Usage) -> str:
         return ""
     note = f" Snapshots retain {usage.snapshot_bytes:,} bytes of deleted and overwritten objects, which count toward the quota."
     if usage.shared_bytes:
-        note += f" {usage.shared_bytes:,} bytes do not count, because renames and restores only repeat them."
+        note += f" Renamed and restored objects add nothing: their {usage.shared_bytes:,} bytes count once."
     return note
 
 

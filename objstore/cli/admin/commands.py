@@ -576,7 +576,7 @@ async def update_quota(
     if size := shown.get("SnapshotBytes"):
         echo(f"Snapshots retain {size} bytes of deleted and overwritten objects.")
     if size := shown.get("SharedBytes"):
-        echo(f"{size} bytes do not count, because renames and restores only repeat them.")
+        echo(f"Renamed and restored objects add nothing: their {size} bytes count once.")
 
 
 def _parse_limit(name: str, text: str) -> str:
