@@ -142,7 +142,7 @@ class Services:
             self.configurations,
             CorsService(registry, default_configuration(settings.s3.default_cors_origins)),
             QuotaService(registry, catalog),
-            SnapshotService(self.snapshots, RestoreRecords(control)),
+            SnapshotService(self.snapshots, RestoreRecords(control).require_unused),
             UnsetService(catalog),
         )
 

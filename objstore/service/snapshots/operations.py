@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
+from objstore.model.objects import BucketRecord
 from objstore.model.snapshots import Snapshot
-from objstore.service.pitr.records import RestoreRecords
 from objstore.service.ports import Call
 from objstore.service.snapshots.registry import SnapshotRegistry
 
@@ -15,9 +15,14 @@ __all__ = ["SnapshotService"]
 class SnapshotService:
     """CreateBucketSnapshot, ListBucketSnapshots and DeleteBucketSnapshot."""
 
-    def __init__(self, snapshots: SnapshotRegistry, restores: RestoreRecords) -> None:
+    def __init__(
+        self,
+        snapshots: SnapshotRegistry,
+        require_unused: Callable[[BucketRecord, int], Awaitable[None]],
+    ) -> None:
+        """`require_unused` raises if a restore needs a snapshot."""
         self._snapshots = snapshots
-        self._restores = restores
+        self._require_unused = require_unused
 
     async def create_bucket_snapshot(self, call: Call, request: tuple[str, str]) -> int:
         name, token = request
@@ -28,5 +33,5 @@ class SnapshotService:
 
     async def delete_bucket_snapshot(self, call: Call, snapshot_id: int) -> None:
         snapshot = await self._snapshots.find(call.bucket, str(snapshot_id))
-        await self._restores.require_unused(call.bucket, snapshot.id)
+        await self._require_unused(call.bucket, snapshot.id)
         await self._snapshots.delete(call.bucket, snapshot.id)
