@@ -35,6 +35,7 @@ WHOLE_FILE: Final = PartitionId(-1)
 _CATCH_UP_S: Final = 0.1
 """A follower applies its log a moment after the leader."""
 _ATTEMPTS_MAX: Final = 100
+_DAMAGED_ATTEMPTS: Final = 3
 _INDEXES_MAX: Final = 4
 """A partition that advances to this many log indexes during the attempts is being written, and its replicas are not compared."""
 
@@ -152,7 +153,11 @@ class ReplicaScrub:
                 and drive not in self._record.unverified
             ]
             are_equal = len({one.digest for one in intact.values()}) < 2
-            if are_equal or not behind or len(indexes) >= _INDEXES_MAX:
+            # A follower may be about to apply the deletion of a damaged row, which would save the replacement of its file.
+            may_heal = attempt < _DAMAGED_ATTEMPTS and any(
+                one.faults and one.applied < newest.applied for one in slices.values()
+            )
+            if not may_heal and (are_equal or not behind or len(indexes) >= _INDEXES_MAX):
                 return slices
         for drive in behind:
             self.note_unverified(drive, f"{survey.files[drive].path} is behind the other replicas")
