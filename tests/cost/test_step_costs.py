@@ -141,7 +141,8 @@ def gaps(meter: Meter) -> Iterator[str]:
     unneeded = [
         *(start for start in NOT_RUN if not any(name.startswith(start) for name in sites)),
         *(part for part in MAY_GROW if not any(part in text for text in meter.issuers)),
-        *(JOBS_WITHOUT_ROWS.keys() - jobs),
+        # Their costs prove nothing: a read of the previous, cancelled job can end during the measurement.
+        *(JOBS_WITHOUT_ROWS.keys() - set(job_names())),
     ]
     yield from (f"not measured: {name}" for name in sorted(missed))
     yield from (f"listed without need: {name}" for name in unneeded)
