@@ -12,6 +12,7 @@ import pytest
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.replicas import (
     copy_status,
+    local_coordinator,
     partition,
     snapshot_installer,
     snapshot_sender,
@@ -98,6 +99,7 @@ def small_steps(monkeypatch):
     monkeypatch.setattr(partition, "RETAINED_BYTES", 1)
     monkeypatch.setattr(partition, "COMPACT_EVERY", 1)
     monkeypatch.setattr("objstore.metadata.replicas.host.STALLED_S", 600.0)
+    monkeypatch.setattr(local_coordinator, "TAKEOVER_S", local_coordinator.TAKEOVER_S_MAX)
 
 
 def write_during_transfer(monkeypatch, bucket, *, after_each=lambda _piece: None):
@@ -157,7 +159,9 @@ def test_copy_survives_a_change_of_leader_unless_its_sender_is_damaged(
             second = next(one for one in bucket.keeper.stores if one is not first)
 
             async def change_leader():
-                await bucket.keeper._assign({PARTITION: second.replica})
+                # Only the coordinator's own loop may assign: it replaces a leader that another task is assigning.
+                bucket.keeper._ready_transfers[PARTITION] = second.replica
+                await until(lambda: bucket.keeper._serving.get(PARTITION) is second)
                 if is_sender_damaged:
                     bucket.keeper.condemn(first.replica)
                 await until(lambda: None in pieces[1:])
