@@ -69,9 +69,10 @@ def test_listing_takes_one_rpc_per_node_including_the_quorum_check(tmp_path, mon
 
             # A node checks for itself where the caller expects another leader than the real one.
             partitions = partitions_of(bucket.bucket_id, bucket.spread)
+            node = next(each for each in group.nodes if each.host.is_serving(partitions[0]))
             led = [partition for partition in partitions if node.host.is_serving(partition)]
             outdated = [Claim(partition, 0, node.replica) for partition in partitions]
-            _, votes = await catalog._local_partitions.gather(
+            _, votes = await node.catalog._local_partitions.gather(
                 "usage", led, {"bucket": bucket}, outdated
             )
             assert votes == Votes({}, {node.replica: []})
