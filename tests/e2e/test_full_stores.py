@@ -144,10 +144,13 @@ def test_cluster_fails_over_and_restarts_without_free_space_or_inodes(tmp_path):
     [(4, 5), *(pytest.param(*counts, marks=pytest.mark.extended) for counts in GROWTH)],
 )
 def test_added_directories_make_a_full_store_writable(tmp_path, before, after):
-    """The wider scheme needs room on the old drives too, so the rebalance must first move data off them."""
+    """The wider scheme needs room on the old drives too, so the rebalance must first move data off them.
+
+    The drives hold enough objects that this frees room for one rewrite, however the objects are placed.
+    """
     require("drives")
     with (
-        LoopDrives(tmp_path, count=after, size_mib=64) as drives,
+        LoopDrives(tmp_path, count=after, size_mib=160) as drives,
         FullStore(tmp_path, drives, nodes=1, per_node=before) as store,
     ):
         store.start_all()
