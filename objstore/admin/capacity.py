@@ -56,7 +56,7 @@ def capacity_operation(
                 usages.append(await catalog.usage(bucket))
             await asyncio.sleep(0)
         space = await meter.total()
-        logical_bytes = sum(usage.used_bytes + usage.shared_bytes for usage in usages)
+        logical_bytes = sum(usage.logical_bytes for usage in usages)
         return Capacity(
             size_bytes=sum_filesystems({one.slot: one.size_bytes for one in drives}, counts),
             free_bytes=sum_filesystems({one.slot: one.free_bytes for one in drives}, counts),

@@ -382,6 +382,11 @@ class Usage(msgspec.Struct, frozen=True, array_like=True):
         """The bytes that count toward a quota."""
         return max(self.size_bytes + self.snapshot_bytes - self.shared_bytes, 0) + self.part_bytes
 
+    @property
+    def logical_bytes(self) -> int:
+        """The bytes of every version and uploaded part in full, including those that snapshots keep."""
+        return self.size_bytes + self.snapshot_bytes + self.part_bytes
+
 
 class PublicAccessBlock(msgspec.Struct, frozen=True, array_like=True):
     """What keeps a bucket from being public, whatever its policy and its lists of access say (s3 rule 6.2.3)."""

@@ -165,6 +165,15 @@ def test_drain_says_which_drive_lacks_space(tmp_path):
         assert space["logical_bytes"] == 128 * MIB
         assert not space["is_physical_partial"]
         assert "128.0 MiB logical" in store.cluster_command(2, "status").stdout
+        # A quota counts a restored version together with its source, but the logical size counts both.
+        s3, target = store.s3, {"Bucket": "versions", "Key": "k"}
+        s3.create_bucket(Bucket="versions")
+        s3.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": "Enabled"})
+        version = s3.put_object(**target, Body=bytes(1000))["VersionId"]
+        s3.copy_object(**target, CopySource=target | {"VersionId": version})
+        space = json.loads(store.cluster_command(1, "status", "--json").stdout)["space"]
+        assert space["logical_bytes"] == 128 * MIB + 2000
+        assert store.admin(0, "capacity")["logical_bytes"] == space["logical_bytes"]
         store.leave(1, store.reserve_bytes(1) // 2)
         assert store.cluster_command(0, "drain", store.peer_address(3)).returncode == 0
         store.await_metric("rebalance_missing_bytes")

@@ -142,7 +142,7 @@ class ClusterBackend(Backend):
 
         async def stored_bytes() -> int:
             usages = [await self.catalog.usage(bucket) async for bucket in gateway.registry.scan()]
-            return sum(usage.used_bytes for usage in usages)
+            return sum(usage.logical_bytes for usage in usages)
 
         async def space(_request: None) -> Space:
             return msgspec.structs.replace(
