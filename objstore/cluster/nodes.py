@@ -45,6 +45,7 @@ NEW: Final = "new"
 """Value of `NodeRecord.out`: the node receives no data until an operator runs `cluster add`.
 
 A node gets this value if it joins a cluster that already has a bucket and enough storage nodes, unless it replaces another node.
+A node that joins a smaller cluster has it until its etcd has been tested (`objstore.membership.admission`).
 """
 DRAINED: Final = "drained"
 """Value of `NodeRecord.out`: an operator has asked to move all data off the node."""
@@ -75,6 +76,11 @@ class NodeRecord(msgspec.Struct, frozen=True, array_like=True):
     def has_drives(self) -> bool:
         """Whether the node has drives, and so can hold catalog replicas."""
         return STORAGE in self.roles or WITNESS in self.roles
+
+    @property
+    def is_data_node(self) -> bool:
+        """Whether the node has registered with drives, and is not out."""
+        return self.has_drives and bool(self.address) and not self.out
 
 
 _CODEC = RecordCodec(NodeRecord, version=1)

@@ -158,10 +158,7 @@ def awaited(known: str, cluster: ClusterSettings) -> str:
         return "waiting for a majority of etcd, and for the first node to create the cluster: start all initial nodes"
     if cluster.control != OWN_ETCD:
         return "waiting for the etcd in --control"
-    return (
-        "waiting for a majority of etcd: start the other nodes. If most members are lost or have new addresses, "
-        "run `objstore-node cluster recover`"
-    )
+    return "waiting for a majority of etcd: start the other nodes, and see `objstore-node cluster status`"
 
 
 async def _is_first(peers: Peers) -> bool:

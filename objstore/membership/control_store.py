@@ -19,18 +19,26 @@ from objstore.cluster.control.problems import (
     BEHIND,
     ETCD_CUT_OFF,
     ETCD_FULL,
+    ETCD_LOST,
+    ETCD_UNREACHABLE,
+    FULL_REMEDY_EXTERNAL,
+    FULL_REMEDY_MANAGED,
     ROLLED_BACK,
     explained,
 )
+from objstore.cluster.control.retrying_store import RetryingControlStore
+from objstore.cluster.control.view import ControlView
 from objstore.cluster.etcd.program import EtcdProgram
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.cluster.failure_detector import Health
+from objstore.cluster.nodes import NODES
 from objstore.cluster.peers.peers import Peers
 from objstore.config.control_address import (
     parse_control,
 )
 from objstore.config.settings import ClusterSettings
 from objstore.drives.control_mirror import FOLDER
+from objstore.membership.admission import Admission
 from objstore.membership.control_directory import ControlDirectory, Resident
 from objstore.membership.control_repair import ControlRepair
 from objstore.membership.control_sync import PeerSync
@@ -39,12 +47,14 @@ from objstore.membership.recovery import Recovery
 from objstore.membership.removal import EtcdMembership, RemovedNodes
 from objstore.model.errors import ControlStoreUnfit, StorageFull, Unavailable
 from objstore.model.instant import Clock
+from objstore.model.names import NodeId
 from objstore.observability.health import Readiness
 
 __all__ = ["ClusterControl", "ControlHealth", "open_cluster_control"]
 
 SPACE_CHECK_S: Final = 30.0
 _FULL_CHECK_S: Final = 2.0
+_ROUTINE_OUTAGE_S: Final = 14.0
 
 _log = structlog.get_logger("objstore.control")
 
@@ -100,6 +110,13 @@ async def open_cluster_control(
             )
         )
         node.control = control
+        if program is not None:
+            node.admission = Admission(
+                RetryingControlStore(control), NodeId(peers.roster.node_id), folder
+            )
+            jitter = random.Random()  # noqa: S311 - spreads retries
+            changes = ControlView(control, NODES, jitter=jitter, on_change=lambda _: node.wake())
+            await stack.enter_async_context(Resident(changes.follow))
         removal = RemovedNodes(control, peers.roster.node_id, peers.address)
         await stack.enter_async_context(Resident(removal.follow))
         control.on_wrong_etcd = source.forget_servers
@@ -111,7 +128,7 @@ async def open_cluster_control(
         )
         sync.register(peers.router)
         following = await stack.enter_async_context(Resident(sync.run))
-        health = ControlHealth(control, repair, source.check_space)
+        health = ControlHealth(control, repair, source.check_space, is_managed=not named)
         await stack.enter_async_context(Resident(health.watch_space))
         node.home = ControlDirectory(control, folder, following, member)
         await stack.enter_async_context(node.home)
@@ -134,11 +151,18 @@ class ControlHealth:
     """Names a lagging mirror, and an unreachable, full or rolled-back etcd, each with its remedy."""
 
     def __init__(
-        self, mirror: EtcdMirror, repair: ControlRepair, check_space: Callable[[], Awaitable[None]]
+        self,
+        mirror: EtcdMirror,
+        repair: ControlRepair,
+        check_space: Callable[[], Awaitable[None]],
+        *,
+        is_managed: bool = False,
     ) -> None:
         self._mirror = mirror
         self._repair = repair
         self._check_space = check_space
+        self._full = ETCD_FULL.format(FULL_REMEDY_MANAGED if is_managed else FULL_REMEDY_EXTERNAL)
+        self._outage_s = 0.0
 
     def report_to(self, readiness: Readiness) -> None:
         readiness.add_check("control", lambda: BEHIND if self._mirror.is_behind else "")
@@ -151,6 +175,7 @@ class ControlHealth:
         while True:
             await asyncio.sleep(_FULL_CHECK_S)
             waited_s += _FULL_CHECK_S
+            self._outage_s = 0.0 if mirror.problem is None else self._outage_s + _FULL_CHECK_S
             if mirror.is_etcd_full or waited_s >= SPACE_CHECK_S:
                 waited_s = 0.0
                 with suppress(Unavailable):  # The mirror reports an unreachable etcd.
@@ -161,7 +186,7 @@ class ControlHealth:
             await self._check_space()
         except StorageFull:
             if not self._mirror.is_etcd_full:
-                _log.error("etcd_full", cause=ETCD_FULL)
+                _log.error("etcd_full", cause=self._full)
             self._mirror.is_etcd_full = True
         else:
             self._mirror.is_etcd_full = False
@@ -169,9 +194,11 @@ class ControlHealth:
     def _etcd_notice(self) -> str:
         problem = self._mirror.problem
         if problem is None:
-            return ETCD_FULL if self._mirror.is_etcd_full else ""
+            return self._full if self._mirror.is_etcd_full else ""
         if self._mirror.find_relay() is None or isinstance(problem, ControlStoreUnfit):
-            return explained(problem).message
+            text = explained(problem).message
+            is_lasting = text == ETCD_UNREACHABLE and self._outage_s >= _ROUTINE_OUTAGE_S
+            return text + ETCD_LOST if is_lasting else text
         return ETCD_CUT_OFF
 
     def _rollback_notice(self) -> str:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -12,6 +14,7 @@ import structlog
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.etcd.client import EtcdClient
+from objstore.cluster.etcd.etcd_process import MemberCredentials
 from objstore.cluster.etcd.initial_members import (
     MemberReport,
     MemberState,
@@ -21,15 +24,16 @@ from objstore.cluster.etcd.initial_members import (
     members_count,
     missing_members,
 )
-from objstore.cluster.etcd.local_member import LocalMember, MemberCredentials
+from objstore.cluster.etcd.local_member import LocalMember
 from objstore.cluster.etcd.member_files import MemberFiles
-from objstore.cluster.etcd.membership import member_nodes
+from objstore.cluster.etcd.member_plan import MemberPlan
+from objstore.cluster.etcd.membership import member_nodes, remove_abandoned_learners
 from objstore.cluster.etcd.program import EtcdProgram, find_program
 from objstore.cluster.etcd.server_pool import EtcdSettings
-from objstore.cluster.etcd.zone_spread import ZoneSpread
+from objstore.cluster.etcd.version_check import running_versions
 from objstore.cluster.feature_level import mirrored_level
 from objstore.cluster.live_sequence import LiveSequence
-from objstore.cluster.nodes import REMOVED
+from objstore.cluster.nodes import DRAINED, NEW, REMOVED, list_nodes
 from objstore.cluster.peers.credentials import etcd_client_context, etcd_pem_files
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.roster import Roster
@@ -42,19 +46,27 @@ from objstore.config.control_address import (
 )
 from objstore.config.nodes import own_node
 from objstore.config.settings import ClusterSettings
+from objstore.membership.admission import Admission
 from objstore.membership.control_directory import ControlDirectory
 from objstore.membership.recovery import Seat
 from objstore.membership.removal import node_address
-from objstore.model.errors import ControlStoreUnfit, OtherCluster, Unavailable
+from objstore.model.errors import ControlStoreUnfit, ObjstoreError, OtherCluster, Unavailable
 from objstore.model.features import ETCD_ZONES
 from objstore.model.startup import StartupError
 from objstore.rpc.method import Method
 
-__all__ = ["EtcdNode", "needed_program"]
+__all__ = ["ETCD_VERSIONS", "EtcdNode", "needed_program"]
 
 PART: Final = Method[None, MemberReport]("etcd.part", 2.0)
 """Returns the state of a node's etcd member."""
+ETCD_VERSIONS: Final = Method[None, dict[str, str]]("etcd.versions", 5.0)
+"""Returns the etcd version of each node with directories that reports one, by address. Empty for an external etcd."""
+_REACH: Final = Method[str, bool]("etcd.reach", 4.0)
+"""Returns whether the called node can connect to the etcd peer port of the node at an address."""
 _CHECK_S: Final = 2.0
+_ADMISSION_S: Final = 30.0
+NO_ETCD: Final = "none"
+"""The version that a node reports if it has no usable etcd."""
 
 _log = structlog.get_logger("objstore.cluster")
 
@@ -86,7 +98,7 @@ class EtcdNode:
             raise StartupError("cluster_secret_file is missing")
         self._secrets = read_secret_file(cluster.cluster_secret_file)
         self._nodes = LiveSequence(self._current_nodes)
-        self._local = node_address(own_node(cluster))
+        self.address = node_address(own_node(cluster))
         self._is_foreign = cluster.control != OWN_ETCD
         self._peers = peers
         self._folder = folder
@@ -97,7 +109,11 @@ class EtcdNode:
         self.home: ControlDirectory | None = None
         self._failure: Exception | None = None
         self._has_failed = asyncio.Event()
+        self.admission: Admission | None = None
+        """None if this node cannot run a member, and so has nothing to test."""
         peers.router.register(PART, self._respond)
+        peers.router.register(ETCD_VERSIONS, self._versions)
+        peers.router.register(_REACH, self._reach)
 
     def note_failure(self, error: Exception) -> None:
         """Take note that the control store is followed no longer; where its drive has failed it goes on elsewhere."""
@@ -130,7 +146,7 @@ class EtcdNode:
             return [node_address(address) for address in roster.founders]
         gateways = roster.gateways()
         addresses = [address for address in self._peers.addresses if address not in gateways]
-        return [node_address(address) for address in addresses] or [self._local]
+        return [node_address(address) for address in addresses] or [self.address]
 
     def etcd(self) -> EtcdSettings:
         """Return the client settings. The endpoints follow the nodes, because any of them may take a seat."""
@@ -141,8 +157,13 @@ class EtcdNode:
 
     def seat(self, program: EtcdProgram | None) -> Seat:
         """Return what a recovery needs to know about this node."""
-        files = None if program is None else MemberFiles(self._folder / "etcd", self._local)
-        return Seat(str(self._local), files, self.members_count)
+        files = None if program is None else MemberFiles(self._folder / "etcd", self.address)
+        return Seat(
+            str(self.address),
+            files,
+            self.members_count,
+            lambda: self._member is not None and self._member.has_wrong_version,
+        )
 
     async def members_count(self) -> int:
         """Return the number of etcd members, including offline ones. Needs no quorum."""
@@ -153,8 +174,10 @@ class EtcdNode:
 
     def _configured_size(self) -> int:
         """Estimate the number of members from the records. A removed node may have left an even number."""
-        recorded = sum(record.has_drives for record in self._peers.roster.records)
-        return min(len(self._nodes), members_count(max(recorded, len(self._nodes))))
+        records = self._peers.roster.records
+        count = len(self._nodes) - sum(record.out == NEW for record in records)
+        recorded = sum(record.has_drives and record.out != NEW for record in records)
+        return min(count, members_count(max(recorded, count)))
 
     async def members(self) -> Sequence[NodeAddress]:
         """Return the nodes that run a member. Needs no quorum. Raises `Unavailable`."""
@@ -168,16 +191,16 @@ class EtcdNode:
 
     async def run_member(self, program: EtcdProgram) -> None:
         """Run the member of this node until cancelled."""
-        files = etcd_pem_files(self._secrets, [self._local.host, "127.0.0.1"])
+        files = etcd_pem_files(self._secrets, [self.address.host, "127.0.0.1"])
         self._member = LocalMember(
             self._folder / "etcd",
             self._nodes,
-            self._local,
+            self.address,
             program=program,
             proof=MemberCredentials(*files, self._calling),
             knowledge=self,
         )
-        await self._member.run(self._remote_part)
+        await self._member.run()
 
     async def _remote_part(self, node: NodeAddress) -> MemberReport:
         for peer in self._peers.others:
@@ -191,24 +214,55 @@ class EtcdNode:
         return await self._part()
 
     async def _part(self) -> MemberReport:
-        standing = MemberState.MEMBER if self.has_cluster() else MemberState.BLANK
-        is_serving = False
+        recoveries = await self.recoveries()
         if self._member is not None:
-            standing, is_serving = self._member.part.standing, self._member.part.is_serving
+            return replace(self._member.part, recoveries=recoveries)
+        standing = MemberState.MEMBER if self.has_cluster() else MemberState.BLANK
+        founding = initial_cluster_option(self._nodes)
         return MemberReport(
-            standing,
-            initial_cluster_option(self._nodes),
-            await self.recoveries(),
-            is_serving,
-            has_program=self._member is not None,
+            standing, founding, recoveries, is_serving=False, has_program=False, version=NO_ETCD
         )
+
+    async def _versions(self, _request: None) -> dict[str, str]:
+        """A node of release 0.2.0 reports no version, so its running member is asked."""
+        parts = {} if self._is_foreign else await self.parts(list(self._nodes))
+        older = {
+            n.member_url: n for n, part in parts.items() if part.is_serving and not part.version
+        }
+        running = await running_versions(older, self._calling)
+        found = {str(node): part.version for node, part in parts.items() if part.version}
+        return found | {str(older[url]): reply.etcdserver for url, reply in running.items()}
+
+    def notice(self) -> str:
+        """Return why this node runs no member, or an empty string."""
+        problem = "" if self._member is None else self._member.problem
+        return problem and f"this node runs without an etcd member: {problem}"
+
+    def wake(self) -> None:
+        if self._member is not None:
+            self._member.wake()
+
+    async def await_admission(self) -> None:
+        """Delay the start of a new node until it is admitted, or its first attempt has failed."""
+        self.wake()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_ADMISSION_S):
+                while await self.awaits_admission() and not self.notice():  # noqa: ASYNC110
+                    await asyncio.sleep(0.1)
+
+    async def remove_abandoned_learners(self) -> None:
+        """Raises `Unavailable`."""
+        with closing(EtcdClient(self.etcd())) as client:
+            await remove_abandoned_learners(client, self.parts)
 
     async def missing(self) -> tuple[str, ...]:
         """Return the nodes whose etcd must serve before any one node can be lost."""
         if self._is_foreign:
             return ()
         members, serving = await self._members_and_serving()
-        return tuple(map(str, missing_members(self._nodes, members, serving)))
+        idle = (await self.plan()).idle
+        nodes = [node for node in self._nodes if node not in idle]
+        return tuple(map(str, missing_members(nodes, members, serving)))
 
     async def member_states(self) -> Mapping[str, bool]:
         """Return whether each member serves, by the address of its node. Empty for an external etcd."""
@@ -224,14 +278,20 @@ class EtcdNode:
             members = first_members(self._nodes)
         return members, serving
 
-    async def zone_spread(self) -> ZoneSpread:
-        """Return the zones of the nodes that may run a member. Reads only the mirror."""
-        zones = {
-            node_address(record.address): record.zone
-            for record in self._peers.roster.records
-            if record.address and record.has_drives and record.out != REMOVED
-        }
-        return ZoneSpread(zones, 1 if self.control is None else await read_tolerance(self.control))
+    async def plan(self) -> MemberPlan:
+        """Return the rules for the current nodes. Reads only the mirror."""
+        if self.control is None:
+            return MemberPlan({})
+        records = [
+            r for r in (await list_nodes(self.control)).values() if r.address and r.has_drives
+        ]
+        present = {node_address(r.address): r for r in records if r.out != REMOVED}
+        return MemberPlan(
+            {node: record.zone for node, record in present.items()},
+            await read_tolerance(self.control),
+            idle=[node for node, record in present.items() if record.out in {NEW, DRAINED}],
+            drained=[node for node, record in present.items() if record.out == DRAINED],
+        )
 
     async def parts(self, nodes: Sequence[NodeAddress]) -> dict[NodeAddress, MemberReport]:
         """Return the reports of the nodes that respond."""
@@ -240,8 +300,8 @@ class EtcdNode:
 
     async def _part_of(self, node: NodeAddress) -> MemberReport | None:
         try:
-            return await (self._part() if node == self._local else self._remote_part(node))
-        except Unavailable:
+            return await (self._part() if node == self.address else self._remote_part(node))
+        except ObjstoreError:  # A node that is shutting down may fail in any way.
             return None
 
     # --- what its etcd has to know
@@ -250,25 +310,48 @@ class EtcdNode:
         roster = self._peers.roster
         if not roster.knows_cluster:
             initial = first_members(self._nodes)
-            return len(initial) if self._local in initial else 0
-        members = await self.members()
+            return len(initial) if self.address in initial else 0
+        members, plan = await self.members(), await self.plan()
+        nodes = list(plan.zones) if self._can_join() else []
+        if self.control is await mirrored_level(self.control) < ETCD_ZONES.level:
+            plan = plan._replace(zones={})
+        if not plan.target_size(self.address, members, nodes):
+            return 0
+        parts = await self.parts(nodes)
+        candidates = [n for n, part in parts.items() if part.has_program or n == self.address]
+        size = plan.target_size(self.address, members, candidates)
+        is_move = size % 2 == 0 and self.address not in members
+        are_serving = all(member in parts and parts[member].is_serving for member in members)
+        return 0 if is_move and not are_serving else size
+
+    def _can_join(self) -> bool:
         # A mirror that has not been loaded since the start may not show that this node was removed.
         is_current = self.control is not None and self.control.loaded.is_set()
         # A new member that stops at once, because its directory turns out to be offline, can cost etcd its quorum.
         site = None if self.home is None else self.home.site
-        is_eligible = is_current and site is not None and site.drive is not None
-        spread = await self.zone_spread()
-        nodes = list(spread.zones) if is_eligible else []
-        if self.control is None or await mirrored_level(self.control) < ETCD_ZONES.level:
-            spread = ZoneSpread({})
-        if not spread.target_size(self._local, members, nodes):
-            return 0
-        parts = await self.parts(nodes)
-        candidates = [node for node, part in parts.items() if part.has_program]
-        size = spread.target_size(self._local, members, candidates)
-        is_move = size % 2 == 0 and self._local not in members
-        are_serving = all(member in parts and parts[member].is_serving for member in members)
-        return 0 if is_move and not are_serving else size
+        return is_current and site is not None and site.drive is not None
+
+    async def is_eligible(self) -> bool:
+        plan = await self.plan()
+        is_data_node = self.address in plan.zones and self.address not in plan.idle
+        return self._can_join() and (is_data_node or await self.awaits_admission())
+
+    async def awaits_admission(self) -> bool:
+        return self.admission is not None and await self.admission.is_pending()
+
+    async def admit(self) -> None:
+        if self.admission is not None:
+            await self.admission.finish()
+
+    async def is_reachable(self, sources: Sequence[NodeAddress]) -> bool:
+        peers = [peer for peer in self._peers.others if node_address(peer.address) in sources]
+        return all((await _REACH.broadcast(peers, str(self.address))).responses.values())
+
+    async def _reach(self, address: str) -> bool:
+        node = node_address(address)
+        if node not in self._nodes:
+            raise Unavailable("not a peer", peer=address)
+        return bool(await running_versions([node.member_url], self._calling))
 
     def has_cluster(self) -> bool:
         is_mirrored = self.control is not None and bool(self.control.cluster)

@@ -92,9 +92,18 @@ def had_catalog_replica(directories: Sequence[Path]) -> bool:
 
 
 async def open_local_drives(
-    settings: Settings, clock: Clock, system: System, *, control: ControlStore, owner: DriveOwner
+    settings: Settings,
+    clock: Clock,
+    system: System,
+    *,
+    control: ControlStore,
+    owner: DriveOwner,
+    is_held: bool = False,
 ) -> DataDirectories:
-    """Open the directories of a node as drives of the store, and record them there. Raises `StartupError`."""
+    """Open the directories of a node as drives of the store, and record them there. Raises `StartupError`.
+
+    With `is_held`, a new node receives no data until it is admitted.
+    """
     cluster, directories = settings.cluster, settings.storage.dirs
     replaced = await _replaced_nodes(control, owner.node, cluster)
     known = await read_remote_control(control)
@@ -123,7 +132,7 @@ async def open_local_drives(
     sites.open()
     # The record comes first: a ring must not include a drive before its zone is known and the node is admitted.
     await record_role(control, owner.node, is_witness=cluster.witness)
-    await record_address(control, owner.node, cluster, is_known=bool(inherited))
+    await record_address(control, owner.node, cluster, is_known=bool(inherited), is_held=is_held)
     for drive, record in inherited.items():
         await control.put(DRIVES + drive, msgspec.json.encode(record))
     for node in replaced:
@@ -198,13 +207,18 @@ async def record_gateway(
 
 
 async def record_address(
-    control: ControlStore, node: NodeId, cluster: ClusterSettings, *, is_known: bool = False
+    control: ControlStore,
+    node: NodeId,
+    cluster: ClusterSettings,
+    *,
+    is_known: bool = False,
+    is_held: bool = False,
 ) -> None:
     """Record a node's address and zone, so that the other nodes connect to it.
 
     A new node waits for `cluster add` if the store has data on enough nodes, unless it replaces one (`is_known`).
     """
-    waits = not is_known and await _has_enough(control)
+    waits = not is_known and (is_held or await _has_enough(control))
 
     def is_there(record: NodeRecord) -> NodeRecord:
         zone = Zone(cluster.zone) if cluster.zone else record.zone

@@ -4,7 +4,7 @@
     2. the newest mirror is read                           changes have one order, so it contains all other mirrors
     3. the called node starts a single-member etcd         every node sets its old etcd data aside
     4. all items are written, the cluster ID last          until then, no node replaces its mirror
-    5. the other nodes join                                not earlier, because each join briefly removes the majority
+    5. the other nodes join                                one by one, as learners
 
 An interrupted recovery can be repeated: a new etcd without the cluster ID is filled again. An external etcd is filled only if it
 is empty. `cluster_recovery` runs this as its first step.
@@ -93,7 +93,7 @@ class RecoveryState(msgspec.Struct, frozen=True, kw_only=True):
     """Empty if the mirror is blank."""
     revision: int = 0
     has_etcd: bool = False
-    """Its etcd member has data, and is at the address that the other members expect."""
+    """Its etcd member has data that the installed version can open, and is at the address that the other members expect."""
 
 
 class Recovered(msgspec.Struct, frozen=True, kw_only=True):
@@ -203,6 +203,8 @@ class Seat(NamedTuple):
     """None if this node runs no etcd member."""
     members_count: Callable[[], Awaitable[int]]
     """Returns the number of etcd members, including offline ones."""
+    has_wrong_version: Callable[[], bool] = bool
+    """Returns whether the installed etcd may not open the member's data."""
 
 
 class _Plan(NamedTuple):
@@ -233,6 +235,7 @@ class Recovery:
         self._address = seat.address
         self._local_etcd = seat.etcd
         self._members_count = seat.members_count
+        self._has_wrong_version = seat.has_wrong_version
         self._exports: dict[str, tuple[bytes, bool]] = {}
         self._recovering = asyncio.Lock()
 
@@ -282,7 +285,7 @@ class Recovery:
             address=self._address,
             cluster=control.cluster,
             revision=await control.revision(),
-            has_etcd=has_etcd,
+            has_etcd=has_etcd and not self._has_wrong_version(),
         )
 
     async def _begin_anew(self, _request: None) -> None:

@@ -198,8 +198,9 @@ def _cause(safety: Redundancy) -> str:
             "it accepts no writes" if safety.control_error else "one more loss would end its quorum"
         )
         return (
-            f"etcd is not running on {' and '.join(safety.etcd_missing)}, and {effect}. Start that node, or look "
-            "for `etcd_ended` in its log. If it is lost, run `objstore-node cluster remove`."
+            f"etcd is not running on {' and '.join(safety.etcd_missing)}, and {effect}. Start that node, or see "
+            "its warning in `objstore-node cluster status` and `etcd_ended` in its log. "
+            "If it is lost, run `objstore-node cluster remove`."
         )
     if safety.control_error:
         return f"failover needs etcd, which accepts no writes: {safety.control_error}"

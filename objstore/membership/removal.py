@@ -16,8 +16,13 @@ from objstore.cluster.control.store import Change, ControlStore
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.initial_members import NodeAddress
-from objstore.cluster.etcd.membership import list_members, member_nodes, remove_member, step_down
-from objstore.cluster.etcd.messages import RangeReply
+from objstore.cluster.etcd.membership import (
+    list_members,
+    member_nodes,
+    quorum_read,
+    remove_member,
+    step_down,
+)
 from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.cluster.nodes import NODES, REMOVED, decode_node
 from objstore.config.addresses import parse_address
@@ -90,7 +95,7 @@ class EtcdMembership:
         is_sent = False
         try:
             # A linearizable read fails without a quorum, and changes nothing.
-            await client.read("/v3/kv/range", {"key": b"objstore/"}, RangeReply)
+            await quorum_read(client)
             members = await list_members(client)
             gone = [each for each in members if node_address(address).member_url in each.urls]
             for member in gone:
@@ -101,8 +106,15 @@ class EtcdMembership:
                 raise
             raise InvalidArgument(
                 f"etcd cannot remove the member of {address}, because too few other members respond ({error}): "
-                "start the other nodes and try again; if they are lost, run `objstore-node cluster recover`"
+                "start the other nodes, or wait 5 seconds if they have just started, and try again"
+                + ("" if is_sent else "; if they are lost, run `objstore-node cluster recover`")
             ) from error
         finally:
             client.close()
-        return tuple(sorted(each.name or each.urls[0] for each in members if each not in gone))
+        return tuple(
+            sorted(
+                each.name or each.urls[0]
+                for each in members
+                if each not in gone and not each.is_learner
+            )
+        )

@@ -1,6 +1,6 @@
 """Serving leases, which make an acknowledged control store change apply on every node that serves.
 
-A node serves only while it holds a lease. It renews the lease by asking a majority of the nodes with drives, itself included, for
+A node serves only while it holds a lease. It renews the lease by asking a majority of the data nodes, itself included, for
 the position of their mirrors, and counts a response only after all its processes have reached that position.
 
 A node that has written a change asks every node to confirm it. Each confirmation also reports the leases that the confirming node
@@ -26,7 +26,7 @@ from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.problems import NO_LEASE
 from objstore.cluster.control.propagating_store import Propagate
 from objstore.cluster.control.view import Write
-from objstore.cluster.nodes import REMOVED, NodeRecord
+from objstore.cluster.nodes import NodeRecord
 from objstore.iam.records import PREFIX as IAM
 from objstore.model.errors import ObjstoreError
 from objstore.rpc.client import RemoteNode
@@ -212,7 +212,7 @@ class ServingLeases:
         await _RELEASE.broadcast([peer for peer in self._peers if peer.is_connected], self._node_id)
 
     def _voters(self) -> dict[str, NodeRecord]:
-        return {m.node_id: m for m in self._members() if m.has_drives and m.out != REMOVED}
+        return {m.node_id: m for m in self._members() if m.is_data_node}
 
     def _is_majority(self, nodes: Collection[str]) -> bool:
         voters = self._voters()

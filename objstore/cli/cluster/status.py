@@ -20,6 +20,7 @@ from objstore.cluster.peers.peers import VIEWS
 from objstore.drives.space_meter import SPACE, Space
 from objstore.jobs.heal_progress import HEALING, HealingStatus
 from objstore.membership.diagnosis import PROBLEMS, Problem
+from objstore.membership.etcd_node import ETCD_VERSIONS
 from objstore.membership.fault_tolerance import FAULT_TOLERANCE
 from objstore.membership.redundancy import SAFETY, Redundancy, line_of
 from objstore.model.errors import ObjstoreError
@@ -39,7 +40,7 @@ __all__ = [
 
 T = TypeVar("T")
 
-_HEAD: Final = ("STATE", "ADDRESS", "ZONE", "VERSION", "CLOCK", "NODE")
+_HEAD: Final = ("STATE", "ADDRESS", "ZONE", "VERSION", "CLOCK", "NODE", "ETCD")
 _NO_VERDICT: Final = (
     "Fault tolerance is unknown: this node is not ready, or did not respond in time."
 )
@@ -56,6 +57,8 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     fault_tolerance: FaultTolerance | None = None
     healing: HealingStatus | None = None
     space: Space | None = None
+    etcd_versions: Mapping[str, str] = {}
+    """By node address."""
 
     @property
     def loss(self) -> str:
@@ -75,7 +78,7 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
         return msgspec.json.format(msgspec.json.encode(self), indent=2).decode()
 
     def lines(self) -> Iterator[str]:
-        yield from lines_of(self.nodes)
+        yield from lines_of(self.nodes, self.etcd_versions)
         yield from level_lines(self.feature_level, self.nodes)
         if len(versions := {view.version for view in self.nodes if view.version}) > 1:
             yield f"WARNING: nodes run different versions ({', '.join(sorted(versions))}). Finish the rolling upgrade."
@@ -123,6 +126,7 @@ async def query_status(node: Client, *, with_space: bool = False) -> ClusterStat
         level = _start(group, node, FEATURE_LEVEL)
         problems = _start(group, node, PROBLEMS)
         tolerance = _start(group, node, FAULT_TOLERANCE)
+        versions = _start(group, node, ETCD_VERSIONS)
         space = None
         if with_space:
             space = await _call(node, SPACE)
@@ -137,6 +141,7 @@ async def query_status(node: Client, *, with_space: bool = False) -> ClusterStat
         fault_tolerance=tolerance.result(),
         healing=healing,
         space=space,
+        etcd_versions=versions.result() or {},
     )
 
 
@@ -155,9 +160,11 @@ async def _call(node: Client, method: Method[None, T]) -> T | None:
         return None
 
 
-def lines_of(views: Sequence[NodeView]) -> Iterator[str]:
+def lines_of(views: Sequence[NodeView], etcd_versions: Mapping[str, str]) -> Iterator[str]:
     """Yield the table of nodes, with each node's problem below its row."""
-    rows = [_HEAD, *(_row(view) for view in views)]
+    rows = [_HEAD, *((*_row(view), etcd_versions.get(view.address, "-")) for view in views)]
+    if not etcd_versions:
+        rows = [row[:-1] for row in rows]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for number, row in enumerate(rows):
         cells = zip(row, widths, strict=True)

@@ -10,7 +10,10 @@ __all__ = [
     "BEHIND",
     "ETCD_CUT_OFF",
     "ETCD_FULL",
+    "ETCD_LOST",
     "ETCD_UNREACHABLE",
+    "FULL_REMEDY_EXTERNAL",
+    "FULL_REMEDY_MANAGED",
     "NO_LEASE",
     "ROLLED_BACK",
     "explained",
@@ -19,16 +22,22 @@ __all__ = [
 
 ETCD_UNREACHABLE: Final = (
     "etcd is unreachable or has no quorum, so buckets, users and keys cannot be changed: start "
-    "its members (the stopped nodes, or the servers in --control) and check their ports; if its "
-    "data is permanently lost, run `objstore-node cluster recover`"
+    "its members (the stopped nodes, or the servers in --control) and check their ports"
 )
+ETCD_LOST: Final = "; if most members are permanently lost or have new addresses, run `objstore-node cluster recover`"
+"""Follows `ETCD_UNREACHABLE` once the outage has lasted longer than an election or a restart."""
 ETCD_CUT_OFF: Final = (
     "this node cannot reach etcd, and uses it through other nodes: check the firewall and the route from this node to the "
     "client and peer ports of etcd"
 )
-ETCD_FULL: Final = (
-    "etcd is full (NOSPACE alarm), so buckets, users and keys cannot be changed: free space with `etcdctl compact` and "
-    "`etcdctl defrag`, or raise its --quota-backend-bytes, then run `etcdctl alarm disarm`"
+ETCD_FULL: Final = "etcd is full (NOSPACE alarm), so buckets, users and keys cannot be changed: {}"
+FULL_REMEDY_EXTERNAL: Final = (
+    "free space with `etcdctl compact` and `etcdctl defrag`, "
+    "or raise its --quota-backend-bytes, then run `etcdctl alarm disarm`"
+)
+FULL_REMEDY_MANAGED: Final = (
+    "the nodes free space and clear the alarm within seconds. "
+    "If this persists, restart them one at a time, which raises the quota"
 )
 ROLLED_BACK: Final = (
     "etcd was rolled back to an older state, and this node has changes that it lacks; buckets, users and keys cannot be changed "
@@ -57,7 +66,9 @@ def explained(error: Unavailable) -> Unavailable:
     if isinstance(error, OtherCluster):
         return error
     if isinstance(error, StorageFull):
-        return public_error(ETCD_FULL, StorageFull)
+        return public_error(
+            ETCD_FULL.format("`objstore-node cluster status` shows the remedy"), StorageFull
+        )
     if isinstance(error, ControlStoreUnfit):
         return public_error(f"etcd cannot be used: {error.message}", ControlStoreUnfit)
     return public_error(ETCD_UNREACHABLE)

@@ -36,8 +36,11 @@ _HOST_ERRORS: Final = (
     "too many open files",
     "out of memory",
     "cannot allocate memory",
+    "invalid downgrade",
+    "cannot be downgraded",
+    "flag provided but not defined",
 )
-"""Operating system errors to look for in etcd's log. They show that a problem of the machine, not damaged data, stopped etcd."""
+"""Errors to look for in etcd's log. They show that the machine or the etcd version, not damaged data, stopped etcd."""
 _KILLED: Final = (-9, -15)
 """Exit codes after SIGKILL and SIGTERM, which come from an operator or the OOM killer."""
 

@@ -10,7 +10,7 @@ existing one. So it first queries the other listed nodes, and joins if any of th
 nodes (see `next_step`) report that they are not members yet and agree on the initial members. Each of them then starts with that
 member list. A node that does not respond does not count as blank.
 
-Once the cluster exists, the same table applies to the nodes that have data directories, and etcd's member list is authoritative.
+Once the cluster exists, the same table applies to the nodes that store data (see `member_plan`).
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ __all__ = [
     "StartAction",
     "first_members",
     "initial_cluster_option",
+    "is_lost",
     "members_count",
     "missing_members",
     "next_step",
-    "target_size_for",
 ]
 
 CLIENT_OFFSET: Final = 1
@@ -85,7 +85,13 @@ class MemberReport:
     is_serving: bool = True
     """Whether the node's etcd process has served a quorum read since it started. Older releases do not send this field."""
     has_program: bool = True
-    """Whether the node can run etcd: it has a data directory and the executable. Older releases do not send this field."""
+    """Whether the node can run etcd: it has a data directory and the executable, and no join has failed. Older releases do not
+    send this field."""
+    version: str = ""
+    """The version of the node's etcd. Releases up to 0.2.0 send neither this nor the following fields."""
+    has_data: bool = True
+    is_joining: bool = False
+    """Whether the node is adding or promoting a learner."""
 
 
 class StartAction(Enum):
@@ -108,18 +114,12 @@ def first_members(nodes: Sequence[NodeAddress]) -> tuple[NodeAddress, ...]:
     return tuple(nodes[: members_count(len(nodes))])
 
 
-def target_size_for(
-    node: NodeAddress, members: Collection[NodeAddress], candidates: Collection[NodeAddress]
-) -> int:
-    """Return how many members etcd should have, or 0 if `node` should not run one.
-
-    `members` are the current members, including offline ones. `candidates` are the running nodes that are able to run etcd. A
-    node that is not a member yet should run one only if it is a candidate and etcd has too few members.
-    """
-    target_size = members_count(len({*members, *candidates}))
-    if node in members:
-        return max(target_size, len(members))
-    return target_size if node in candidates and target_size > len(members) else 0
+def is_lost(nodes: Sequence[NodeAddress], reports: Mapping[NodeAddress, MemberReport]) -> bool:
+    """Return whether etcd cannot regain a quorum, even if the nodes without a report return with their data."""
+    if any(part.is_serving or part.standing is MemberState.FOUNDING for part in reports.values()):
+        return False
+    possible = sum(node not in reports or reports[node].has_data for node in nodes)
+    return 2 * possible <= members_count(len(nodes))
 
 
 def missing_members(

@@ -1,25 +1,24 @@
 """The managed etcd member of a node: started, supervised and stopped with the node.
 
+    * No member starts with an etcd version that does not fit its data or the other members.
     * A member with data simply starts.
-    * A member without data joins if any node knows of an existing etcd cluster and that cluster is below its target size.
+    * A member without data joins if any node knows of an existing etcd cluster and that cluster is below its target size. It
+      joins as a learner, which has no vote, and is promoted when it has caught up. If that fails, the learner is removed again.
+    * A node that waits for admission, or whose last join failed, joins even if no member is needed, and leaves again. So it never
+      receives data, or counts as a candidate, without having shown that its etcd works.
     * If none of the nodes needed for a bootstrap has data, the member writes a marker file and starts as an initial member.
     * If the member keeps exiting, no problem on this host explains that, and the other members have a quorum, its data is moved
       aside and it rejoins as a new member.
 
 A process that exits is restarted with backoff. A failure here never stops the node: without etcd, existing data is still served.
-The TLS key and certificate are derived from the cluster secret and kept in memory only.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
 import random
-import ssl
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass
-from ipaddress import ip_address
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
 from itertools import count
 from pathlib import Path
 from typing import Final, Protocol
@@ -27,9 +26,16 @@ from typing import Final, Protocol
 import aiofiles.os
 import structlog
 
-from objstore import machine
+from objstore.cluster.etcd import maintenance
 from objstore.cluster.etcd.ballast import hold_ballast, release_ballast_if_full
 from objstore.cluster.etcd.client import EtcdClient
+from objstore.cluster.etcd.etcd_process import (
+    MemberCredentials,
+    listen_host,
+    member_options,
+    read_log,
+    running_etcd,
+)
 from objstore.cluster.etcd.exit_diagnosis import STEADY_S, ExitDiagnosis, FailedStarts, host_problem
 from objstore.cluster.etcd.initial_members import (
     CLIENT_OFFSET,
@@ -38,63 +44,74 @@ from objstore.cluster.etcd.initial_members import (
     MemberState,
     NodeAddress,
     StartAction,
+    first_members,
     initial_cluster_option,
+    is_lost,
     next_step,
 )
 from objstore.cluster.etcd.member_files import MemberFiles
-from objstore.cluster.etcd.membership import add_member, correct_address, list_members
-from objstore.cluster.etcd.messages import RangeReply
-from objstore.cluster.etcd.program import EtcdProgram, child_environment
+from objstore.cluster.etcd.membership import (
+    add_learner,
+    correct_address,
+    entry_of,
+    is_postponed,
+    list_members,
+    promote,
+    quorum_read,
+    remove_abandoned_learners,
+    remove_member,
+)
+from objstore.cluster.etcd.messages import MemberInfo
+from objstore.cluster.etcd.program import EtcdProgram
 from objstore.cluster.etcd.server_pool import EtcdSettings
-from objstore.model.errors import Unavailable
+from objstore.cluster.etcd.stored_state import StoredMember, StoredState, read_state
+from objstore.cluster.etcd.version_check import founding_problem, running_versions, version_problem
+from objstore.model.errors import ControlStoreUnfit, ObjstoreError, Unavailable
+from objstore.tasks import background
 
-__all__ = ["KnownCluster", "LocalMember", "MemberCredentials"]
+__all__ = ["KnownCluster", "LocalMember"]
 
-_ADDRESS_CHECK_S: Final = 5.0
+_CHECK_S: Final = 5.0
 _CHECKS_PER_BALLAST: Final = 6
-_HEARTBEAT_MS: Final = 150
-_ELECTION_MS: Final = 750
-"""etcd's election timeout (etcd's default is 1,000 ms). etcd replaces a dead leader within twice this time.
-
-Catalog partitions cannot fail over until etcd has a leader again.
-"""
-JOIN_TIMEOUT_S: Final = 10.0
-"""The minimum time that a joining etcd process gets to create its WAL. The time doubles whenever it has not been enough."""
+JOIN_TIMEOUT_S: Final = 20.0
+"""The time that a learner gets to catch up. It doubles whenever it has not been enough, because only one can join at a time."""
+_JOIN_TIMEOUT_MAX_S: Final = 320.0
 RETRY_MIN_S: Final = 0.2
 RETRY_MAX_S: Final = 10.0
-STOP_TIMEOUT_S: Final = 5.0
-"""How long etcd may take to exit after SIGTERM before it gets SIGKILL, which loses no data.
-
-The limit is needed because an etcd leader hangs at shutdown if no other member can take over.
-"""
+_POSTPONED_S: Final = 1.0
 
 _log = structlog.get_logger("objstore.etcd")
 
-_LOST: Final = (
-    "if a majority of the etcd members is permanently lost, run `objstore-node cluster recover`"
-)
+_LOST: Final = "most etcd members have lost their data: run `objstore-node cluster recover`"
 
-QueryMember = Callable[[NodeAddress], Awaitable[MemberReport]]
-"""A function that fetches the status of another node's etcd member. It raises `Unavailable` if the node is unreachable."""
-
-
-@dataclass(frozen=True, slots=True)
-class MemberCredentials:
-    """The TLS credentials of an etcd member, all derived from the cluster secret."""
-
-    authority: bytes
-    """The CA certificate that all members trust, as PEM."""
-    chain: bytes
-    """This member's private key and certificate chain, as PEM."""
-    client_context: ssl.SSLContext
-    """The TLS context for this process's etcd clients."""
+Reports = Mapping[NodeAddress, MemberReport]
 
 
 class KnownCluster(Protocol):
-    """The cluster state that a node knows locally, even while etcd is unavailable."""
+    """What a member needs from its node."""
+
+    async def parts(self, nodes: Sequence[NodeAddress]) -> Reports:
+        """Return the reports of the nodes that respond."""
+        ...
 
     async def target_size(self) -> int:
         """Return how many members etcd should have, or 0 if this node should not run one. Raises `Unavailable`."""
+        ...
+
+    async def is_eligible(self) -> bool:
+        """Return whether this node stores data, or will once it is admitted."""
+        ...
+
+    async def awaits_admission(self) -> bool:
+        """Return whether this node is new, and receives data when its learner has caught up."""
+        ...
+
+    async def admit(self) -> None:
+        """Let this node receive data, if it waits for that. Raises `Unavailable`."""
+        ...
+
+    async def is_reachable(self, sources: Sequence[NodeAddress]) -> bool:
+        """Return False if one of these nodes cannot connect to the peer port of this node's etcd."""
         ...
 
     def has_cluster(self) -> bool:
@@ -133,8 +150,13 @@ class LocalMember:
         self._retry_s = RETRY_MIN_S
         self._join_timeout_s = JOIN_TIMEOUT_S
         self._last_warning: object = None
+        self._woken = asyncio.Event()
         self.pid = 0
         """The ID of the etcd process, or 0 while none is running."""
+        self.problem = ""
+        """Why this node cannot run a member, and the remedy. It is shown without authentication, so it names no address."""
+        self.has_wrong_version = False
+        self._is_joining = False
         self._failures = FailedStarts()
         self._has_exited = False
         """Whether the etcd process has exited by itself. If so, the node checks whether its member was removed from etcd."""
@@ -144,30 +166,56 @@ class LocalMember:
     @property
     def part(self) -> MemberReport:
         """The state of this node's etcd member, as it is reported to other nodes."""
-        is_known = self._files.has_data() or self._cluster.has_cluster()
+        has_data = self._files.has_data()
+        is_known = has_data or self._cluster.has_cluster()
         standing = MemberState.MEMBER if is_known else MemberState.BLANK
-        if self._files.is_bootstrapping:
-            standing = MemberState.FOUNDING
         return MemberReport(
-            standing, initial_cluster_option(self._nodes), is_serving=self.serving.is_set()
+            MemberState.FOUNDING if self._files.is_bootstrapping else standing,
+            initial_cluster_option(self._nodes),
+            is_serving=self.serving.is_set(),
+            has_program=not self.problem,
+            version=self._program.version,
+            has_data=has_data,
+            is_joining=self._is_joining,
         )
 
-    async def run(self, query: QueryMember) -> None:
+    def wake(self) -> None:
+        """Decide again soon whether to join, because the nodes have changed."""
+        if not (self.pid or self.problem):
+            self._retry_s = RETRY_MIN_S
+            self._woken.set()
+
+    async def run(self) -> None:
         """Keep the etcd process running, restarting it after each exit. Stop it when cancelled."""
         await aiofiles.os.makedirs(self._files.directory, mode=0o700, exist_ok=True)
         while True:
+            self._woken.clear()
             try:
-                start = await self._start_options(query)
-                if start is not None:
+                if (start := await self._start_options()) is not None:
                     await self._run_once(start)
-            except Unavailable as error:
-                self._warn("etcd_cannot_join", str(error), next_step=_LOST)
+            except ObjstoreError as error:
+                await self._explain(error)
             except OSError as error:
                 self._warn("etcd_has_no_drive", str(error))
-            await asyncio.sleep(self._retry_s * random.uniform(0.5, 1.0))  # noqa: S311 - spreads retries
+            finally:
+                self._is_joining = False
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._retry_s * random.uniform(0.5, 1.0)):  # noqa: S311 - jitter
+                    await self._woken.wait()
             self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
 
-    async def _start_options(self, query: QueryMember) -> list[str] | None:
+    async def _explain(self, error: ObjstoreError) -> None:
+        if is_postponed(error):
+            self._retry_s = _POSTPONED_S
+            self._warn("etcd_join_postponed", str(error), is_routine=True)
+        elif is_lost(self._nodes, await self._reports()):
+            self._warn("etcd_cannot_join", str(error), next_step=_LOST)
+        else:
+            self._warn("etcd_cannot_join", str(error))
+
+    # --- before a start
+
+    async def _start_options(self) -> list[str] | None:
         """Return the command-line options with which etcd restarts, bootstraps or joins a cluster, or None if etcd must wait.
 
         After None, the caller tries again later. Raises `OSError` if the drive is missing, so that a missing drive is not
@@ -175,70 +223,104 @@ class LocalMember:
         """
         files = self._files
         files.directory.stat()
-        if self._failures.suspects_data and (start := await self._rebuild()):
-            return start
-        if files.has_data() and await self._is_obsolete(query):
+        if self._failures.suspects_data:
+            await self._give_up_data()
+        if not (files.has_data() or files.is_bootstrapping):
+            return await self._first_start()
+        reports = await self._reports()
+        if files.has_data() and await self._is_obsolete(reports):
             self._warn("etcd_was_removed", str(self._own))
             files.set_aside()
-        if files.has_data():
-            return []
-        if files.is_bootstrapping:
-            return files.bootstrap_options()
-        if not await self._cluster.target_size():
+            return await self._first_start()
+        stored = await asyncio.to_thread(read_state, files.data)
+        if not await self._fits(stored.members, reports, stored):
+            return None
+        self._is_joining = files.is_joining
+        return [] if files.has_data() else files.bootstrap_options()
+
+    async def _first_start(self) -> list[str] | None:
+        is_trial = await self._cluster.awaits_admission() or bool(self.problem)
+        is_trial = is_trial and await self._cluster.is_eligible()
+        if not (await self._cluster.target_size() or is_trial):
+            self.problem = ""
             return None
         founding = initial_cluster_option(self._nodes)
-        reports = await self._query_nodes(query)
+        reports = await self._reports()
         step = next_step(self._nodes, reports)
-        if step is StartAction.BOOTSTRAP:
-            return files.begin_bootstrap(founding)
         if step is StartAction.JOIN:
-            return await self._join()
-        if step is StartAction.COMPARE:
+            return await self._join(reports)
+        if step is StartAction.BOOTSTRAP:
+            if await self._has_program():
+                others = [reports[n].version for n in first_members(self._nodes) if n != self._own]
+                if self._accept_version(founding_problem(self._program.version, others)):
+                    return self._files.begin_bootstrap(founding)
+        elif step is StartAction.COMPARE:
             others = [str(node) for node, part in reports.items() if part.founding != founding]
             self._warn("etcd_waits_for_the_same_list_on_all_nodes", sorted(others), own=founding)
-            return None
-        silent = sorted(str(node) for node in self._nodes if node not in reports)
-        self._warn("etcd_waits_for_first_start_of", silent)
+        else:
+            silent = sorted(str(node) for node in self._nodes if node not in reports)
+            self._warn("etcd_waits_for_first_start_of", silent)
         return None
 
-    async def _query_nodes(self, query: QueryMember) -> Mapping[NodeAddress, MemberReport]:
-        reports = {self._own: self.part}
+    async def _reports(self) -> Reports:
+        others = [node for node in self._nodes if node != self._own]
+        return {self._own: self.part, **await self._cluster.parts(others)}
 
-        async def query_one(node: NodeAddress) -> None:
-            with suppress(Unavailable):
-                reports[node] = await query(node)
-
-        async with asyncio.TaskGroup() as group:
-            for node in self._nodes:
-                if node != self._own:
-                    group.create_task(query_one(node))
-        return reports
-
-    async def _rebuild(self) -> list[str] | None:
-        """Replace this node's damaged etcd member with an empty one, and return the command-line options that start it.
-
-        If the other members have no quorum, keep the existing data and return None.
-        """
-        if len(self._nodes) == 1:
-            return None
+    async def _has_program(self) -> bool:
+        """Read the version again, because a package upgrade replaces the executable while the node runs."""
         try:
-            with self._others() as client:
-                await _quorum_read(client)
-            start = await self._join(is_replacement=True)
-        except Unavailable:
-            return None
-        if start is not None:
+            self._program = await self._program.reread()
+        except ControlStoreUnfit as error:
+            return self._accept_version(error.message)
+        return True
+
+    async def _fits(
+        self, members: Sequence[MemberInfo | StoredMember], reports: Reports, stored: StoredState
+    ) -> bool:
+        """Return whether the installed etcd may start beside these members."""
+        if not await self._has_program():
+            return False
+        known = {self._own.member_url, self._files.address()}
+        listed = {url for each in members for url in each.urls} - known
+        installed = {node.member_url: part.version for node, part in reports.items()}
+        asked = (listed | installed.keys()) - known
+        running = await running_versions(asked, self._credentials.client_context)
+        return self._accept_version(
+            version_problem(
+                self._program.version,
+                stored.cluster_version,
+                running.values(),
+                [installed.get(url, "") for url in listed - running.keys()],
+                has_learners=any(each.is_learner for each in stored.members),
+            )
+        )
+
+    def _accept_version(self, problem: str) -> bool:
+        if problem:
+            self._fail("etcd_version_refused", problem)
+        elif self.has_wrong_version:
+            self.problem = ""
+        self.has_wrong_version = bool(problem)
+        return not problem
+
+    async def _give_up_data(self) -> None:
+        """Remove this node's damaged member, so that it joins as a new one. Without a quorum of the others, keep it."""
+        if len(self._nodes) == 1:
+            return
+        with suppress(Unavailable), self._others() as client:
+            await quorum_read(client)
+            if own := entry_of(await list_members(client), self._own):
+                await remove_member(client, own)
+            self._files.set_aside()
             self._failures.note_rebuilt()
             _log.warning("etcd_member_rebuilt", old_data=str(self._files.lost))
-        return start
 
-    async def _is_obsolete(self, query: QueryMember) -> bool:
+    async def _is_obsolete(self, reports: Reports) -> bool:
         """Return whether the local etcd data is obsolete: its member was removed, or `cluster recover` has replaced etcd."""
-        reports = await self._query_nodes(query)
         known = max(self._files.recoveries(), await self._cluster.recoveries())
         if max(part.recoveries for part in reports.values()) > known:
             return True
-        return self._has_exited and not await self._is_listed()
+        return (self._has_exited or self._files.is_joining) and not await self._is_listed()
 
     async def _is_listed(self) -> bool:
         """Return whether this node is still in etcd's member list. Return True if no other member is reachable."""
@@ -253,79 +335,110 @@ class LocalMember:
         """Return an etcd client that connects to the members on the other nodes."""
         return self._client([node for node in self._nodes if node != self._own] or [self._own])
 
-    def _client(self, nodes: Sequence[NodeAddress]) -> closing[EtcdClient]:
-        urls = [node.client_url for node in nodes]
-        return closing(
-            EtcdClient(EtcdSettings(urls, "objstore/", tls=self._credentials.client_context))
-        )
+    def _client(self, nodes: Sequence[NodeAddress], call_s: float = 6.0) -> closing[EtcdClient]:
+        urls, tls = [node.client_url for node in nodes], self._credentials.client_context
+        return closing(EtcdClient(EtcdSettings(urls, "objstore/", tls=tls, call_s=call_s)))
 
-    async def _join(self, *, is_replacement: bool = False) -> list[str] | None:
-        target_size = await self._cluster.target_size()
-        if not target_size:
-            return None
-        if target_size == 1 or len(self._nodes) == 1:
-            self._warn(
-                "etcd_is_lost",
-                "this node ran the cluster's only etcd member, and its data is missing",
-            )
+    def _host_problem(self) -> str:
+        ports = [self._own.port + offset for offset in (CLIENT_OFFSET, MEMBER_OFFSET)]
+        return host_problem(self._files.directory, listen_host(self._own).strip("[]"), ports)
+
+    # --- joining
+
+    async def _join(self, reports: Reports) -> list[str] | None:
+        if len(self._nodes) == 1:
+            self._warn("etcd_is_lost", "this node ran the only etcd member", next_step=_LOST)
             return None
         with self._others() as client:
-            members = await add_member(
-                client, self._own, members_max=target_size, is_replacement=is_replacement
-            )
-        if not members:
-            self._warn(
-                "etcd_has_all_members",
-                "this node replaces a failed etcd member once you remove that "
-                "member's node with `objstore-node cluster remove`",
-            )
+            members = await list_members(client)
+            if not await self._fits(members, reports, StoredState()):
+                return None
+            if problem := await asyncio.to_thread(self._host_problem):
+                self._fail("etcd_cannot_join", problem)
+                return None
+            self._is_joining = True
+            await remove_abandoned_learners(client, self._cluster.parts)
+            return self._files.begin_joining(await add_learner(client, self._own))
+
+    async def _finish_join(self) -> bool:
+        """Wait until the learner has caught up, and promote it. Return False if it must be removed instead."""
+        timeout_s = self._join_timeout_s * random.uniform(1.0, 1.5)  # noqa: S311 - jitter
+        with suppress(TimeoutError), self._others() as client:
+            async with asyncio.timeout(timeout_s):
+                while True:
+                    with suppress(ObjstoreError):
+                        if (is_voter := await self._try_promotion(client)) is not None:
+                            return is_voter
+                    await asyncio.sleep(RETRY_MIN_S)
+        self._join_timeout_s = min(2 * self._join_timeout_s, _JOIN_TIMEOUT_MAX_S)
+        self._fail(
+            "etcd_join_stalled",
+            "etcd did not catch up with the other members in time: check that all nodes reach each other's etcd ports",
+        )
+        return False
+
+    async def _try_promotion(self, client: EtcdClient) -> bool | None:
+        """Return whether the member has a vote, or None if it is too early to say."""
+        members = await list_members(client)
+        own = entry_of(members, self._own)
+        # A member publishes its client URL through the log, so it has reached the leader and runs.
+        if own is None or not own.client_urls:
             return None
-        return self._files.begin_joining(members)
+        if not own.is_learner:
+            return True
+        voters = [n for n in self._nodes if n != self._own and entry_of(members, n) is not None]
+        if not await self._cluster.is_reachable(voters):
+            port = self._own.port + MEMBER_OFFSET
+            self._fail(
+                "etcd_cannot_join", f"other nodes cannot connect to etcd here: open TCP port {port}"
+            )
+            return False
+        self.problem = ""
+        await self._cluster.admit()
+        if not await self._cluster.target_size():
+            self._warn("etcd_has_all_members", "this node needs no etcd member", is_routine=True)
+            return False
+        await promote(client, own)
+        return True
+
+    async def _withdraw(self) -> None:
+        """Remove this node's learner after its process has ended. A promotion may have succeeded without a response."""
+        with self._others() as client:
+            await quorum_read(client)
+            own = entry_of(await list_members(client), self._own)
+            if own is not None and own.is_learner:
+                await remove_member(client, own)
+            if own is None or own.is_learner:
+                self._files.set_aside()
+
+    # --- while etcd runs
 
     async def _run_once(self, start: list[str]) -> None:
         await asyncio.to_thread(release_ballast_if_full, self._files.directory)
         clock = asyncio.get_running_loop().time
-        started_s = clock()
-        diagnosis = ExitDiagnosis()
-        with _in_memory(self._credentials.authority, self._credentials.chain) as descriptors:
-            process = await asyncio.create_subprocess_exec(
-                *self._program.command([*self._options(*descriptors), *start]),
-                stdin=asyncio.subprocess.DEVNULL,
-                stdout=asyncio.subprocess.DEVNULL,
-                stderr=asyncio.subprocess.PIPE,
-                pass_fds=descriptors,
-                env=child_environment(os.environ),
-                start_new_session=True,  # Ctrl-C must reach only the node, which stops etcd last
-            )
-            self.pid = process.pid
-            try:
-                async with asyncio.TaskGroup() as group:
-                    waiting = group.create_task(self._await_service())
-                    joining = group.create_task(self._end_stalled_join(process))
-                    await _read_log(process, diagnosis)
-                    await process.wait()
-                    waiting.cancel()
-                    joining.cancel()
-            finally:
-                self.serving.clear()
-                await _stop(process)
-                self.pid = 0
-        await self._record_exit(diagnosis, process.returncode, ran_s=clock() - started_s)
+        started_s, diagnosis, is_wanted = clock(), ExitDiagnosis(), True
+        options = [*member_options(self._own, self._files.data), *start]
 
-    async def _end_stalled_join(self, process: asyncio.subprocess.Process) -> None:
-        """Stop an etcd process that has not joined in time, so that it starts again.
-
-        A joining etcd asks every member for its version before it responds to requests itself. Two that join at the same moment
-        wait for each other, in etcd 3.4 forever. The timeout is random, so that one of them is stopped first and the other joins.
-        """
-        await asyncio.sleep(self._join_timeout_s * random.uniform(1.0, 2.0))  # noqa: S311 - jitter
-        with suppress(OSError):
-            if not (
-                self._files.has_data() or self._files.is_bootstrapping or self.serving.is_set()
-            ):
-                self._join_timeout_s *= 2
-                self._warn("etcd_join_stalled", "a member does not respond; starting etcd again")
+        async def watch() -> None:
+            nonlocal is_wanted
+            is_wanted = not self._is_joining or await self._finish_join()
+            if is_wanted:
+                await self._serve()
+            with suppress(ProcessLookupError):
                 process.kill()
+
+        try:
+            async with running_etcd(self._program, options, self._credentials) as process:
+                self.pid = process.pid
+                async with background(watch):
+                    await read_log(process, diagnosis)
+        finally:
+            self.serving.clear()
+            self.pid = 0
+        if is_wanted:
+            await self._record_exit(diagnosis, process.returncode, ran_s=clock() - started_s)
+        if self._is_joining:
+            await self._withdraw()
 
     async def _record_exit(
         self, diagnosis: ExitDiagnosis, code: int | None, *, ran_s: float
@@ -333,52 +446,28 @@ class LocalMember:
         if ran_s >= STEADY_S:
             self._retry_s = RETRY_MIN_S
         self._has_exited = True
-        ports = [self._own.port + offset for offset in (CLIENT_OFFSET, MEMBER_OFFSET)]
-        host = _listen_host(self._own).strip("[]")
-        problem = await asyncio.to_thread(host_problem, self._files.directory, host, ports)
+        problem = await asyncio.to_thread(self._host_problem)
         is_explained = bool(problem) or diagnosis.is_external(code)
         self._failures.note_exit(ran_s=ran_s, is_explained=is_explained)
         self._warn("etcd_ended", "; ".join(filter(None, (problem, diagnosis.cause))), code=code)
+        if problem or self._is_joining:
+            self.problem = problem or "etcd exits when it joins: see `etcd_ended` in the log"
 
-    def _options(self, authority: int, chain: int) -> list[str]:
-        own = self._own
-        listening = _listen_host(own)
-        trusted, proof = (f"/proc/self/fd/{number}" for number in (authority, chain))
-        options = [
-            f"--name={own}",
-            f"--data-dir={self._files.data}",
-            f"--listen-client-urls={own.client_url.replace(own.bracketed, listening, 1)}",
-            f"--advertise-client-urls={own.client_url}",
-            f"--listen-peer-urls={own.member_url.replace(own.bracketed, listening, 1)}",
-            f"--initial-advertise-peer-urls={own.member_url}",
-            "--initial-cluster-token=objstore",
-            "--pre-vote=true",
-            f"--heartbeat-interval={_HEARTBEAT_MS}",
-            f"--election-timeout={_ELECTION_MS}",
-            "--auto-compaction-retention=1",
-            "--logger=zap",
-            "--log-level=warn",
-            self._program.skip_san_option,
-        ]
-        for prefix in ("", "peer-"):
-            options += [
-                f"--{prefix}trusted-ca-file={trusted}",
-                f"--{prefix}cert-file={proof}",
-                f"--{prefix}key-file={proof}",
-                f"--{prefix}client-cert-auth=true",
-            ]
-        return options
-
-    async def _await_service(self) -> None:
+    async def _serve(self) -> None:
         """Wait until the local etcd serves a quorum read, and set `serving`.
 
-        Then, until cancelled, periodically correct the member's URL in etcd's member list and recreate the ballast files, which
-        reserve disk space for etcd.
+        Then, until cancelled, periodically correct the member's URL in etcd's member list, maintain its database, and recreate
+        the ballast files, which reserve disk space for etcd.
         """
-        with self._client([self._own]) as client:
+        self._is_joining, self.problem = False, ""
+        directory = self._files.directory
+        with (
+            self._client([self._own]) as client,
+            self._client([self._own], maintenance.CALL_S) as patient,
+        ):
             while True:
                 with suppress(Unavailable):
-                    await _quorum_read(client)
+                    await quorum_read(client)
                     await correct_address(client, self._own)
                     break
                 await asyncio.sleep(RETRY_MIN_S)
@@ -386,64 +475,22 @@ class LocalMember:
             self._last_warning = None
             self.serving.set()
             _log.info("etcd_serves", member=str(self._own))
+            upkeep = maintenance.Maintenance(patient, directory, random.Random())  # noqa: S311 - jitter
             for checks in count(1):
-                await asyncio.sleep(_ADDRESS_CHECK_S)
+                with suppress(Unavailable, OSError):
+                    await upkeep.check()
+                await asyncio.sleep(_CHECK_S)
                 if checks % _CHECKS_PER_BALLAST == 0:
-                    await asyncio.to_thread(hold_ballast, self._files.directory)
+                    await asyncio.to_thread(hold_ballast, directory)
                 with suppress(Unavailable):
                     await correct_address(client, self._own)
 
-    def _warn(self, event: str, cause: object, **more: object) -> None:
-        """Log why the member is not running, unless the last warning gave the same reason."""
-        if self._last_warning != (event, cause):
-            self._last_warning = (event, cause)
-            _log.warning(event, cause=cause, **more)
+    def _fail(self, event: str, problem: str) -> None:
+        self.problem = problem
+        self._warn(event, problem)
 
-
-async def _quorum_read(client: EtcdClient) -> None:
-    await client.read("/v3/kv/range", {"key": b"objstore/"}, RangeReply)
-
-
-async def _read_log(process: asyncio.subprocess.Process, diagnosis: ExitDiagnosis) -> None:
-    """Drain etcd's stderr, so that it never blocks on the pipe, and pass each line to the exit diagnosis."""
-    if process.stderr is None:
-        return
-    rest = b""
-    while data := await process.stderr.read(65_536):
-        *lines, rest = (rest[-65_536:] + data).split(b"\n")
-        for line in lines:
-            diagnosis.feed(line)
-
-
-async def _stop(process: asyncio.subprocess.Process) -> None:
-    if process.returncode is not None:
-        return
-    process.terminate()
-    try:
-        await asyncio.wait_for(asyncio.shield(process.wait()), STOP_TIMEOUT_S)
-    except TimeoutError:
-        process.kill()
-        await process.wait()
-
-
-@contextmanager
-def _in_memory(*contents: bytes) -> Iterator[tuple[int, ...]]:
-    """Yield descriptors of in-memory files with these contents, so that TLS private keys are never written to a drive."""
-    descriptors: list[int] = []
-    try:
-        for content in contents:
-            descriptors.append(machine.shared_memory(len(content)))
-            os.pwrite(descriptors[-1], content, 0)
-        yield tuple(descriptors)
-    finally:
-        for descriptor in descriptors:
-            os.close(descriptor)
-
-
-def _listen_host(node: NodeAddress) -> str:
-    """Return the host of etcd's listen URLs, which must be an IP address."""
-    try:
-        ip_address(node.host)
-    except ValueError:
-        return "0.0.0.0"  # noqa: S104 - a name can resolve to any interface
-    return node.bracketed
+    def _warn(self, event: str, cause: object, *, is_routine: bool = False, **more: object) -> None:
+        """Log why the member is not running, unless the last message gave the same reason."""
+        if self._last_warning != (event, cause, more):
+            self._last_warning = (event, cause, more)
+            (_log.info if is_routine else _log.warning)(event, cause=cause, **more)

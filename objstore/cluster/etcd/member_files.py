@@ -42,6 +42,11 @@ class MemberFiles:
         return self._bootstrap.exists()
 
     @property
+    def is_joining(self) -> bool:
+        """Whether the member has begun to join an existing etcd cluster, and has not yet served its first quorum read."""
+        return self._joining.exists()
+
+    @property
     def has_served(self) -> bool:
         """Whether the member has served a quorum read since it bootstrapped or joined."""
         return not (self._bootstrap.exists() or self._joining.exists())
@@ -102,8 +107,10 @@ class MemberFiles:
     def set_aside(self) -> None:
         """Move etcd's data directory to `lost/`, where an operator can inspect it. This replaces an earlier `lost/`.
 
-        Exception: data from an unfinished bootstrap or join never replaces an earlier `lost/`, and is deleted instead.
+        Exception: data from an unfinished bootstrap never replaces an earlier `lost/`, and that of a learner is always deleted.
         """
+        if self.is_joining and self.data.exists():
+            rmtree(self.data)
         if self.data.exists():
             if self.lost.exists():
                 rmtree(self.lost if self.has_served else self.data)

@@ -1,8 +1,8 @@
 """Membership changes in etcd: adds a blank node to an existing cluster, removes members and updates their addresses.
 
 A member that lost its drive is still listed, under an ID that it can never use again, so it is removed and added again. A listed
-member that has never run, because it missed the bootstrap, simply starts. No member is added if the target size is already
-reached: a dead member must first be removed explicitly.
+member that has never run, because it missed the bootstrap, simply starts. Every other member is added as a learner, which
+has no vote, so a member that fails to start cannot cost etcd its quorum.
 
 etcd does not detect that a member's address has changed. The member keeps working over the connections that it opens itself. But
 it is cut off when it needs a snapshot, or when two members have both changed address. So each member updates its address after it
@@ -11,21 +11,32 @@ starts.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 from urllib.parse import urlsplit
 
 from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.initial_members import MEMBER_OFFSET, NodeAddress
-from objstore.cluster.etcd.messages import DeleteReply, MemberInfo, MembersReply, StatusReply
+from objstore.cluster.etcd.initial_members import MEMBER_OFFSET, MemberReport, NodeAddress
+from objstore.cluster.etcd.messages import (
+    DeleteReply,
+    MemberInfo,
+    MembersReply,
+    RangeReply,
+    StatusReply,
+)
 from objstore.model.errors import Unavailable
 
 __all__ = [
-    "add_member",
+    "add_learner",
     "correct_address",
+    "entry_of",
+    "is_postponed",
     "list_members",
     "member_nodes",
+    "promote",
+    "quorum_read",
+    "remove_abandoned_learners",
     "remove_member",
     "step_down",
 ]
@@ -36,6 +47,19 @@ _UPDATE: Final = "/v3/cluster/member/update"
 _REMOVE: Final = "/v3/cluster/member/remove"
 _STATUS: Final = "/v3/maintenance/status"
 _TRANSFER: Final = "/v3/maintenance/transfer-leadership"
+_PROMOTE: Final = "/v3/cluster/member/promote"
+_BUSY: Final = "another node is joining etcd"
+
+ReportsOf = Callable[[Sequence[NodeAddress]], Awaitable[Mapping[NodeAddress, MemberReport]]]
+
+
+async def quorum_read(client: EtcdClient) -> None:
+    """Raise `Unavailable` unless etcd has a quorum. Afterwards, the member list of the same server is current."""
+    await client.read("/v3/kv/range", {"key": b"objstore/"}, RangeReply)
+
+
+def entry_of(members: Sequence[MemberInfo], node: NodeAddress) -> MemberInfo | None:
+    return next((each for each in members if node.member_url in each.urls), None)
 
 
 async def list_members(client: EtcdClient) -> list[MemberInfo]:
@@ -44,9 +68,13 @@ async def list_members(client: EtcdClient) -> list[MemberInfo]:
 
 
 async def member_nodes(client: EtcdClient) -> list[NodeAddress]:
-    """Return the RPC address of every node in etcd's member list. Raises `Unavailable`."""
-    urls = [urlsplit(member.urls[0]) for member in await list_members(client)]
-    return [NodeAddress(url.hostname or "", (url.port or 0) - MEMBER_OFFSET) for url in urls]
+    """Return the RPC address of every node whose member has a vote. Raises `Unavailable`."""
+    return [_node_of(member) for member in await list_members(client) if not member.is_learner]
+
+
+def _node_of(member: MemberInfo) -> NodeAddress:
+    url = urlsplit(member.urls[0])
+    return NodeAddress(url.hostname or "", (url.port or 0) - MEMBER_OFFSET)
 
 
 async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
@@ -97,32 +125,48 @@ async def remove_member(client: EtcdClient, member: MemberInfo) -> None:
     await client.write(_REMOVE, {"ID": str(member.id)}, DeleteReply)
 
 
-async def add_member(
-    client: EtcdClient, node: NodeAddress, *, members_max: int, is_replacement: bool = False
-) -> str:
-    """Add a node that has no etcd data to the etcd cluster, and return the `--initial-cluster` value to start it with.
+async def add_learner(client: EtcdClient, node: NodeAddress) -> str:
+    """Add a node that has no etcd data as a learner, and return the `--initial-cluster` value to start it with.
 
-    If etcd already lists the node, the old entry is removed first. But an entry whose member never started is reused, unless
-    `is_replacement` is set. Return an empty string if adding the node would exceed `members_max` members. If this raises
-    `Unavailable`, call it again to resume the change.
+    If etcd already lists the node, the old entry is removed first. But a voter that has never started is reused, because etcd
+    may have no quorum without it. If this raises `Unavailable`, call it again to resume the change.
     """
     members = await list_members(client)
-    own = next((each for each in members if node.member_url in each.urls), None)
-    if own is not None and (own.client_urls or is_replacement):
-        await remove_member(client, own)
-        members.remove(own)
-        own = None
-    if own is None:
-        if len(members) >= members_max:
-            return ""
-        await client.write(_ADD, {"peerURLs": [node.member_url]}, DeleteReply)
-        members = await list_members(client)
-        if len(members) > members_max:  # Another node was added at the same time.
-            added = [each for each in members if node.member_url in each.urls]
-            for member in added:
-                await remove_member(client, member)
-            return ""
+    own = entry_of(members, node)
+    if own is None or own.client_urls or own.is_learner:
+        if any(each.is_learner and each is not own for each in members):
+            raise Unavailable(_BUSY)
+        if own is not None:
+            await remove_member(client, own)
+        request = {"peerURLs": [node.member_url], "isLearner": True}
+        members = (await client.write(_ADD, request, MembersReply)).members
+        # Learners are promoted one by one, so that together they never exceed the target size.
+        if sum(each.is_learner for each in members) > 1 and (own := entry_of(members, node)):
+            await remove_member(client, own)
+            raise Unavailable(_BUSY)
     # A member that was added but has not started has no name yet, so use its URL.
     names = {url: each.name or url for each in members for url in each.urls}
     names[node.member_url] = str(node)
     return ",".join(f"{name}={url}" for url, name in names.items())
+
+
+async def promote(client: EtcdClient, learner: MemberInfo) -> None:
+    """Give a learner its vote. Raises `Unavailable` if it has not caught up."""
+    await client.write(_PROMOTE, {"ID": str(learner.id)}, DeleteReply)
+
+
+async def remove_abandoned_learners(client: EtcdClient, reports_of: ReportsOf) -> None:
+    """Remove each learner whose node has stopped joining: it blocks other joins and upgrades. Raises `Unavailable`."""
+    for member in await list_members(client):
+        if member.is_learner and not any(
+            part.is_joining for part in (await reports_of([_node_of(member)])).values()
+        ):
+            # Its node may have promoted it in the meantime.
+            await quorum_read(client)
+            if any(m.id == member.id and m.is_learner for m in await list_members(client)):
+                await remove_member(client, member)
+
+
+def is_postponed(error: Exception) -> bool:
+    """Return whether a membership change only has to wait: for another join, or until the members have been connected for 5 s."""
+    return any(words in str(error) for words in (_BUSY, "too many learner", "unhealthy cluster"))

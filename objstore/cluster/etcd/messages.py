@@ -14,6 +14,7 @@ from objstore.cluster.control.store import Change, Item
 from objstore.model.errors import CorruptRecord
 
 __all__ = [
+    "AlarmsReply",
     "Authenticated",
     "DeleteReply",
     "Failure",
@@ -110,6 +111,7 @@ class VersionReply(msgspec.Struct, frozen=True):
     """The version of one member."""
 
     etcdserver: str
+    etcdcluster: str = ""
 
 
 class MemberInfo(msgspec.Struct, frozen=True):
@@ -120,6 +122,7 @@ class MemberInfo(msgspec.Struct, frozen=True):
     urls: list[str] = msgspec.field(name="peerURLs", default_factory=list)
     client_urls: list[str] = msgspec.field(name="clientURLs", default_factory=list)
     """The URLs at which the member serves clients. Empty if it has never started, because it publishes them at startup."""
+    is_learner: bool = msgspec.field(name="isLearner", default=False)
 
 
 class MembersReply(msgspec.Struct, frozen=True):
@@ -133,6 +136,22 @@ class StatusReply(msgspec.Struct, frozen=True):
     """The response to a status request. `leader` is the ID of the etcd leader, or 0 if the responding member knows none."""
 
     leader: int = 0
+    header: Header = Header()
+    size_bytes: int = msgspec.field(name="dbSize", default=0)
+    used_bytes: int = msgspec.field(name="dbSizeInUse", default=0)
+    errors: list[str] = []
+    """Includes the alarms of all members."""
+
+
+class _Alarm(msgspec.Struct, frozen=True):
+    member_id: int = msgspec.field(name="memberID", default=0)
+    alarm: str = ""
+
+
+class AlarmsReply(msgspec.Struct, frozen=True):
+    """The active alarms."""
+
+    alarms: list[_Alarm] = []
 
 
 class Authenticated(msgspec.Struct, frozen=True):

@@ -56,11 +56,20 @@ class EtcdProgram:
         ]
 
     @property
-    def skip_san_option(self) -> str:
-        """The etcd option that accepts a member's certificate without checking that it lists the member's source IP address."""
+    def version_options(self) -> list[str]:
+        """The options that depend on the version.
+
+        A member's certificate need not list its source IP address. And etcd 3.5.1 to 3.5.19 store promoted members as learners,
+        which etcd 3.6 corrects only after it has checked the number of learners.
+        """
         major, minor = (int(part) for part in self.version.split(".")[:2])
-        prefix = "" if (major, minor) >= (3, 6) else "experimental-"
-        return f"--{prefix}peer-skip-client-san-verification"
+        if (major, minor) >= (3, 6):
+            return ["--peer-skip-client-san-verification", "--max-learners=8"]
+        return ["--experimental-peer-skip-client-san-verification"]
+
+    async def reread(self) -> EtcdProgram:
+        """Return the program that is at this path now. Raises like `find_program`."""
+        return EtcdProgram(self.path, await _version_of(str(self.path)), *self._options)
 
 
 def child_environment(environ: Mapping[str, str]) -> dict[str, str]:
@@ -81,6 +90,10 @@ async def find_program(search_path: str | None = None) -> EtcdProgram:
     found = shutil.which("etcd", path=search_path)
     if found is None:
         raise ControlStoreUnfit(_MISSING)
+    return EtcdProgram(Path(found), await _version_of(found))
+
+
+async def _version_of(found: str) -> str:
     try:
         process = await asyncio.create_subprocess_exec(
             found, "--version", env=child_environment(os.environ),
@@ -93,4 +106,4 @@ async def find_program(search_path: str | None = None) -> EtcdProgram:
     if version is None:
         raise ControlStoreUnfit("the etcd on PATH does not report its version", endpoint=found)
     check_server_version(version[1].decode("ascii", "replace"), endpoint=found)
-    return EtcdProgram(Path(found), version[1].decode("ascii"))
+    return version[1].decode("ascii")

@@ -39,7 +39,7 @@ from objstore.membership.catalog import open_catalog
 from objstore.membership.changes import RingChanges
 from objstore.membership.control_store import ClusterControl
 from objstore.membership.diagnosis import Diagnosis, Problem, shared_settings
-from objstore.membership.etcd_zones import EtcdZoneJob
+from objstore.membership.etcd_members import EtcdMembersJob
 from objstore.membership.fault_tolerance import FAULT_TOLERANCE, ToleranceHandler
 from objstore.membership.local_drives import (
     DriveOwner,
@@ -220,11 +220,14 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     leases.register(peers.router)
     retrying = RetryingControlStore(control)
     process.readiness.step = "opening the directories"
-    directories = await _open_directories(process, settings, retrying, owner)
+    is_held = etcd.node.admission is not None and await etcd.node.admission.begin()
+    directories = await _open_directories(process, settings, retrying, owner, is_held=is_held)
     register_drives(peers.router, directories)
     etcd.home.site = next(
         (site for site in directories.listed if site.directory == settings.storage.dirs[0]), None
     )
+    process.readiness.step = "joining etcd"
+    await etcd.node.await_admission()
     process.readiness.step = "opening the catalog"
     replicas = await open_catalog(
         process.stack, control, retrying, directories, peers, process.readiness
@@ -260,7 +263,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
         root_keys=root_keys,
         jobs=[
             MarkOutJob(control, peers.others, peers.views, process.clock),
-            EtcdZoneJob(control, etcd.node, etcd.membership),
+            EtcdMembersJob(control, etcd.node, etcd.membership),
             RestoredBuckets(etcd.restored_buckets, control, replicas.node.catalog, process.clock),
         ],
         notices=_notices(directories, differences, etcd.removed.notice()),
@@ -282,9 +285,11 @@ def _secrets(settings: Settings) -> Sequence[ClusterSecret]:
 
 
 async def _open_directories(
-    process: Process, settings: Settings, control: ControlStore, owner: DriveOwner
+    process: Process, settings: Settings, control: ControlStore, owner: DriveOwner, *, is_held: bool
 ) -> DataDirectories:
-    open_them = open_local_drives if settings.storage.dirs else record_gateway
+    open_them = (
+        partial(open_local_drives, is_held=is_held) if settings.storage.dirs else record_gateway
+    )
     system = TimedSystem(process.metrics.flush_seconds)
     directories = await open_them(settings, process.clock, system, control=control, owner=owner)
     process.stack.callback(directories.close)

@@ -84,6 +84,7 @@ async def join_cluster_node(
             open_cluster_control(cluster, peers, mirror, program, clock, had_part=had_replica)
         )
         etcd.report_to(readiness)
+        readiness.add_notice("etcd-member", etcd.node.notice)
         readiness.add_notice("removed", etcd.removed.notice)
         control = etcd.home.control
         stack.callback(expulsion.unfollow)

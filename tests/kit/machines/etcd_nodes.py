@@ -6,24 +6,24 @@ import asyncio
 import os
 import shutil
 import signal
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
 
+from objstore.cluster.etcd.etcd_process import MemberCredentials
 from objstore.cluster.etcd.initial_members import (
     MemberReport,
     NodeAddress,
     first_members,
     initial_cluster_option,
 )
-from objstore.cluster.etcd.local_member import LocalMember, MemberCredentials
+from objstore.cluster.etcd.local_member import LocalMember
 from objstore.cluster.etcd.program import EtcdProgram
 from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.cluster.peers.credentials import etcd_client_context, etcd_pem_files
 from objstore.cluster.peers.secret import new_secret
-from objstore.model.errors import Unavailable
 from tests.kit.machines.ports import reserved_ports
 
 __all__ = ["NODE_PORTS", "EtcdNodes"]
@@ -42,10 +42,21 @@ _BRISK: Final = (
 class _Known:
     """What the nodes know of each other: `Knowledge`."""
 
-    def __init__(
-        self, node: NodeAddress, nodes: Sequence[NodeAddress], removed: Collection[NodeAddress]
-    ) -> None:
-        self._node, self._nodes, self._removed = node, nodes, removed
+    def __init__(self, node: NodeAddress, nodes: Sequence[NodeAddress], cluster: EtcdNodes) -> None:
+        self._node, self._nodes, self._removed = node, nodes, cluster.removed
+        self.parts = cluster.parts
+
+    async def is_eligible(self) -> bool:
+        return self._node not in self._removed
+
+    async def awaits_admission(self) -> bool:
+        return False
+
+    async def admit(self) -> None:
+        """These nodes store no data."""
+
+    async def is_reachable(self, _sources: Sequence[NodeAddress]) -> bool:
+        return True
 
     async def target_size(self) -> int:
         """See `Knowledge`. The first nodes that were not removed have the seats."""
@@ -104,9 +115,9 @@ class EtcdNodes:
             node,
             program=self._program,
             proof=MemberCredentials(*etcd_pem_files([self._secret], [_HOST]), self._tls),
-            knowledge=_Known(node, nodes or self.nodes, self.removed),
+            knowledge=_Known(node, nodes or self.nodes, self),
         )
-        task = asyncio.get_running_loop().create_task(member.run(self._ask))
+        task = asyncio.get_running_loop().create_task(member.run())
         self._running[node] = (member, task)
         return member
 
@@ -140,7 +151,6 @@ class EtcdNodes:
         mark.parent.mkdir()
         mark.write_text(initial_cluster_option(self.nodes))
 
-    async def _ask(self, node: NodeAddress) -> MemberReport:
-        if node not in self._running:
-            raise Unavailable("this node does not run")
-        return self._running[node][0].part
+    async def parts(self, nodes: Sequence[NodeAddress]) -> dict[NodeAddress, MemberReport]:
+        """Return the reports of the nodes that run."""
+        return {node: self._running[node][0].part for node in nodes if node in self._running}

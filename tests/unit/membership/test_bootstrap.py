@@ -80,7 +80,7 @@ def test_a_store_that_comes_too_late_is_refused():
 def test_a_start_that_waits_says_for_what():
     """Somebody whose machines have all got new addresses would wait for ever, and look for the first node, which runs."""
     assert "the first node" in awaited("", cluster("b"))
-    assert "`objstore-node cluster recover`" in awaited(STORE, cluster("b"))
+    assert "start the other nodes" in awaited(STORE, cluster("b"))
     foreign = replace(cluster("b"), control="etcd://e:2379")
     assert awaited(STORE, foreign) == "waiting for the etcd in --control"
 

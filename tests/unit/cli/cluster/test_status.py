@@ -25,7 +25,7 @@ NODES = [
 
 def test_node_table_has_aligned_columns_and_says_why_a_node_is_unreached() -> None:
     """It is read at night, on a small screen."""
-    assert list(lines_of(NODES)) == [
+    assert list(lines_of(NODES, {})) == [
         "STATE      ADDRESS        ZONE    VERSION  CLOCK    NODE",
         "self       10.0.0.1:9002  cellar  1.0      ok       a1",
         "alive      10.0.0.2:9002  -       1.0      -61.0 s  b2",

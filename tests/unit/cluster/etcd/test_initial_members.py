@@ -13,8 +13,8 @@ from objstore.cluster.etcd.initial_members import (
     initial_cluster_option,
     missing_members,
     next_step,
-    target_size_for,
 )
+from objstore.cluster.etcd.member_plan import MemberPlan
 
 NODES = [NodeAddress(f"10.0.0.{number}", 9002) for number in range(1, 8)]
 BLANK, FOUNDING, MEMBER = MemberState.BLANK, MemberState.FOUNDING, MemberState.MEMBER
@@ -46,7 +46,7 @@ def test_node_joins_etcd_only_to_fill_a_vacancy_or_to_resume_its_own_membership(
     node, members, candidates, seats
 ):
     members, candidates = ([NODES[n] for n in numbers] for numbers in (members, candidates))
-    assert target_size_for(NODES[node], members, candidates) == seats
+    assert MemberPlan({}).target_size(NODES[node], members, candidates) == seats
 
 
 def test_etcd_with_too_few_members_to_survive_a_failure_reports_which_node_should_join():

@@ -39,9 +39,9 @@ def test_missing_or_unsupported_etcd_is_reported_with_the_remedy(tmp_path, words
 def test_supported_etcd_is_found_and_gets_the_command_line_flags_for_its_version(tmp_path):
     program = asyncio.run(find_program(program_that_says(tmp_path, "etcd Version: 3.5.28")))
     assert (program.version, program.path) == ("3.5.28", tmp_path / "etcd")
-    assert program.skip_san_option == "--experimental-peer-skip-client-san-verification"
+    assert program.version_options == ["--experimental-peer-skip-client-san-verification"]
     newer = EtcdProgram(Path("etcd"), "3.6.9")
-    assert newer.skip_san_option == "--peer-skip-client-san-verification"
+    assert "--peer-skip-client-san-verification" in newer.version_options
 
 
 def test_etcd_process_does_not_inherit_proxy_or_etcd_environment_variables():

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from objstore.cluster.etcd.initial_members import NodeAddress
-from objstore.cluster.etcd.zone_spread import ZoneSpread
+from objstore.cluster.etcd.member_plan import MemberPlan
 
 
 def settle(zones, tolerance, random):
@@ -18,7 +18,7 @@ def settle(zones, tolerance, random):
     members = {nodes[0]}
     for count in range(1, len(nodes) + 1):
         running = nodes[:count]
-        spread = ZoneSpread(dict(zip(running, zones, strict=False)), tolerance)
+        spread = MemberPlan(dict(zip(running, zones, strict=False)), tolerance)
         for _ in range(12):
             steps = [
                 n for n in running if n not in members and spread.target_size(n, members, running)
