@@ -313,7 +313,7 @@ class EtcdNode:
             return len(initial) if self.address in initial else 0
         members, plan = await self.members(), await self.plan()
         nodes = list(plan.zones) if self._can_join() else []
-        if self.control is await mirrored_level(self.control) < ETCD_ZONES.level:
+        if self.control is None or await mirrored_level(self.control) < ETCD_ZONES.level:
             plan = plan._replace(zones={})
         if not plan.target_size(self.address, members, nodes):
             return 0
