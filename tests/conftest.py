@@ -26,6 +26,7 @@ from objstore.testing import S3Server
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.machines.etcd_members import EtcdMembers
 from tests.kit.machines.etcd_process import EtcdProcess, find_etcd
+from tests.kit.machines.etcd_versions import etcd_programs
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.s3_twin.arena import quick_directory
 from tests.needs import CLIENTS_CACHE, CLIENTS_FOLDERS, TMPFS, require
@@ -112,6 +113,13 @@ def etcd_program():
     """Give the program of etcd."""
     require("etcd")
     return find_etcd()
+
+
+@pytest.fixture(scope="session")
+def etcd_versions():
+    """The etcd executables by minor version, from 3.4 to the newest."""
+    require("etcd-versions")
+    return etcd_programs()
 
 
 @pytest.fixture(scope="session")

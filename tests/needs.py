@@ -113,6 +113,13 @@ def _why_no_etcd() -> str:
     return "" if find_etcd() else "etcd 3.5.6 or later not found"
 
 
+def _why_no_etcd_versions() -> str:
+    from tests.kit.machines.etcd_versions import MINORS, etcd_programs
+
+    missing = [f"3.{minor}" for minor in MINORS if minor not in etcd_programs()]
+    return f"etcd {' and '.join(missing)} not found" if missing else ""
+
+
 def _why_no_release() -> str:
     if missing := programs("git", "tar")():
         return missing
@@ -192,6 +199,12 @@ NEEDS = {
         _why_no_etcd,
         "put etcd on PATH, or run `make etcd` (needs apt-get)",
         fetched_with="apt-get",
+    ),
+    "etcd-versions": Need(
+        "etcd upgrades and mixed etcd versions",
+        _why_no_etcd_versions,
+        "run `make etcd-versions` (needs Debian and Go)",
+        fetched_with="go",
     ),
     "release": Need(
         "upgrades from earlier releases",
