@@ -28,7 +28,7 @@ COVERAGE_PERCENT_MIN := 93
 unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHONWARNINGS CDPATH
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: always help run cluster test test-fast test-bytecode test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale bench-large sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs docs-site pictures vendor clients client-programs clients-all etcd fresh-machines clean
+.PHONY: always help run cluster test test-fast test-bytecode test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale bench-large sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs docs-site pictures vendor clients client-programs clients-all etcd etcd-versions fresh-machines clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
@@ -55,11 +55,11 @@ test-bytecode: setup
 	@mkdir -p results
 	$(BIN)/python -m pytest --collect-only -qq --ignore tests/tidy > results/collected.txt || { cat results/collected.txt; exit 1; }
 
-test-system: announce-test-system setup clients etcd ## Run the long tests: clusters, faults, clients, deployments, the web console
+test-system: announce-test-system setup clients etcd etcd-versions ## Run the long tests: clusters, faults, clients, deployments, the web console
 	$(PYTEST) -m "system and not extended"
 	@echo 'make test-system: passed. The extended tests were not run: use `make test-extended`.'
 
-test-extended: setup clients etcd ## Run the slower variants of the cluster, drive and protocol tests, which CI runs on a schedule
+test-extended: setup clients etcd etcd-versions ## Run the slower variants of the cluster, drive and protocol tests, which CI runs on a schedule
 	$(PYTEST) -m extended
 
 check: ## Run the CI pipeline: the manual, the wheel, `make run` on fresh machines, both test tiers
@@ -127,6 +127,10 @@ clients-all: clients $(patsubst requirements/%.lock,.venv-%/.objstore-stamp,$(wi
 
 etcd: setup ## Download etcd into .tools/ unless it is installed
 	@$(BIN)/python tools/etcd.py
+
+# With the lowest priority, so that CI can compile etcd while the fast tests leave a core idle.
+etcd-versions: setup ## Put etcd 3.4 to 3.7 into .tools/etcd/ for the system tests (needs Debian and Go)
+	@nice -n 19 $(BIN)/python tools/etcd.py versions
 
 build: setup ## Build the wheel into dist/
 	rm -rf dist

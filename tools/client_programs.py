@@ -82,6 +82,8 @@ GO_COMMANDS = {
     "restic": "github.com/restic/restic/cmd/restic@v0.18.1",
 }
 """Programs that are compiled from the Go module proxy: their newest releases, beside the old ones of the distribution."""
+QUICK_GO_BUILD = ("-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w")
+"""No optimization and no debug information. With equal flags, all programs share their compiled libraries in Go's cache."""
 COMMAND_S = 1800
 SERVICE_POLICY = Path("/usr/sbin/policy-rc.d")
 _MAVEN = threading.Lock()
@@ -192,10 +194,15 @@ def build_javascript(sources: Path, folder: Path) -> None:
 
 def build_go(sources: Path, folder: Path) -> None:
     """Compile the program with the modules of go.sum."""
+    compile_go(sources, ".", folder / "client")
+
+
+def compile_go(sources: Path, package: str, output: Path) -> None:
+    """Compile a package with the modules that go.mod and go.sum in `sources` pin."""
     _need("go")
-    settings = {"GOTOOLCHAIN": "local", "GOWORK": "off", "CGO_ENABLED": "0"}
-    command = ["go", "build", "-mod=readonly", "-buildvcs=false", "-o", str(folder / "client"), "."]
-    _run(command, sources, settings)
+    settings = {"GOTOOLCHAIN": "local", "GOWORK": "off", "CGO_ENABLED": "0", "GOGC": "400"}
+    command = ["go", "build", "-mod=readonly", "-buildvcs=false", *QUICK_GO_BUILD]
+    _run([*command, "-o", str(output), package], sources, settings)
 
 
 def fetch_jars(sources: Path, folder: Path) -> None:

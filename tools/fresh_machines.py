@@ -200,12 +200,12 @@ def make_tarballs(releases: list[str]) -> None:
             file.rename(tarball(release))
 
 
-def sources(release: str) -> list[str]:
+def sources(release: str, *apt_options: str) -> list[str]:
     """Return where packages of a release come from: this machine's sources of Debian, with the name of that release."""
     here = platform.freedesktop_os_release().get("VERSION_CODENAME", "")
     form = "deb $(REPO_URI) $(RELEASE) $(COMPONENT)"
     filters = ["Created-By: Packages", "Origin: Debian"]
-    lines = _run("apt-get", "indextargets", "--format", form, *filters).splitlines()
+    lines = _run("apt-get", *apt_options, "indextargets", "--format", form, *filters).splitlines()
     found = [
         line.replace(f" {here}", f" {RELEASES[release]}") for line in lines if f" {here}" in line
     ]

@@ -13,9 +13,10 @@ MAKE = """#!/bin/sh
 echo "$@" >> "$0.calls"
 case " $* " in *" $FAILING "*) echo "$FAILING is broken"; exit 2;; esac
 """
-INSTALLATION = ("setup", "client-programs", "clients", "etcd", "needs-check")
+INSTALLATION = ("setup", "client-programs", "clients", "etcd")
 BEFORE_TESTS = (*INSTALLATION, "test-bytecode", "gates", "docs-site", "smoke")
-STEPS = (*BEFORE_TESTS, "fresh-machines", "test-fast", "test-system")
+BEFORE_SYSTEM_TESTS = (*BEFORE_TESTS, "fresh-machines", "etcd-versions", "test-fast", "needs-check")
+STEPS = (*BEFORE_SYSTEM_TESTS, "test-system")
 
 
 def run_ci(directory, *arguments: str, failing: str = "nothing") -> tuple[int, str, list[str]]:
@@ -48,9 +49,10 @@ def test_failed_step_fails_the_pipeline_and_is_shown(tmp_path, step):
     assert f"{step} is broken" in output
     assert "everything passed" not in output
     assert ("test-fast" in called) == (step not in BEFORE_TESTS)
+    assert ("test-system" in called) == (step not in BEFORE_SYSTEM_TESTS)
 
 
 def test_scheduled_pipeline_fails_with_the_extended_tests(tmp_path):
     code, _, called = run_ci(tmp_path, "extended", failing="test-extended")
     assert code != 0
-    assert {"clients-all", "needs-check", "test-system"} <= set(called)
+    assert {"clients-all", "etcd-versions", "needs-check", "test-system"} <= set(called)
