@@ -29,6 +29,11 @@ def system_rows(rows: Iterable[str], *system: str) -> list[object]:
     return [pytest.param(row, marks=pytest.mark.system) if row in system else row for row in rows]
 
 
+def extended(*values: object) -> object:
+    """Return one set of parameters of a system test that only `make test-extended` runs."""
+    return pytest.param(*values, marks=pytest.mark.extended)
+
+
 @cache
 def declares_system_tests(path: Path) -> bool:
     """Return whether a test file can contain system tests, without importing it."""

@@ -21,9 +21,8 @@ from tests.kit.clients.processes import scatter
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, extract_release, http_get
 from tests.kit.waiting import wait_until
 from tests.needs import require
+from tests.tiers import extended
 
-RELEASES_IN_CI = RELEASES[-1:]
-"""Each upgrade takes about two minutes. `test_feature_gate.py` covers the feature gate in CI."""
 BUCKET = "upgrade"
 SERVICES = "services"
 VERSIONS = {"fadf873": "0.1.0", "d37f80e8": "0.1.0", "a852f77c": "0.2.0"}
@@ -323,17 +322,17 @@ def check_release_refuses_to_start(cluster, release):
 
 @pytest.mark.system(long=True)
 @pytest.mark.parametrize(
-    "commit",
-    [
-        pytest.param(commit, marks=() if commit in RELEASES_IN_CI else pytest.mark.extended)
-        for commit in RELEASES
-    ],
+    ("commit", "checked_nodes"),
+    [(RELEASES[-1], (1,)), *(extended(commit, (0, 1, 2)) for commit in RELEASES)],
 )
-def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, tmp_path):
+def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, checked_nodes, tmp_path):
     """Every mix of versions serves S3, IAM, admin views and cluster commands, and no acknowledged write is lost.
 
     From fadf873, object lock, lifecycle rules and encryption become available with the last node, and their use prevents a
     rollback. From later releases, they work in the mixed cluster, and a node can return to the release.
+
+    `cluster check` of both versions runs after the upgrade of each of the `checked_nodes`. It is slow, so CI runs it in one
+    mixed state of the latest release. `test_feature_gate.py` covers the feature gate in CI.
     """
     require("etcd")
     require("release")
@@ -361,8 +360,9 @@ def test_rolling_upgrade_serves_requests_and_keeps_all_data(commit, tmp_path):
                 put(workload.clients[node], f"large-{node}/multipart-of-two")
                 check_iam(cluster, node, f"user-{node}", "0/extent")
                 with workload.slowed():
-                    check_commands(cluster, node, release)
-                    check_commands(cluster, (node + 1) % len(cluster.nodes), CURRENT)
+                    if node in checked_nodes:
+                        check_commands(cluster, node, release)
+                        check_commands(cluster, (node + 1) % len(cluster.nodes), CURRENT)
                     check_versions(cluster, node, CURRENT, commit)
                 if is_level_1 and node != cluster.nodes[-1]:
                     check_data_services_refused(cluster, workload.clients[node])

@@ -377,7 +377,8 @@ def tell(what):
 @pytest.mark.parametrize(
     ("count", "kind"),
     [
-        *((count, Session) for count in ([1, 3] if IMAGES < SEED_IMAGES else [1, 2, 3, 4])),
+        *((count, Session) for count in ([3] if IMAGES < SEED_IMAGES else [2, 3, 4])),
+        pytest.param(1, Session, marks=pytest.mark.extended),
         (1, SnapshotSession),
         pytest.param(3, SnapshotSession, marks=pytest.mark.extended),
     ],

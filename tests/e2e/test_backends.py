@@ -164,7 +164,9 @@ def code(tmp_path):
     return tmp_path
 
 
-@pytest.mark.parametrize("workers", [1, 2])
+@pytest.mark.parametrize(
+    "workers", [pytest.param(1, marks=[pytest.mark.system, pytest.mark.extended]), 2]
+)
 def test_backend(backend, workers, code):
     """The checks share one deployment, because its start takes most of the time."""
     nodes, drives = BACKENDS[backend]

@@ -1,7 +1,7 @@
 """Nodes that are killed, paused, slow, cut off or without a drive lose no acknowledged write.
 
-Each fault lasts until the cluster has reacted to it and has served the clients of the other nodes. By default the faults in
-DEFAULT_FAULTS occur once. With OBJSTORE_FAULT_SECONDS=1800 the cluster starts on the last release and is upgraded, and all
+Each fault lasts until the cluster has reacted to it and has served the clients of the other nodes. By default each fault of the
+test's parameter occurs once. With OBJSTORE_FAULT_SECONDS=1800 the cluster starts on the last release and is upgraded, and all
 faults alternate with the procedures of docs/cluster.md. OBJSTORE_SEED=17 sets their order, and OBJSTORE_FAULTS=slow,broken
 selects faults.
 """
@@ -31,6 +31,7 @@ from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.machines.mixed_cluster import extract_release, http_get
 from tests.kit.waiting import wait_until
 from tests.needs import require
+from tests.tiers import extended
 
 SECONDS = int(os.environ.get("OBJSTORE_FAULT_SECONDS", "0"))
 SEED = int(os.environ.get("OBJSTORE_SEED", "0"))
@@ -185,10 +186,11 @@ def slow(cluster, victim, _):
 
 
 ALL_FAULTS = (killed, upgraded, full, broken, cut_off, stopped, mistaken, deaf, parted, slow)
-DEFAULT_FAULTS = "full,broken,cut_off,stopped,mistaken,parted"
-SELECTED = os.environ.get("OBJSTORE_FAULTS") or ("" if SECONDS else DEFAULT_FAULTS)
-FAULTS = tuple(
-    fault for fault in ALL_FAULTS if not SELECTED or fault.__name__ in SELECTED.split(",")
+SELECTED = os.environ.get("OBJSTORE_FAULTS", "")
+RUNS = (
+    [SELECTED or ",".join(fault.__name__ for fault in ALL_FAULTS)]
+    if SELECTED or SECONDS
+    else ["full,cut_off,stopped", extended("broken,mistaken,parted")]
 )
 
 
@@ -274,10 +276,12 @@ def fault_step(fault, chance):
     return step
 
 
-def test_fault_of_one_node_loses_no_acknowledged_write(cluster, pattern, tmp_path):
+@pytest.mark.parametrize("names", RUNS)
+def test_fault_of_one_node_loses_no_acknowledged_write(cluster, names, pattern, tmp_path):
     """Every node agrees with what clients were told, and clients of the other nodes see no error."""
     chance, until = random.Random(SEED), time.monotonic() + SECONDS
-    steps, loads = [fault_step(fault, chance) for fault in FAULTS], []
+    faults = [fault for fault in ALL_FAULTS if fault.__name__ in names.split(",")]
+    steps, loads = [fault_step(fault, chance) for fault in faults], []
     if SECONDS:
         loads.append(
             start_and_upgrade(cluster, extract_release(tmp_path / "release", "d37f80e8"), pattern)

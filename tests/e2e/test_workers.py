@@ -42,6 +42,7 @@ from tests.kit.clients.processes import (
 from tests.kit.machines.files import read_if_present
 from tests.kit.machines.warm_server import WarmServer
 from tests.kit.waiting import wait_until
+from tests.tiers import extended
 
 pytestmark = pytest.mark.system
 
@@ -67,9 +68,9 @@ def client_of_new_connections(server, **keys):
     return scatter(client_of(server, **keys))
 
 
-@pytest.fixture(scope="module", params=["https", "three directories"])
+@pytest.fixture(scope="module", params=["https", extended("three directories")])
 def crew(request, tls_files, tmp_path_factory):
-    """A server of three processes."""
+    """A server of three processes. In CI, test_replicated_workers.py covers several directories."""
     tls = tls_files if request.param == "https" else None
     replicated = request.param == "three directories"
     directories = places(tmp_path_factory.mktemp("crew"), 3) if replicated else ()

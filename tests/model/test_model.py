@@ -26,6 +26,7 @@ from tests.model.rules.restore import Restore
 from tests.model.rules.snapshots import Snapshots
 from tests.model.rules.warehouses import Warehouses
 from tests.model.store import INLINE_BYTES, SHAPES
+from tests.tiers import extended
 
 pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(0)]
 
@@ -44,6 +45,10 @@ REQUESTS = [
 """Subjects whose rules take milliseconds."""
 OPERATIONS = [Healing, Damage, Backups, Restarts]
 """Subjects whose rules stop the store or read all of it."""
+ONE_DIRECTORY_IN_CI = pytest.mark.parametrize(
+    "shape", ["one", extended("four"), extended("cluster")]
+)
+"""CI runs the other shapes in `test_requests_and_operations`."""
 
 
 @pytest.fixture(params=SHAPES)
@@ -69,6 +74,7 @@ def run(campaign, subjects, sequences):
     campaign.run(chosen(subjects), sequences, int(os.environ.get("OBJSTORE_SEED", "0")))
 
 
+@ONE_DIRECTORY_IN_CI
 def test_requests(campaign, shape):
     run(campaign, REQUESTS, {"one": 100, "four": 16, "cluster": 4}[shape])
     if campaign.sequences >= 100:  # A rule that is never chosen would find nothing.
@@ -119,6 +125,7 @@ def test_warehouses(campaign):
     run(campaign, [Warehouses, Rename, Locks, Objects], 5)
 
 
+@ONE_DIRECTORY_IN_CI
 def test_replication(campaign, shape):
     """It runs apart from the other subjects, because each sequence waits about a second for its replicas."""
     run(campaign, [Replication, Rename], {"one": 4, "four": 1, "cluster": 1}[shape])
