@@ -88,6 +88,8 @@ ADDED = {
         [pack({"rebuild": HEAL_PROGRESS, "rebalance": None, "unrecoverable": 1})],
     ),
     "cluster.space": (Method, [b""], [pack(SPACE)]),
+    "etcd.reach": (Method, [pack("a:1")], [pack(True)]),
+    "etcd.versions": (Method, [b""], [pack({"a:1": "3.5.16"})]),
     "node.physical-bytes": (Method, [b""], [pack(SPACE)]),
     "jobs.move": (SizedMethod, [pack(HEAL_BATCH)], [pack([None, ["cause", 2]])]),
     "jobs.rebuild": (SizedMethod, [pack(HEAL_BATCH)], [pack([None, ["cause", 1]])]),

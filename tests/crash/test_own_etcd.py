@@ -5,23 +5,24 @@ from __future__ import annotations
 import asyncio
 import os
 import random
-import signal
 from contextlib import closing
 from dataclasses import replace
 
 import pytest
 from structlog.testing import capture_logs
 
-from objstore.cluster.etcd import local_member
+from objstore.cluster.etcd import etcd_process, local_member, maintenance
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.initial_members import MemberState, NodeAddress
-from objstore.cluster.etcd.membership import add_member, list_members
+from objstore.cluster.etcd.membership import list_members
 from objstore.cluster.etcd.messages import DeleteReply, MembersReply, StatusReply
-from objstore.cluster.etcd.program import find_program
+from objstore.cluster.etcd.program import EtcdProgram, find_program
 from objstore.cluster.etcd.store import EtcdControlStore
+from objstore.cluster.etcd.stored_state import read_state
 from objstore.membership.removal import EtcdMembership
-from objstore.model.errors import InvalidArgument, Unavailable
+from objstore.model.errors import InvalidArgument, StorageFull, Unavailable
 from tests.kit.machines.etcd_nodes import EtcdNodes
+from tests.kit.machines.etcd_versions import MINORS
 from tests.kit.waiting import until
 
 
@@ -70,37 +71,93 @@ def test_a_member_without_its_data_joins_the_others(program, tmp_path, lose):
     asyncio.run(inside())
 
 
-def test_two_members_that_join_at_the_same_moment_both_serve(program, tmp_path, monkeypatch):
-    """Each etcd asks the other for its version before it responds to requests itself, and etcd 3.4 waits for that forever."""
-    monkeypatch.setattr(local_member, "JOIN_TIMEOUT_S", 2.0)
+async def voters_and_learners(cluster):
+    with closing(EtcdClient(cluster.settings)) as client:
+        found = await patiently(lambda: list_members(client))
+    learners = sum(each.is_learner for each in found)
+    return len(found) - learners, learners
 
-    def send(members, number):
+
+def test_failed_joins_leave_a_single_member_alone_and_later_ones_succeed(
+    program, tmp_path, monkeypatch
+):
+    """As a voter, either of the failing members would end the quorum. Once they work, both join at the same moment."""
+    monkeypatch.setattr(local_member, "JOIN_TIMEOUT_S", 1.0)
+    monkeypatch.setattr(local_member, "RETRY_MAX_S", 0.5)
+    monkeypatch.setattr(etcd_process, "STOP_TIMEOUT_S", 0.1)
+    broken = tmp_path / "etcd"
+
+    def install(start):
+        script = f'#!/bin/sh\n[ "$1" = --version ] && exec {program.path} "$1"\n{start}\n'
+        (tmp_path / "new").write_text(script)
+        (tmp_path / "new").chmod(0o755)
+        (tmp_path / "new").replace(broken)
+
+    async def scenario(cluster, store):
+        first, *new = cluster.nodes
+        await cluster.start(first, [first]).serving.wait()
+        cluster.program = EtcdProgram(broken, program.version)
+        install("exit 1")
+        members = [cluster.start(node) for node in new]
+        await until(lambda: all("exits when it joins" in each.problem for each in members))
+        await store.put("a", b"1")
+        install("exec sleep 60")
+        await until(lambda: any("did not catch up" in each.problem for each in members))
+        await store.put("a", b"2")
+        assert (await voters_and_learners(cluster))[0] == 1
+        install(f'exec {program.path} "$@"')
         for member in members:
-            if member.pid:
-                os.kill(member.pid, number)
+            await member.serving.wait()
+        assert await voters_and_learners(cluster) == (3, 0)
+        assert not any(each.problem for each in members)
+
+    async def inside():
+        async with (
+            EtcdNodes(program, tmp_path, 3) as cluster,
+            EtcdControlStore(cluster.settings, jitter=random.Random(1)) as store,
+        ):
+            await scenario(cluster, store)
+
+    asyncio.run(inside())
+
+
+def test_a_full_member_frees_its_space_and_clears_the_alarm(program, tmp_path, monkeypatch):
+    monkeypatch.setattr(maintenance, "QUOTA_BYTES_MIN", 1_000_000)
+    monkeypatch.setattr(local_member, "_CHECK_S", 1.0)
+
+    async def fill(store):
+        while True:
+            await store.put("a", os.urandom(100_000))
 
     async def scenario():
-        async with EtcdNodes(program, tmp_path, 5) as cluster:
-            members = [cluster.start(node) for node in cluster.nodes]
-            for member in members:
-                await member.serving.wait()
-            joining = cluster.nodes[3:]
-            with closing(EtcdClient(cluster.settings)) as client:
-                for node in joining:
-                    await cluster.kill(node)
-                    cluster.wipe(node)
-                    await patiently(lambda node=node: add_member(client, node, members_max=5))
-            joiners = []
-            for node in joining:
-                joiners.append(cluster.start(node))
-                os.kill(await until(lambda: joiners[-1].pid, every_s=0.001), signal.SIGSTOP)
-            # The joiners wait for the member list until both have opened their ports, which precedes their database files.
-            send(members[:3], signal.SIGSTOP)
-            send(joiners, signal.SIGCONT)
-            await until(lambda: len(list(tmp_path.glob("*/data/member/snap/db"))) == 5)
-            send(members[:3], signal.SIGCONT)
-            for member in joiners:
-                await until(member.serving.is_set)
+        async with (
+            EtcdNodes(program, tmp_path, 1) as cluster,
+            EtcdControlStore(cluster.settings, jitter=random.Random(1)) as store,
+        ):
+            await cluster.start(cluster.nodes[0]).serving.wait()
+            with capture_logs() as logged:
+                with pytest.raises(StorageFull):
+                    await fill(store)
+                await until(lambda: any(each["event"] == "etcd_alarm_cleared" for each in logged))
+            await store.put("a", os.urandom(100_000))
+            assert next(tmp_path.glob("*/data/member/snap/db")).stat().st_size < 1_000_000
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("minor", MINORS)
+def test_the_database_of_a_stopped_member_reveals_version_and_members(
+    etcd_versions, tmp_path, minor
+):
+    async def scenario():
+        program = await find_program(str(etcd_versions[minor].parent))
+        async with EtcdNodes(program, tmp_path, 1) as cluster:
+            (node,) = cluster.nodes
+            await cluster.start(node).serving.wait()
+            data = tmp_path / str(node.port) / "data"
+            await until(lambda: read_state(data).cluster_version == f"3.{minor}.0")
+            await cluster.kill(node)
+        assert [each.urls for each in read_state(data).members] == [(node.member_url,)]
 
     asyncio.run(scenario())
 

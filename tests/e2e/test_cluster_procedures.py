@@ -25,4 +25,5 @@ def test_every_procedure_keeps_all_acknowledged_writes(etcd_program, tmp_path, p
         cluster.follow("Status")
         old.verify()
         load.verify()
-        assert cluster.covered == procedures().keys()
+        # tests/e2e/test_etcd_upgrade.py runs the other two.
+        assert cluster.covered == procedures().keys() - {"Upgrade etcd", "Roll back etcd"}

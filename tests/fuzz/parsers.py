@@ -29,6 +29,7 @@ from objstore.admin.replication_verify import decode_position
 from objstore.api.minio import encryption, remote_targets
 from objstore.bucket_replication.replicas import parse_listing
 from objstore.cli.admin.lifecycle_file import read_rule_file
+from objstore.cluster.etcd.stored_state import decode_state as decode_etcd_state
 from objstore.config.kms import parse_secret_keys
 from objstore.config.text import decode
 from objstore.encryption.cipher import DataKey
@@ -703,6 +704,12 @@ def fuzz_backup_catalog(data: bytes) -> None:
         unpack_catalog(drive, drive, has_rows=True)
         (drive / PACKS_NAME / MAP_NAME).write_bytes(data)
         list(read_chunks(drive / PACKS_NAME, lambda _: None))
+
+
+def fuzz_etcd_database(data: bytes) -> None:
+    """The database of a stopped etcd member: a damaged one is reported as such, and never loops."""
+    with suppress(ValueError):
+        assert decode_etcd_state(data).cluster_version.isascii()
 
 
 PARSERS: Final[dict[str, Callable[[bytes], None]]] = {

@@ -18,7 +18,7 @@ HERE = Path(__file__).resolve().parent
 CORPUS = HERE / "corpus"
 PARSERS = (
     "authorization", "aws_chunked", "backup_catalog", "checksums",
-    "ciphertext", "copy_source", "dates", "distinguished_name", "document",
+    "ciphertext", "copy_source", "dates", "distinguished_name", "document", "etcd_database",
     "feed_token", "form", "forwarded",
     "headers", "iceberg", "import_settings", "import_source", "key_file", "lifecycle", "metadata",
     "minio_body", "minio_policy", "minio_target", "notification", "object_lock", "outbound", "presigned", "ranges",

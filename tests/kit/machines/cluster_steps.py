@@ -20,7 +20,7 @@ from tests.kit.clients.key_histories import KeyHistories
 from tests.kit.machines.documented_cluster import DocumentedCluster
 from tests.kit.waiting import wait_until
 
-__all__ = ["CONFIG", "STEPS", "Workload", "start_and_upgrade"]
+__all__ = ["CONFIG", "STEPS", "Workload", "roll_back_etcd", "start_and_upgrade", "upgrade_etcd"]
 
 CONFIG: Final = Config(retries={"max_attempts": 0}, connect_timeout=10, read_timeout=60)
 """A retried call could take effect twice, which a history cannot express."""
@@ -105,6 +105,19 @@ def start_and_upgrade(
     with Workload(cluster, pattern, "old") as load:
         load.play(upgrade)
     return load
+
+
+def upgrade_etcd(cluster: DocumentedCluster, load: Workload) -> None:
+    """Install `etcd_package` everywhere. The clients of the other nodes notice nothing."""
+    for number in cluster.nodes:
+        load.begin(f"upgrade etcd on node {number}", {str(n) for n in cluster.nodes if n != number})
+        cluster.follow("Upgrade etcd", [number])
+        load.wait_for_all(_QUIET_S)
+
+
+def roll_back_etcd(cluster: DocumentedCluster, load: Workload) -> None:
+    load.begin("roll back etcd", set())
+    cluster.follow("Roll back etcd")
 
 
 def add_and_retire(cluster: DocumentedCluster, load: Workload) -> None:

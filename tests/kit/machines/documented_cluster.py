@@ -1,7 +1,7 @@
 """A cluster that is operated with the commands printed in docs/cluster.md.
 
 Each `console` block is run line by line in bash, on the node that its prompt names. Only addresses and paths are replaced.
-This module stands in for three programs of the host: `systemctl`, `scp` and `pip`.
+This module stands in for four programs of the host: `systemctl`, `scp`, `pip` and `apt`.
 """
 
 from __future__ import annotations
@@ -53,6 +53,8 @@ class DocumentedCluster(MixedCluster):
         """Additional variables of each node, from its next start on."""
         self.release: dict[int, Path] = {}
         """The nodes that run an older release, and its code."""
+        self.etcd_package = find_etcd()
+        """The executable that new nodes have, and that `apt install` installs."""
         self.covered: set[str] = set()
         self._directories = directories or [folder / f"node-{n}" for n in range(_FOUNDERS + 1)]
         for number in range(_FOUNDERS + 1):
@@ -71,6 +73,14 @@ class DocumentedCluster(MixedCluster):
         self._etc(number).mkdir(exist_ok=True)
         self.directory(number).mkdir(exist_ok=True)
         (self._etc(number) / "objstore.toml").write_text(self._localize(settings, number))
+        self.install_etcd(number)
+
+    def install_etcd(self, number: int) -> None:
+        """Replace a node's etcd executable with `etcd_package`, also while the node runs."""
+        if self.etcd_package is not None:
+            link = self._etc(number) / "etcd.new"
+            link.symlink_to(self.etcd_package)
+            link.replace(link.with_name("etcd"))
 
     def url(self, node: int) -> str:
         return f"http://{self._settings(node)['address']}"
@@ -108,11 +118,11 @@ class DocumentedCluster(MixedCluster):
             "alive",
         }
 
-    def follow(self, title: str) -> str:
-        """Run the procedure of a section, and return its output. An `each$` block runs on one node after another."""
+    def follow(self, title: str, nodes: Sequence[int] = ()) -> str:
+        """Run the procedure of a section, and return its output. An `each$` block runs on `nodes`, or all, one after another."""
         output = ""
         for block in procedures()[title]:
-            for each in sorted(self.processes) if block.startswith("each$") else [0]:
+            for each in (nodes or sorted(self.processes)) if block.startswith("each$") else [0]:
                 for prompt, _, command in (line.partition("$ ") for line in block.splitlines()):
                     number = each if prompt == "each" else int(prompt.removeprefix("node")) - 1
                     output += self._execute(number, command)
@@ -148,6 +158,8 @@ class DocumentedCluster(MixedCluster):
                 shutil.copy2(self._localize(source, number), self._localize(path, receiver))
             case ["pip", "install", "--upgrade", _]:
                 self.release.pop(number, None)
+            case ["apt", "install", *_, package] if package.startswith("etcd-server"):
+                self.install_etcd(number)
             case _:
                 done = self.shell(number, command)
                 is_warning = done.returncode == 1 and "MAY BE MISSING" in done.stdout
@@ -180,7 +192,7 @@ class DocumentedCluster(MixedCluster):
         return re.sub(r"10\.0\.0\.(\d)", lambda found: self.places.address(int(found[1]) - 1), text)
 
     def _environment(self, number: int) -> dict[str, str]:
-        programs = [Path(sys.executable).parent, *([etcd.parent] if (etcd := find_etcd()) else [])]
+        programs = [self._etc(number), Path(sys.executable).parent]
         own = {
             "PATH": os.pathsep.join([*map(str, programs), os.environ.get("PATH", "")]),
             "OBJSTORE_CONFIG": str(self._etc(number) / "objstore.toml"),

@@ -82,7 +82,8 @@ class EtcdNodes:
         self.nodes = [NodeAddress(_HOST, port) for port in ports]
         self.removed: set[NodeAddress] = set()
         """What all of them know of nodes that were taken away for good."""
-        self._program = EtcdProgram(program.path, program.version, *_BRISK)
+        self.program = program
+        """The etcd of the nodes that start from now on."""
         self._directory = directory
         self._secret = new_secret(os.urandom(32))
         self._tls = etcd_client_context([self._secret])
@@ -113,7 +114,7 @@ class EtcdNodes:
             self._directory / str(node.port),
             nodes or self.nodes,
             node,
-            program=self._program,
+            program=EtcdProgram(self.program.path, self.program.version, *_BRISK),
             proof=MemberCredentials(*etcd_pem_files([self._secret], [_HOST]), self._tls),
             knowledge=_Known(node, nodes or self.nodes, self),
         )

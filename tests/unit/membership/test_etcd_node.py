@@ -7,9 +7,11 @@ from types import SimpleNamespace
 
 import msgspec
 
+from objstore.cluster import nodes
+from objstore.cluster.control.store import Item
 from objstore.cluster.etcd.initial_members import MemberReport, MemberState
 from objstore.cluster.etcd.server_pool import ServerPool
-from objstore.cluster.nodes import GATEWAY, REMOVED, STORAGE, NodeRecord
+from objstore.cluster.nodes import GATEWAY, NEW, NODES, REMOVED, STORAGE, NodeRecord
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.roster import Roster
 from objstore.cluster.peers.secret import new_secret
@@ -37,18 +39,19 @@ class Subject:
         )
         monkeypatch.setattr("objstore.membership.etcd_node.member_nodes", self._member_nodes)
 
-    def record(self, storage, removed="", gateways=""):
+    def record(self, storage, removed="", gateways="", waiting=""):
         self.peers.roster.has_cluster = True
         self.peers.roster.records = [
             NodeRecord(
                 name,
                 f"{name}:9002",
                 roles=(GATEWAY if name in gateways else STORAGE,),
-                out=REMOVED if name in removed else "",
+                out=REMOVED if name in removed else NEW if name in waiting else "",
             )
             for name in storage + removed + gateways
         ]
         self.peers.refresh()
+        self.node.control.list = self._records
         for peer in self.peers.others:
             peer.call = lambda *_, name=peer.address[0], **__: self._part(name)
 
@@ -58,6 +61,10 @@ class Subject:
 
     async def _member_nodes(self, _client):
         return [node_address(f"{name}:9002") for name in self.members]
+
+    async def _records(self, prefix):
+        records = self.peers.roster.records if prefix == NODES else ()
+        return [Item(NODES + record.node_id, nodes._CODEC.encode(record), 1) for record in records]
 
     async def _no_items(self, _prefix):
         return []
@@ -87,6 +94,8 @@ def test_a_seat_needs_a_vacancy_a_current_record_and_a_drive(tmp_path, monkeypat
         assert await target_size() == 0
         subject.record("abc", removed="d")
         assert await target_size() == 3
+        subject.record("abcd", waiting="b")
+        assert await target_size() == 0
 
     asyncio.run(scenario())
 

@@ -51,3 +51,13 @@ def test_no_zone_gets_a_majority_of_the_etcd_members_if_that_is_avoidable(tolera
 
 def test_five_etcd_members_are_spread_over_five_zones_even_if_some_zones_have_more_nodes():
     assert sorted(settle("aabbcde", 2, Random(0))) == list("abcde")
+
+
+def test_a_node_without_data_gets_no_member_and_a_drained_one_is_replaced_first():
+    a, b, c, d = nodes = [NodeAddress(name, 1) for name in "abcd"]
+    zones = dict.fromkeys(nodes, "")
+    assert MemberPlan(zones, idle=[b, c, d]).target_size(b, [a], nodes) == 0
+    draining = MemberPlan(zones, idle=[c], drained=[c])
+    assert draining.surplus([a, b, c], nodes) is None
+    assert draining.target_size(d, [a, b, c], nodes) == 4
+    assert draining.surplus(nodes, nodes) == c
