@@ -5,7 +5,7 @@ applied entry was saved separately from the data. 3.5.6 and 3.4.22 fix this. An 
 server is rejected before the first read.
 
 Before 3.4.42, 3.5.28 and 3.6.9, a server whose process was paused can return a stale read. This is harmless here, because every
-write that matters is a compare-and-set. Linux distributions ship such versions, so they are accepted with a warning.
+write that matters is a compare-and-set. Debian 13, and so the container image, has such a version, and it gets no warning.
 """
 
 from __future__ import annotations
@@ -22,8 +22,6 @@ _MAJOR: Final = 3
 _MINIMUM: Final = (3, 4, 22)
 _FIRST_GOOD: Final = {(3, 4): 22, (3, 5): 6}
 """For each minor version of etcd, the first patch release whose members cannot diverge after a crash."""
-_FIRST_CURRENT: Final = {(3, 4): 42, (3, 5): 28, (3, 6): 9}
-"""For each minor version of etcd, the first patch release that cannot return stale reads after a process pause."""
 
 
 def check_server_version(version: str, *, endpoint: str) -> None:
@@ -49,9 +47,7 @@ def check_server_version(version: str, *, endpoint: str) -> None:
 
 
 def known_fault(version: str) -> str:
-    """Return a warning message if this supported etcd version has a known bug, or else an empty string."""
-    major, minor, patch = (int(number) for number in version.partition("+")[0].split("."))
-    fixed_in = _FIRST_CURRENT.get((major, minor), 0)
-    if patch >= fixed_in:
+    """Return a warning if the etcd project no longer maintains this accepted version, or else an empty string."""
+    if not version.startswith("3.4."):
         return ""
-    return f"this etcd version can return stale reads after a process pause; install {major}.{minor}.{fixed_in} or later"
+    return "etcd 3.4 is past its end of support: upgrade to etcd 3.5, which Debian 13 and the container image have"

@@ -34,19 +34,12 @@ def test_prereleases_and_other_major_versions_are_rejected(version):
         check_server_version(version, endpoint="e")
 
 
-@pytest.mark.parametrize(
-    ("version", "newer"),
-    [
-        ("3.4.23", "3.4.42"),
-        ("3.4.42", ""),
-        ("3.5.27+git.1", "3.5.28"),
-        ("3.5.28", ""),
-        ("3.6.8", "3.6.9"),
-        ("3.6.9", ""),
-        ("3.7.0", ""),
-    ],
-)
-def test_versions_with_the_stale_read_bug_get_a_warning(version, newer):
-    """Distributions ship them, so they are accepted."""
-    assert (f"install {newer} or later" in known_fault(version)) == bool(newer)
-    assert bool(known_fault(version)) == bool(newer)
+@pytest.mark.parametrize("version", ["3.4.23", "3.4.42+git.1"])
+def test_a_version_without_support_is_advised_to_take_the_next_minor_version(version):
+    assert "upgrade to etcd 3.5" in known_fault(version)
+
+
+@pytest.mark.parametrize("version", ["3.5.16", "3.5.27+git.1", "3.6.8", "3.7.0"])
+def test_a_maintained_version_gets_no_warning(version):
+    """The container image has 3.5.16, and its users cannot install another."""
+    assert not known_fault(version)
