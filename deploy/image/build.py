@@ -25,6 +25,8 @@ import package_sources  # noqa: E402 - a script has no package, so the line abov
 VERSION = runpy.run_path(str(ROOT / "objstore" / "__init__.py"))["__version__"]
 PIP_SETTINGS = ("index-url", "extra-index-url", "trusted-host", "proxy", "timeout", "retries")
 """The settings that work inside a container, because they name no local file."""
+PACKAGE_BASE = "docker.io/library/debian:12-slim"
+"""The default base of the package. The Containerfile names that of the image."""
 
 
 def base_image(engine: str, base: str) -> str:
@@ -79,8 +81,8 @@ def main() -> int:
     if Path(engine).name == "podman":
         options += ["--format", "docker"]  # the OCI format drops HEALTHCHECK
     try:
-        if chosen.base:
-            options += ["--build-arg", f"BASE={base_image(engine, chosen.base)}"]
+        if base := chosen.base or (chosen.target == "deb" and PACKAGE_BASE):
+            options += ["--build-arg", f"BASE={base_image(engine, base)}"]
         with tempfile.TemporaryDirectory() as secrets:
             options += index_options(Path(secrets))
             subprocess.run([engine, "build", *options, *extra, str(ROOT)], check=True)

@@ -17,6 +17,7 @@ import hashlib
 import os
 import subprocess
 import sys
+import tempfile
 import uuid
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, contextmanager
@@ -27,7 +28,8 @@ from tests.needs import require
 
 ROOT = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "objstore-containers"
-RELEASE = "12"
+RELEASE = "13"
+"""The Debian release of the image."""
 INPUTS = ("objstore", "deploy/image", "requirements", "pyproject.toml")
 TIMEOUT_S = 300
 # These settings also work without systemd, with hybrid cgroups, and where limits cannot be raised.
@@ -83,16 +85,15 @@ def podman(*arguments: object, check: bool = True):
     return run("podman", *arguments, check=check)
 
 
-def base_archive() -> str:
-    """Return the root filesystem that images are built on. `OBJSTORE_IMAGE_BASE` names another archive."""
+def base_archive(release: str = RELEASE) -> str:
+    """Return the root filesystem that images are built on. `OBJSTORE_IMAGE_BASE` replaces that of `RELEASE`."""
+    if release == RELEASE and (archive := os.environ.get("OBJSTORE_IMAGE_BASE")):
+        return archive
     script = (
         f"import sys; sys.path.insert(0, {str(ROOT / 'tools')!r}); import fresh_machines as fresh;"
-        f"fresh.make_tarballs([{RELEASE!r}]); print(fresh.tarball({RELEASE!r}))"
+        f"fresh.make_tarballs([{release!r}]); print(fresh.tarball({release!r}))"
     )
-    return (
-        os.environ.get("OBJSTORE_IMAGE_BASE")
-        or run(sys.executable, "-c", script, timeout_s=900).stdout.splitlines()[-1]
-    )
+    return run(sys.executable, "-c", script, timeout_s=900).stdout.splitlines()[-1]
 
 
 @contextmanager
@@ -105,31 +106,43 @@ def _build_lock():
         yield
 
 
-def _build(target: str, *options: object) -> None:
-    script = ROOT / "deploy/image/build.py"
-    options = ("--engine", "podman", "--base", base_archive(), "--network=host", *options)
+def _build(target: str, release: str, *options: object, source: Path = ROOT) -> None:
+    script = source / "deploy/image/build.py"
+    options = ("--engine", "podman", "--base", base_archive(release), "--network=host", *options)
     run(sys.executable, script, target, *options, timeout_s=900)
 
 
 @functools.cache
-def built_image() -> str:
+def built_image(release: str = RELEASE) -> str:
     """Return the name of the image of this checkout, and build it if its inputs have changed."""
     digest = hashlib.sha256(os.environ.get("OBJSTORE_IMAGE_BASE", "").encode())
     for top in INPUTS:
         for file in sorted([ROOT / top, *(ROOT / top).rglob("*")]):
             if file.is_file() and "__pycache__" not in file.parts:
                 digest.update(bytes(file.relative_to(ROOT)) + file.read_bytes())
-    name = f"localhost/objstore:{digest.hexdigest()[:12]}"
+    name = f"localhost/objstore:{digest.hexdigest()[:12]}-debian{release}"
     with _build_lock():
         if podman("image", "exists", name, check=False).returncode:
-            _build("image", "--tag", name)
+            _build("image", release, "--tag", name)
     return name
 
 
-def built_package(directory: Path) -> Path:
+def released_image(commit: str, release: str) -> str:
+    """Return the name of the image that a released commit builds on a Debian release."""
+    require("release")
+    name = f"localhost/objstore:{commit}-debian{release}"
+    with _build_lock(), tempfile.TemporaryDirectory() as source:
+        if podman("image", "exists", name, check=False).returncode:
+            run("git", "-C", ROOT, "archive", f"--output={source}/source.tar", commit)
+            run("tar", "--extract", "--file", f"{source}/source.tar", "--directory", source)
+            _build("image", release, "--tag", name, source=Path(source))
+    return name
+
+
+def built_package(directory: Path, release: str) -> Path:
     """Build the Debian package of this checkout into a directory."""
     with _build_lock():
-        _build("deb", "--output", directory)
+        _build("deb", release, "--output", directory)
     (package,) = directory.glob("objstore_*.deb")
     return package
 

@@ -43,17 +43,20 @@ StandardOutput=file:/check/log
 """
 
 
-def test_the_package_serves_and_keeps_its_data_when_it_is_purged(tmp_path) -> None:
-    package = built_package(tmp_path / "dist")
+# The package for Debian 13 shares its layers with the image. Debian 12 needs a build of its own.
+@pytest.mark.parametrize("release", ["13", pytest.param("12", marks=pytest.mark.extended)])
+def test_the_package_serves_and_keeps_its_data_when_it_is_purged(tmp_path, release) -> None:
+    package = built_package(tmp_path / "dist", release)
+    assert f"+debian{release}_" in package.name
     options = ["--rm", "--network=none", "--timeout=280", f"--volume={package}:/objstore.deb:ro"]
-    podman("run", *options, built_image(), "sh", "-euxc", WITHOUT_SYSTEMD)
+    podman("run", *options, built_image(release), "sh", "-euxc", WITHOUT_SYSTEMD)
     if os.environ.get("OBJSTORE_BOOT"):
-        check_on_a_booted_system(package, tmp_path / "system")
+        check_on_a_booted_system(package, tmp_path / "system", release)
 
 
-def check_on_a_booted_system(package: Path, system: Path) -> None:
+def check_on_a_booted_system(package: Path, system: Path, release: str) -> None:
     (system / "check").mkdir(parents=True)
-    run("tar", "--extract", "--file", base_archive(), "--directory", system)
+    run("tar", "--extract", "--file", base_archive(release), "--directory", system)
     shutil.copy(package, system / "check/objstore.deb")
     shutil.copy(Path(__file__).with_name("debian_check.sh"), system / "check")
     (system / "etc/systemd/system").mkdir(parents=True, exist_ok=True)
