@@ -120,7 +120,8 @@ class Drive(Protocol):
         """Durably hard-link existing shards under new IDs, without reading their data. Each directory is synced once per batch.
 
         Deleting or repairing a shard under one ID never affects its other IDs. The call is idempotent. After an error, any link
-        may or may not exist. Raises `ShardMissing` if a shard cannot be linked (one in the trash, for example), or `StorageFull`.
+        may or may not exist. Raises `ShardMissing` if a source is missing, in the trash or at its limit of links,
+        `StorageFull`, or `DriveUnavailable` after an I/O error.
         If the source is the origin itself and is missing, the drive may use a written shard of that origin instead.
         """
         ...

@@ -81,6 +81,7 @@ __all__ = ["ShardDirectory"]
 
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 _NO_NOWAIT_READS: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
+_NOT_LINKABLE: Final = (errno.ENOENT, errno.EMLINK, errno.EXDEV, errno.EPERM, errno.EOPNOTSUPP)
 _NO_MORE_FILES: Final = (errno.EMFILE, errno.ENFILE)
 _CACHED_READ_BYTES_MAX: Final = 1 * MIB
 """The size of the largest page cache read that runs directly on the event loop. Larger reads run on a drive thread.
@@ -224,10 +225,9 @@ class ShardDirectory:
             raise
 
     def link(self, links: Sequence[ShardLink]) -> None:
-        """Durably hard-link existing shards under new IDs. Raises `ShardMissing` if a link cannot be created.
+        """Durably hard-link existing shards under new IDs. Raises `ShardMissing` if a source is gone or accepts no more links.
 
-        Such a failure does not count as a drive error, because it also occurs on a healthy drive: the source shard may have been
-        deleted, or may have the filesystem's maximum number of links.
+        Any other failure counts as a drive error, but leaves the drive online, because only the source file may be damaged.
         """
         self._check_space(0)
         changed: dict[Path, None] = {}
@@ -245,10 +245,11 @@ class ShardDirectory:
             for parent in changed:
                 self._sync_directory(parent)
         except OSError as error:
+            if error.errno not in _NOT_LINKABLE:
+                raise self._translated(error) from error
             self.check_in_service()
-            reason = error.strerror or str(error)
             raise ShardMissing(
-                "shard cannot be linked", drive=self._drive_id, reason=reason
+                "shard cannot be linked", drive=self._drive_id, reason=error.strerror or str(error)
             ) from error
 
     def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:

@@ -9,7 +9,7 @@ from itertools import count, permutations
 
 import pytest
 
-from objstore.model.errors import CorruptShard, ShardMissing, StorageFull
+from objstore.model.errors import CorruptShard, DriveUnavailable, ShardMissing, StorageFull
 from objstore.model.instant import Instant
 from objstore.model.names import DataId, DriveId, linked_data_id
 from objstore.storage import origins
@@ -133,6 +133,29 @@ def test_names_share_a_second_file_at_the_limit_of_links(root, name):
 
     serve(root, Limited()).write([*map(name, range(1, 11))])
     assert len(files(root)) == 2
+
+
+@pytest.mark.parametrize(
+    ("code", "expected", "errors_count"),
+    [
+        (errno.EMLINK, ShardMissing, 0),
+        (errno.EOPNOTSUPP, ShardMissing, 0),
+        (errno.ENOSPC, StorageFull, 0),
+        (errno.EIO, DriveUnavailable, 1),
+        (errno.EROFS, DriveUnavailable, 1),
+        (errno.EACCES, DriveUnavailable, 1),
+    ],
+)
+def test_a_failed_link_reports_its_cause(root, name, code, expected, errors_count):
+    class Failing(System):
+        def link(self, source, path):
+            raise OSError(code, os.strerror(code))
+
+    serve(root).write([name(0)])
+    drive = serve(root, Failing())
+    with pytest.raises(expected):
+        drive.link([tuple(ids(name(0), name(1)))])
+    assert (drive.usage().errors_count, drive.failure) == (errors_count, "")
 
 
 def test_a_link_to_a_missing_origin_uses_a_written_name(root, name):
