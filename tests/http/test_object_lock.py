@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import hashlib
 from base64 import b64encode
+from functools import partial
 
 import anyio
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+from objstore.config.settings import KmsSettings
 from objstore.model.instant import MS_PER_DAY as DAY
 from objstore.s3.object_lock import date_text
 from tests.http.conftest import START_MS, open_web
@@ -370,6 +372,28 @@ def test_far_dates_are_kept_and_bad_input_stores_nothing(run):
             assert (await box.ask("GET", "k", "retention")).element("RetainUntilDate") == shown
 
     run(story, buckets=())
+
+
+def test_a_clock_jump_does_not_allow_the_reencryption_of_a_locked_version(tmp_path):
+    clock = MachineClock(START_MS)
+    arn = "<KMSKeyArn>arn:aws:kms:us-east-1:111122223333:key/app</KMSKeyArn>"
+    body = f"<ObjectEncryption><SSE-KMS>{arn}</SSE-KMS></ObjectEncryption>".encode()
+
+    async def story():
+        kms = KmsSettings(kms_keys=("app",))
+        async with open_web(tmp_path, clock=clock, buckets=(), kms=kms) as web:
+            await locked_box(web, "<Mode>COMPLIANCE</Mode><Days>1</Days>")
+            headers = [("x-amz-server-side-encryption", "AES256"), md5(b"")]
+            assert (await web.ask("PUT", "/box/k", headers=headers)).status == 200
+            update = partial(
+                web.ask, "PUT", "/box/k", [("encryption", "")], body=body, headers=[md5(body)]
+            )
+            clock.jump(10 * DAY)
+            assert (await update()).code == "AccessDenied"
+            clock.run(2 * DAY)
+            assert (await update()).status == 200
+
+    anyio.run(story)
 
 
 def test_a_clock_jump_releases_nothing_and_shortens_no_default(tmp_path):

@@ -17,6 +17,7 @@ from objstore.metadata.state_machine.commands import (
     MergeVersion,
     PutVersion,
     RenameKey,
+    RewrapKey,
     SetRetention,
 )
 from objstore.model.errors import ObjectLocked
@@ -63,7 +64,15 @@ class LockedBuckets:
             return self._write(submit, bucket, key, command)
         if isinstance(command, DeleteVersion | SetRetention):
             return self._release(submit, bucket, key, command)
+        if isinstance(command, RewrapKey):
+            return self._rewrap(submit, bucket, key, command)
         return submit(bucket, key, command)
+
+    async def _rewrap(
+        self, submit: _Submit, bucket: BucketRecord, key: ObjectKey, command: RewrapKey
+    ) -> CommandResult:
+        """The catalog uses the time of this command only to check the lock."""
+        return await submit(bucket, key, replace(command, at=(await self._trusted_time()).earliest))
 
     async def _write(
         self,
