@@ -20,7 +20,7 @@ from objstore.metadata.sqlite.extent_owners import Owner
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS, WRONG_INLINE_ID
 from objstore.metadata.sqlite.superseded import snapshots_of
-from objstore.model.errors import CorruptRecord, DriveUnavailable
+from objstore.model.errors import CorruptRecord, DriveUnavailable, StorageFull
 from objstore.model.names import BucketId, DriveId
 from objstore.observability.metrics import Totals
 
@@ -153,7 +153,7 @@ class LocalScrub:
             async with asyncio.timeout(_WRITE_TIMEOUT_S):
                 store = self._store(patch.address.drive)
                 is_written = await store.between_rounds(write)
-        except TimeoutError as error:
+        except (TimeoutError, StorageFull) as error:
             raise DriveUnavailable("the catalog replica does not respond") from error
         if is_written and self._host is not None:
             self._host.note_repaired(store, patch.address.partition)

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from objstore.consensus import PartitionLog, ReplicaId, Role
 from objstore.metadata.replicas.host import ReplicaHost
+from objstore.model.errors import DriveUnavailable, StorageFull
 from objstore.model.names import PartitionId
 
 __all__ = ["SAMPLE_GAP_S", "ReplicaProgress", "can_do_without", "holds_everything", "read_progress"]
@@ -89,7 +90,7 @@ async def read_progress(
             try:
                 async with asyncio.timeout(RESPONSE_S):
                     found |= await store.inspect_logs(partial(_progress_in, served))
-            except TimeoutError:
+            except (TimeoutError, DriveUnavailable, StorageFull):
                 return None
     return found if found.keys() >= set(partitions) else None
 

@@ -158,11 +158,11 @@ class InspectLogs(msgspec.Struct, frozen=True):
     inspect: Callable[[Mapping[PartitionId, PartitionLog]], None]
 
 
-SentOnce: TypeAlias = Bootstrap | Force | Rejoined | Resume | SnapshotRead | SnapshotRoundSent
-"""Events that are never resent. A replica store keeps them while its drive is full."""
-_Droppable: TypeAlias = (
-    Deliver | Lead | LeaderChanged | Reconcile | TransferLeadership | Stage | InspectLogs
+SentOnce: TypeAlias = (
+    Bootstrap | Force | InspectLogs | Rejoined | Resume | SnapshotRead | SnapshotRoundSent
 )
+"""Events that are never resent. A replica store keeps them while its drive is full."""
+_Droppable: TypeAlias = Deliver | Lead | LeaderChanged | Reconcile | TransferLeadership | Stage
 """Events that a replica store drops while its drive is full. Their senders must retry or time out."""
 Event: TypeAlias = Proposal | SentOnce | _Droppable
 

@@ -77,6 +77,8 @@ IDLE_S: Final = 0.02
 Leaders then send their commit index, and followers apply the committed log entries that they have collected.
 """
 FULL_RETRY_S: Final = 0.5
+FULL_WAIT_S: Final = 5.0
+"""After a drive has been full for this long, no caller waits for the writer thread."""
 CLEANUP_S: Final = 0.1
 """How often a writer thread that is never idle does one step of cleanup."""
 COPY_WAL_BYTES: Final = 64 * MIB
@@ -273,15 +275,14 @@ class ReplicaStore:
         """Create the initial replicas of partitions with these memberships, and wait until they are durable."""
         done = asyncio.Event()
         loop = asyncio.get_running_loop()
-        self.post(Bootstrap(memberships, lambda: _wake(loop, done)))
-        await done.wait()
+        await self._await_writer(done, Bootstrap(memberships, lambda: _wake(loop, done)))
         created = {partition: LogEnd(0, 0, members) for partition, members in memberships.items()}
         self.log_ends = created | self.log_ends
 
     async def force(self, epochs: Mapping[PartitionId, Epoch]) -> None:
         """For disaster recovery, durably make this replica the only voter of each partition in `epochs`, at the given new epoch.
 
-        Raises `DriveUnavailable` if that fails for any partition.
+        Raises `DriveUnavailable` or `StorageFull` if that fails for any partition.
         """
 
         def ends(logs: Mapping[PartitionId, PartitionLog]) -> dict[PartitionId, LogEnd]:
@@ -291,6 +292,7 @@ class ReplicaStore:
                 if partition in epochs and log.last_epoch >= epochs[partition]
             }
 
+        self._require_writer()
         for partition, epoch in epochs.items():
             self.post(Force(partition, epoch))
         await self.bootstrap({})  # Returns after a synced commit that covers all earlier events.
@@ -300,10 +302,7 @@ class ReplicaStore:
             raise DriveUnavailable("a replica could not be made the only voter", drive=self.replica)
 
     async def inspect_logs(self, inspect: Callable[[Mapping[PartitionId, PartitionLog]], T]) -> T:
-        """On the writer thread, call `inspect` with the partition logs, and return its result.
-
-        This hangs if that thread has exited, or if it drops the request because the drive is full.
-        """
+        """On the writer thread, call `inspect` with the partition logs, and return its result."""
         done = asyncio.Event()
         loop = asyncio.get_running_loop()
         found: list[T] = []
@@ -312,16 +311,28 @@ class ReplicaStore:
             found.append(inspect(logs))
             _wake(loop, done)
 
-        self.post(InspectLogs(run_inspection))
-        await done.wait()
+        await self._await_writer(done, InspectLogs(run_inspection))
         return found[0]
 
     async def between_rounds(self, change: Callable[[apsw.Connection], T]) -> T:
-        """Call `change` with the write connection, on the writer thread between transactions.
-
-        This hangs if that thread has exited, or if it drops the request because the drive is full.
-        """
+        """Call `change` with the write connection, on the writer thread between transactions."""
         return await self.inspect_logs(lambda _logs: change(self._connection))
+
+    async def _await_writer(self, done: asyncio.Event, event: Event) -> None:
+        """Post an event and wait until it sets `done`. After `StorageFull`, the event may still be processed later."""
+        self._require_writer()
+        self.post(event)
+        while not done.is_set():
+            self._require_writer()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(FULL_RETRY_S):
+                    await done.wait()
+
+    def _require_writer(self) -> None:
+        if self._failure is not None or self._is_closing:
+            raise DriveUnavailable("the catalog is out of service", drive=self.replica)
+        if monotonic() - (self.full_since or inf) > FULL_WAIT_S:
+            raise StorageFull("the drive of a catalog replica is full", drive=self.replica)
 
     def post(self, event: Event) -> None:
         self._queue.put(event)

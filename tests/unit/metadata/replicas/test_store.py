@@ -8,6 +8,7 @@ import threading
 import tracemalloc
 from collections import Counter
 from contextlib import closing
+from functools import partial
 from time import monotonic, sleep
 
 import apsw
@@ -280,6 +281,48 @@ def test_full_drive_delays_a_bootstrap_and_the_end_of_a_snapshot_transfer(tmp_pa
         drive.full.clear()
         await until(is_durable.is_set)
         assert (PARTITION, other) in ended
+
+    run(tmp_path, scenario, vfs="faulty")
+
+
+@pytest.mark.parametrize("fault", ["full", "failing"])
+def test_forced_recovery_reports_a_drive_that_cannot_be_written(
+    tmp_path, drive, fault, monkeypatch
+):
+    monkeypatch.setattr("objstore.metadata.replicas.store.FULL_RETRY_S", 0.02)
+    monkeypatch.setattr("objstore.metadata.replicas.store.FULL_WAIT_S", 0.1)
+
+    async def scenario(group, client):
+        await client.put(b"key", b"x")
+        store = next(one for one in group.keeper.stores if one is not group.keeper.at(PARTITION))
+        getattr(drive, fault).add(store.replica)
+        async with asyncio.timeout(60):
+            for step in (partial(store.force, {PARTITION: 99}), partial(store.inspect_logs, len)):
+                with pytest.raises(StorageFull if fault == "full" else DriveUnavailable):
+                    await step()
+            if fault == "full":
+                drive.full.clear()
+                await until(lambda: not store.is_full)
+                await store.force({PARTITION: 99})
+                assert store.log_ends[PARTITION].membership.voters == (store.replica,)
+
+    run(tmp_path, scenario, vfs="faulty")
+
+
+def test_full_drive_keeps_an_inspection_until_there_is_space(tmp_path, drive, monkeypatch):
+    monkeypatch.setattr("objstore.metadata.replicas.store.FULL_WAIT_S", 60.0)
+
+    async def scenario(group, client):
+        store = group.keeper.at(PARTITION)
+        drive.full.add(store.replica)
+        await client.put(b"key", b"x")
+        await until(lambda: store.is_full)
+        async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+            inspection = tasks.create_task(store.inspect_logs(len))
+            await asyncio.sleep(0)
+            await until(lambda: not store.queued)
+            drive.full.clear()
+        assert inspection.result()
 
     run(tmp_path, scenario, vfs="faulty")
 
