@@ -9,10 +9,16 @@ from pathlib import Path
 from objstore.model.instant import Instant
 from objstore.model.trusted_time import Uptime
 
-__all__ = ["SystemClock"]
+__all__ = ["SystemClock", "boot_time_s"]
 
 _NS_PER_MS = 1_000_000
 _BOOT_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+"""macOS has no boot clock. Its `CLOCK_MONOTONIC` counts sleep, unlike `time.monotonic`."""
+
+
+def boot_time_s() -> float:
+    """Return the seconds since boot, including suspension. Use it for a time limit on which another machine relies."""
+    return time.clock_gettime(_BOOT_CLOCK)
 
 
 class SystemClock:

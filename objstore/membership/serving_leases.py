@@ -36,15 +36,17 @@ from objstore.tasks import cancel_and_wait, until_tick
 
 __all__ = ["LEASES", "LEASE_S", "ServingLeases"]
 
-LEASE_S: Final = 1.8
+LEASE_S: Final = 2.1
 """The longest time for which a failed node delays a change."""
 LEASES: Final = "leases/"
 """Key prefix of the leases that are renewed through etcd. The node ID follows it."""
-_USABLE_S: Final = 0.95 * LEASE_S
-"""The holder ends its lease early, because the clocks of two machines run at slightly different rates."""
+_USABLE_SHARE: Final = 0.9 / 1.1
+"""The holder ends its lease early, because its clock may run 10% slow and a writer's 10% fast. chrony slews by up to 8.3%."""
+_OLD_LEASE_S: Final = 1.8
+"""How long release 0.2.0 waits for a lease. It uses its own for 1.71 s, which `LEASE_S` covers."""
+_LONG_LEASE_LEVEL: Final = 4
 _ROUND_S: Final = 0.5
-_ETCD_ROUND: Final = 3
-"""After a renewal, round 1 asks the fewest peers that suffice, and later rounds ask all. This round also uses etcd."""
+"""After a renewal, round 1 asks the fewest peers that suffice, and later rounds ask all. The last before the expiry adds etcd."""
 _NOT_READY_S: Final = 3.0
 """A node is not ready if it has had no lease for this long."""
 _LEASE_LEVEL: Final = 3
@@ -71,7 +73,7 @@ class ServingLeases:
         members: Callable[[], Collection[NodeRecord]],
         now_s: Callable[[], float],
     ) -> None:
-        """`now_s` is a monotonic clock that the worker processes share."""
+        """`now_s` is a clock that the worker processes share, and that keeps counting while the machine is suspended."""
         self.lease = Lease(lambda: self._end_s, now_s)
         self.apply_iam: Propagate | None = None
         """Waits until all local processes have applied an IAM change. Their other caches follow the mirror without delay."""
@@ -228,7 +230,13 @@ class ServingLeases:
             peers.sort(key=lambda peer: -self._received.get(peer.node_id, 0.0))
             return peers[: len(voters) // 2 + 1 - (self._node_id in voters)]
         has_etcd = self._mirror.is_following or self._mirror.find_relay() is not None
-        return [*peers, None] if has_etcd and self._rounds >= _ETCD_ROUND else peers
+        is_last = self._rounds >= self._usable_s() // _ROUND_S
+        return [*peers, None] if has_etcd and is_last else peers
+
+    def _usable_s(self) -> float:
+        """Return how long a renewal lasts. Any member can be a writer, so the one that waits least decides."""
+        is_mixed = any(0 < member.level < _LONG_LEASE_LEVEL for member in self._members())
+        return _USABLE_SHARE * (_OLD_LEASE_S if is_mixed else LEASE_S)
 
     async def _renew_at(self, source: RemoteNode | None) -> None:
         asked_s = self._now_s()
@@ -263,8 +271,8 @@ class ServingLeases:
 
     async def _extend(self, asked_s: float) -> None:
         await self._apply_locally()
-        if asked_s + _USABLE_S > self._end_s:
-            self._end_s, self._rounds = asked_s + _USABLE_S, 0
+        if (end_s := asked_s + self._usable_s()) > self._end_s:
+            self._end_s, self._rounds = end_s, 0
             self.publish(self._end_s)
 
 

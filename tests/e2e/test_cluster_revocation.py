@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import signal
+import time
 import urllib.error
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
 
 import pytest
 from botocore.exceptions import ClientError
 
 from tests.kit.machines.etcd_process import EtcdProcess, find_etcd
-from tests.kit.machines.mixed_cluster import MixedCluster, http_get
+from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, http_get
 from tests.kit.machines.ports import reserved_ports
 from tests.kit.machines.warm_server import QUICK
 from tests.kit.s3_twin.arena import quick_directory
@@ -18,6 +22,13 @@ from tests.kit.waiting import wait_until
 from tests.needs import require
 
 pytestmark = pytest.mark.system
+
+STOPPING_CLOCK = """
+import pathlib, time
+lost, real = pathlib.Path(__file__).with_name("lost_s"), time.monotonic
+time.monotonic = lambda: real() - float(lost.read_text())
+"""
+"""A `sitecustomize` module whose monotonic clock omits the seconds in a file, as the kernel's omits a suspend."""
 
 
 def outcomes(cluster, keys, nodes):
@@ -98,3 +109,51 @@ def test_a_deleted_key_stays_deleted():
             lambda: outcomes(cluster, ben, cluster.nodes) == {"InvalidAccessKeyId"}, "repair"
         )
         assert first.list_user_tags(UserName="ann")["Tags"] == [{"Key": "when", "Value": "before"}]
+
+
+@pytest.mark.extended
+def test_a_suspended_node_does_not_accept_a_key_that_was_deleted_meanwhile():
+    require("etcd")
+    with ExitStack() as stack:
+        folder = stack.enter_context(quick_directory())
+        etcd = stack.enter_context(EtcdProcess(find_etcd(), folder / "etcd"))
+        closed_port = stack.enter_context(reserved_ports(1))
+        pool = stack.enter_context(ThreadPoolExecutor(8))
+        cluster = stack.enter_context(MixedCluster(folder))
+        code = folder / "code"
+        code.mkdir()
+        (code / "objstore").symlink_to(CURRENT / "objstore")
+        (code / "sitecustomize.py").write_text(STOPPING_CLOCK)
+        (code / "lost_s").write_text("0")
+
+        def send(number, *nodes):
+            for node in nodes:
+                os.killpg(cluster.processes[node].pid, number)
+
+        def status(client):
+            try:
+                return client.list_buckets()["ResponseMetadata"]["HTTPStatusCode"]
+            except ClientError as error:
+                return error.response["ResponseMetadata"]["HTTPStatusCode"]
+
+        # Node 2 cannot reach etcd, so it learns of the deletion only from its peers.
+        for node in (0, 1):
+            cluster.start(node, options=["--control", f"etcd://127.0.0.1:{etcd.port}"])
+        cluster.start(2, code, ["--control", f"etcd://127.0.0.1:{closed_port}", "--workers=2"])
+        for node in cluster.nodes:
+            cluster.wait_ready(node)
+        iam = cluster.client(0, "iam", attempts=5)
+        keys = new_user(iam, "ann")
+        clients = [cluster.client(2, keys=keys) for _ in range(8)]
+        assert set(pool.map(status, clients)) == {200}
+
+        send(signal.SIGSTOP, 2)
+        suspended_s = time.monotonic()
+        iam.delete_access_key(UserName="ann", AccessKeyId=keys[0])
+        send(signal.SIGSTOP, 0, 1)
+        (code / "lost_s").write_text(str(time.monotonic() - suspended_s))
+        send(signal.SIGCONT, 2)
+        requests = [pool.submit(status, client) for client in clients]
+        wait(requests, timeout=1)
+        send(signal.SIGCONT, 0, 1)
+        assert {request.result() for request in requests} <= {403, 503}

@@ -14,7 +14,7 @@ from objstore.cluster.control.problems import NO_LEASE, public_error
 __all__ = ["LEASE_WORD", "Lease"]
 
 LEASE_WORD: Final = 1
-"""Index of the shared memory word that holds the expiry time of the node's serving lease, in ms of the monotonic clock."""
+"""Index of the shared memory word that holds the expiry time of the node's serving lease, in ms of the boot clock."""
 WAIT_S: Final = 10.0
 """How long a request waits for an expired lease to be renewed, so that a brief pause or network fault causes no error."""
 _POLL_S: Final = 0.02
@@ -23,7 +23,7 @@ _POLL_S: Final = 0.02
 class Lease:
     """A node's time-limited permission to serve requests. A renewal can only move the expiry time later.
 
-    The callback `read_end_s` returns the expiry time, and `now_s` the current time. Both are in seconds of one monotonic clock.
+    The callback `read_end_s` returns the expiry time, and `now_s` the current time. Both are in seconds of the boot clock.
     """
 
     def __init__(self, read_end_s: Callable[[], float], now_s: Callable[[], float]) -> None:

@@ -10,11 +10,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
-from time import monotonic
 from typing import Any, Final, TypeVar
 
 from msgspec.msgpack import encode
 
+from objstore.clock import boot_time_s
 from objstore.consensus import ReplicaId
 from objstore.metadata.lookups import submit_to_each
 from objstore.metadata.nodes.bucket_read import BucketRead
@@ -230,9 +230,10 @@ class ClusterCatalog(RoutedCatalog):
     ) -> T:
         """Run a catalog request, and retry it after transient errors until the retry timeout expires.
 
-        `SlowDown` (overload) and `StorageFull` end the retries at once.
+        `SlowDown` (overload) and `StorageFull` end the retries at once. The timeout includes a suspend of this machine, because
+        a command would be applied again after its stored result has expired.
         """
-        until = monotonic() + self.retry_timeout_s
+        until = boot_time_s() + self.retry_timeout_s
         failure: Exception | None = None
         while True:
             try:
@@ -241,11 +242,10 @@ class ClusterCatalog(RoutedCatalog):
                 raise rejection_error(error, after=failure) from failure
             except (Unavailable, NotLeader, TimeoutError) as error:
                 failure = error
-            left_s = until - monotonic()
-            if left_s <= 0:
-                raise timeout_error(failure)
             waiting = self._host if all(map(self._map.is_local, partitions)) else self._map
-            await waiting.wait_for_change(min(left_s, RETRY_S))
+            await waiting.wait_for_change(min(until - boot_time_s(), RETRY_S))
+            if boot_time_s() >= until:
+                raise timeout_error(failure)
 
 
 def _framed_bytes_max(read: Read, arguments: Mapping[str, Any]) -> int:

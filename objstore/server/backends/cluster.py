@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, ClassVar
 import msgspec
 import structlog
 
+from objstore.clock import boot_time_s
 from objstore.cluster.cluster_time import CLOCK_WORD, CorrectedClock
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.lease import LEASE_WORD
@@ -215,7 +216,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     peers, etcd, owner = await join_cluster_node(process, settings, secrets[0], diagnosis.serve)
     control = etcd.home.control
     leases = ServingLeases(
-        owner.node, control, peers.others, lambda: peers.roster.records, process.clock.monotonic_s
+        owner.node, control, peers.others, lambda: peers.roster.records, boot_time_s
     )
     leases.register(peers.router)
     retrying = RetryingControlStore(control)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from objstore.clock import boot_time_s
 from objstore.cluster.control.lease import LEASE_WORD, Lease
 from objstore.cluster.control.proxy_store import ControlStoreProxy
 from objstore.cluster.peers.secret import read_secrets
@@ -59,5 +60,5 @@ async def open_cluster_stores(
         rings=await read_rings(control),
         root_keys=assignment.root_keys,
         directories=directories,
-        lease=Lease(lambda: context.page[LEASE_WORD] / MS_PER_SECOND, process.clock.monotonic_s),
+        lease=Lease(lambda: context.page[LEASE_WORD] / MS_PER_SECOND, boot_time_s),
     )

@@ -87,6 +87,8 @@ class _Link:
         return await self._client().exchange(method, body, payload, deadline_s=deadline_s)
 
     async def _cross(self, deadline_s: float) -> None:
+        if self._source.delay_s:
+            await asyncio.sleep(self._source.delay_s)
         if self._target in self._source.cut_from or self._source in self._target.cut_from:
             await asyncio.sleep(deadline_s)
             raise Unavailable("no response")
@@ -109,8 +111,20 @@ class MirrorNode:
         self.cut_from: set[MirrorNode] = set()
         """The nodes to and from which all packets are dropped."""
         self.calls: list[str] = []
+        self.delay_s = 0.0
+        """How long its calls to peers take."""
         self._cluster = cluster
         self._life: AsyncExitStack | None = None
+        self._rate, self._offset_s = 1.0, 0.0
+
+    def slew(self, rate: float) -> None:
+        """Run the clock of the leases at this multiple of real time from now on."""
+        self._offset_s += (self._rate - rate) * asyncio.get_running_loop().time()
+        self._rate = rate
+
+    def _now_s(self) -> float:
+        self._offset_s += 1e-9  # Otherwise a rounding error could leave a wait that never ends.
+        return self._offset_s + self._rate * asyncio.get_running_loop().time()
 
     @property
     def is_running(self) -> bool:
@@ -129,9 +143,8 @@ class MirrorNode:
         repair.register(self.router)
         sync.register(self.router)
         self.router.register(BEAT, self._beat)
-        now_s = asyncio.get_running_loop().time
         self.leases = ServingLeases(
-            self.name, self.mirror, links, self._cluster.members.values, now_s
+            self.name, self.mirror, links, self._cluster.members.values, self._now_s
         )
         self.leases.register(self.router)
         self.store = PropagatingStore(self.mirror)
@@ -175,7 +188,7 @@ async def mirror_cluster(
     """Run a bootstrapped cluster. Use it in virtual time."""
     cluster = MirrorCluster(directory, count)
     for node in cluster.nodes if has_leases else ():
-        record = NodeRecord(NodeId(node.name), roles=(STORAGE,), level=SUPPORTED_LEVEL)
+        record = NodeRecord(NodeId(node.name), node.name, roles=(STORAGE,), level=SUPPORTED_LEVEL)
         cluster.members[node.name] = record
     await cluster.etcd.put(CLUSTER_KEY, b"cluster")
     async with AsyncExitStack() as stack:

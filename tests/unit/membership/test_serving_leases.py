@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from objstore.cluster.control.view import Write
+from objstore.membership import serving_leases
 from objstore.membership.control_sync import BEHIND_S
 from objstore.membership.serving_leases import LEASE_S, LEASES
 from objstore.model.errors import Unavailable
@@ -19,6 +20,8 @@ from tests.kit.fakes.mirror_cluster import mirror_cluster
 from tests.kit.fakes.virtual_time import run_in_virtual_time
 
 KEY = "buckets/photos"
+SLEW = 1 / 12
+"""The highest rate at which chrony corrects a clock by default."""
 
 
 def play(tmp_path, scenario, count=3):
@@ -136,6 +139,70 @@ def test_a_lease_from_etcd_is_awaited_too(tmp_path):
     play(tmp_path, scenario)
 
 
+def set_level(cluster, node, level):
+    cluster.members[node.name] = msgspec.structs.replace(cluster.members[node.name], level=level)
+
+
+async def until_renewed(node):
+    renewed = asyncio.Event()
+    node.leases.publish = lambda _end_s: renewed.set()
+    await renewed.wait()
+
+
+@pytest.mark.parametrize("source", ["peers", "etcd"])
+@pytest.mark.parametrize("others", ["current", "0.2.0"])
+def test_a_slow_holder_stops_before_a_fast_writer_responds(tmp_path, monkeypatch, source, others):
+    async def scenario(cluster, first, second, holder):
+        holder.slew(1 - SLEW)
+        for node in (first, second):
+            node.slew(1 + SLEW)
+            if others == "0.2.0":
+                set_level(cluster, node, 3)
+        if source == "etcd":
+            holder.cut_from = {first, second}
+        await asyncio.sleep(10)
+        await until_renewed(holder)
+        if others == "0.2.0":  # The holder has its lease, so this affects only the others.
+            monkeypatch.setattr(serving_leases, "LEASE_S", 1.8)
+        await asyncio.sleep(0.01)
+        holder.route.is_cut, holder.cut_from = True, {first, second}
+        assert serves(holder)
+        assert await change(cluster, first, b"private") > 1
+
+    play(tmp_path, scenario)
+
+
+def test_a_fast_writer_outwaits_a_slow_holder_of_release_0_2_0(tmp_path):
+    async def scenario(cluster, first, second, holder):
+        first.slew(1 + SLEW)
+        second.slew(1 + SLEW)
+        await until_renewed(holder)
+        holder.route.is_cut, holder.cut_from = True, {first, second}
+        assert await change(cluster, first, b"private") > 0.95 * 1.8 / (1 - SLEW)
+
+    play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("level", [3, 4])
+@pytest.mark.parametrize("trouble", ["slow calls", "one peer lost", "only etcd"])
+def test_a_node_with_a_fast_clock_keeps_its_lease_without_a_gap(tmp_path, level, trouble):
+    async def scenario(cluster, holder, second, third):
+        set_level(cluster, third, level)
+        holder.slew(1 + SLEW)
+        if trouble == "only etcd":
+            holder.cut_from = {second, third}
+        await asyncio.sleep(5)
+        if trouble == "slow calls":
+            holder.delay_s = 0.45
+        elif trouble == "one peer lost":
+            holder.cut_from = {second}
+        for _ in range(250):
+            assert serves(holder)
+            await asyncio.sleep(0.02)
+
+    play(tmp_path, scenario)
+
+
 def test_a_node_confirms_and_renews_only_after_its_processes_have_an_iam_change(tmp_path):
     async def scenario(_cluster, first, _second, slow):
         applied, resume = [], asyncio.Event()
@@ -161,8 +228,7 @@ def test_only_an_older_release_may_grant_by_not_knowing_the_method(tmp_path, lev
     async def scenario(cluster, new, *others):
         for node in others:
             node.router = Router()
-            record = cluster.members[node.name]
-            cluster.members[node.name] = msgspec.structs.replace(record, level=level)
+            set_level(cluster, node, level)
         new.route.is_cut = True
         await asyncio.sleep(10)
         assert serves(new) == is_serving
@@ -200,6 +266,8 @@ def test_no_node_serves_an_old_value_under_random_cuts(tmp_path, seed):
                     assert int((await node.mirror.list(KEY))[0].value) >= acknowledged[0]
                 await asyncio.sleep(0.1)
 
+        for node in nodes:
+            node.slew(1 - SLEW if node in minority else 1 + SLEW)
         await change(cluster, nodes[0], b"0")
         async with background(disturb, read):
             for number in range(1, 20):

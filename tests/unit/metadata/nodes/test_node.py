@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 
 import pytest
 
@@ -10,7 +11,7 @@ from objstore.metadata import partitioning
 from objstore.metadata.nodes.coordination import REJOINED
 from objstore.metadata.nodes.local_partitions import READ
 from objstore.metadata.state_machine.commands import OpenShard
-from objstore.model.errors import NotLeader
+from objstore.model.errors import NotLeader, Unavailable
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.node_group import make_small, open_nodes
 from tests.kit.waiting import until
@@ -66,6 +67,33 @@ def test_write_through_any_node_is_visible_on_all_nodes(tmp_path):
         assert [call for link in leader.links.values() for call in link.calls].count(
             READ.name
         ) == asked
+
+    run(tmp_path, scenario)
+
+
+def test_a_command_is_not_repeated_after_a_suspend(tmp_path, monkeypatch):
+    """Its stored result may have expired, so that the leader would apply it a second time."""
+    read_clock = time.clock_gettime
+
+    async def scenario(group, kit):
+        partition = partitioning.partition_of(BUCKET.bucket_id, BUCKET.spread, b"key")
+        sender = next(node for node in group.nodes if node is not group.leader(partition))
+        calls = []
+
+        def suspend():
+            monkeypatch.setattr(time, "clock_gettime", lambda clock: read_clock(clock) + 3_600)
+
+        async def lose_response(_partitions, call):
+            calls.append(await call)
+            if len(calls) > 1:
+                return calls[-1]
+            asyncio.get_running_loop().call_soon(suspend)
+            raise Unavailable("no response")
+
+        monkeypatch.setattr(sender.catalog, "_unless_moved", lose_response)
+        with pytest.raises(Unavailable):
+            await sender.catalog.submit(BUCKET, b"key", kit.put(b"key", b"old"))
+        assert len(calls) == 1
 
     run(tmp_path, scenario)
 
