@@ -202,7 +202,7 @@ def compile_go(sources: Path, package: str, output: Path) -> None:
     _need("go")
     settings = {"GOTOOLCHAIN": "local", "GOWORK": "off", "CGO_ENABLED": "0", "GOGC": "400"}
     command = ["go", "build", "-mod=readonly", "-buildvcs=false", *QUICK_GO_BUILD]
-    _run([*command, "-o", str(output), package], sources, settings)
+    _run([*command, "-o", str(output), package], sources, settings, seconds=COMMAND_S)
 
 
 def fetch_jars(sources: Path, folder: Path) -> None:

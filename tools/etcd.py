@@ -33,7 +33,8 @@ DEBIAN_RELEASES = {4: "12", 5: "13"}
 """The Debian release that has each minor version. The others are compiled."""
 DEBIAN_KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 GO_PACKAGE = "go.etcd.io/etcd/server/v3"
-COMMAND_S = 600
+NO_UPDATE_HOOKS = "#clear APT::Update::Post-Invoke;\n#clear APT::Update::Post-Invoke-Success;\n"
+"""In Docker images, a hook deletes the packages that a concurrent `apt-get install` has downloaded."""
 FAILURES = (CannotGetError, fresh_machines.FreshMachineError, OSError, subprocess.SubprocessError)
 
 
@@ -123,7 +124,8 @@ def _update_own_lists(work: Path, *options: str) -> tuple[str, ...]:
         "APT::Sandbox::User": "",
         "Acquire::Languages": "none",
     }
-    options += tuple(part for name, value in values.items() for part in ("-o", f"{name}={value}"))
+    (settings := work / "apt.conf").write_text(NO_UPDATE_HOOKS, encoding="ascii")
+    options += ("-c", str(settings), *(f"-o{name}={value}" for name, value in values.items()))
     # An unrelated source may fail. If the package's source did, the download says so.
     _run(["apt-get", *options, "--quiet", "update"], work, check=False)
     return options
@@ -136,7 +138,7 @@ def _run(command: list[str], folder: Path, *, check: bool = True) -> str:
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
-        timeout=COMMAND_S,
+        timeout=client_programs.COMMAND_S,
         check=False,
     )
     if check and done.returncode:
