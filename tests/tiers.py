@@ -30,8 +30,8 @@ def system_rows(rows: Iterable[str], *system: str) -> list[object]:
 
 
 def extended(*values: object) -> object:
-    """Return one set of parameters of a system test that only `make test-extended` runs."""
-    return pytest.param(*values, marks=pytest.mark.extended)
+    """Return one set of test parameters that only `make test-extended` runs."""
+    return pytest.param(*values, marks=[pytest.mark.system, pytest.mark.extended])
 
 
 @cache

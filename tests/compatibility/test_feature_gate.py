@@ -12,6 +12,7 @@ from objstore.model.features import SUPPORTED_LEVEL
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
 from tests.kit.waiting import wait_until
 from tests.needs import require
+from tests.tiers import extended
 
 pytestmark = pytest.mark.system
 
@@ -113,7 +114,9 @@ def test_cluster_rejects_a_feature_until_all_nodes_are_upgraded(release, tmp_pat
         wait_until(lambda: cluster.cluster_command(0, "check").returncode == 0, "equal replicas")
 
 
-@pytest.mark.parametrize(("drives", "options"), [(1, ()), (1, WORKERS), (3, ()), (3, WORKERS)])
+@pytest.mark.parametrize(
+    ("drives", "options"), [extended(1, ()), (1, WORKERS), (3, ()), extended(3, WORKERS)]
+)
 def test_standalone_store_can_be_rolled_back_until_it_uses_a_feature(
     release, tmp_path, drives, options
 ):

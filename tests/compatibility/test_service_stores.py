@@ -19,7 +19,7 @@ from tests.kit.waiting import wait_until
 from tests.needs import require
 from tests.samples import write_service_stores as sample
 from tests.samples.write_full_stores import DEPLOYMENTS, WRITTEN_AT, deployment, state_of, unpack
-from tests.tiers import system_rows
+from tests.tiers import extended, system_rows
 
 NOW = WRITTEN_AT + timedelta(minutes=10)
 
@@ -97,7 +97,9 @@ def test_released_store_keeps_its_data_services(name, tmp_path):
             run(store, "check", *store.directories(0))
 
 
-@pytest.mark.parametrize("name", system_rows(DEPLOYMENTS, "multidrive", "cluster"))
+@pytest.mark.parametrize(
+    "name", [*system_rows(("single", "cluster"), "cluster"), extended("multidrive")]
+)
 def test_released_backup_restores_completely(name, tmp_path):
     """The backup of a cluster becomes a store in one directory."""
     expected = unpack_sample(name, tmp_path / "sample")

@@ -20,7 +20,7 @@ from tests.kit.waiting import wait_until
 from tests.needs import require
 from tests.samples import write_snapshot_stores as sample
 from tests.samples.write_full_stores import DEPLOYMENTS, deployment, state_of, unpack
-from tests.tiers import system_rows
+from tests.tiers import extended, system_rows
 
 
 @pytest.fixture(scope="module")
@@ -112,7 +112,9 @@ def test_released_store_keeps_its_snapshots_links_tables_and_mappings(name, tmp_
             run(store, "check", *store.directories(0))
 
 
-@pytest.mark.parametrize("name", system_rows(DEPLOYMENTS, "multidrive", "cluster"))
+@pytest.mark.parametrize(
+    "name", [*system_rows(("single", "cluster"), "cluster"), extended("multidrive")]
+)
 def test_released_backup_restores_its_snapshots_links_tables_and_mappings(
     name, tmp_path, ldap_options
 ):

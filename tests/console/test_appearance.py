@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.console.conftest import root_cookies, running_console, watched
+from tests.tiers import extended
 
 PLACES = (
     "overview",
@@ -87,7 +88,7 @@ def with_growth(route):
     route.fulfill(response=answer, json=page)
 
 
-@pytest.mark.parametrize(("scheme", "language"), [("light", "en-GB"), ("dark", "zh-CN")])
+@pytest.mark.parametrize(("scheme", "language"), [("light", "en-GB"), extended("dark", "zh-CN")])
 def test_everybody_can_use_every_page(browser, console, cookies, places, scheme, language):
     """Contrast, names, order; nothing hangs over the edge of the smallest telephone, and nothing is loaded from the internet."""
     from axe_playwright_python.sync_playwright import Axe

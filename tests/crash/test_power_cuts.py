@@ -27,6 +27,7 @@ from tests.kit.machines.store_look import Question, StoreLook, digest_of, probe_
 from tests.kit.machines.warm_server import SMALL, WarmServer
 from tests.kit.s3_twin.arena import quick_directory
 from tests.kit.waiting import wait_until
+from tests.tiers import extended
 
 BUCKET = "power"
 IMAGES = int(os.environ.get("OBJSTORE_IMAGES", "0"))
@@ -378,9 +379,9 @@ def tell(what):
     ("count", "kind"),
     [
         *((count, Session) for count in ([3] if IMAGES < SEED_IMAGES else [2, 3, 4])),
-        pytest.param(1, Session, marks=pytest.mark.extended),
+        extended(1, Session),
         (1, SnapshotSession),
-        pytest.param(3, SnapshotSession, marks=pytest.mark.extended),
+        extended(3, SnapshotSession),
     ],
 )
 def test_a_power_failure_takes_nothing_that_was_acknowledged(recorder, count, kind):

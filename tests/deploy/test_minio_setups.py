@@ -25,11 +25,12 @@ from tests.deploy.containers import (
     wait_until_healthy,
 )
 from tests.deploy.minio_setups import SETUPS, Setup
+from tests.tiers import extended
 
 pytestmark = pytest.mark.system
 
 FAILING = "testcontainers-java"
-IN_CI = ("duckdb", "langfuse", "milvus", "minio-chart")
+BY_DEFAULT = (extended("duckdb"), "langfuse", extended("milvus"), "minio-chart")
 IS_FULL = os.environ.get("OBJSTORE_SETUPS") == "all"
 FUNCTIONS = """
     connect() { until mc alias set s3 $URL $ROOT $SECRET; do sleep 1; done; }
@@ -159,7 +160,7 @@ def replayed(setup: Setup, directory: Path) -> Iterator[Replay]:
         yield Replay(setup, directory, network, client)
 
 
-@pytest.mark.parametrize("name", sorted(set(SETUPS) - {FAILING}) if IS_FULL else IN_CI)
+@pytest.mark.parametrize("name", sorted(set(SETUPS) - {FAILING}) if IS_FULL else BY_DEFAULT)
 def test_a_setup_comes_up_and_keeps_its_data(name, tmp_path) -> None:
     """A setup without a volume for its data runs as published first, and then with that volume."""
     setup = SETUPS[name]

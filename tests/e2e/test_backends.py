@@ -40,6 +40,7 @@ from tests.kit.machines.plaintext import files_with
 from tests.kit.machines.warm_server import FEW_FOLDERS, NO_STALL_DETECTION, few_partitions
 from tests.kit.waiting import wait_until
 from tests.needs import TMPFS, require
+from tests.tiers import extended
 
 PARTITIONS = 32
 """Of a replicated catalog here: as many as the bucket `spread` needs."""
@@ -164,9 +165,7 @@ def code(tmp_path):
     return tmp_path
 
 
-@pytest.mark.parametrize(
-    "workers", [pytest.param(1, marks=[pytest.mark.system, pytest.mark.extended]), 2]
-)
+@pytest.mark.parametrize("workers", [extended(1), 2])
 def test_backend(backend, workers, code):
     """The checks share one deployment, because its start takes most of the time."""
     nodes, drives = BACKENDS[backend]

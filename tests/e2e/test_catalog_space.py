@@ -15,6 +15,7 @@ from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.machines.warm_server import FEW_FOLDERS, NO_STALL_DETECTION, few_partitions
 from tests.kit.waiting import wait_until
 from tests.needs import TMPFS, require
+from tests.tiers import extended
 
 pytestmark = pytest.mark.system
 
@@ -27,7 +28,9 @@ TUNED = few_partitions(32) | FEW_FOLDERS | NO_STALL_DETECTION | NEVER_IDLE
 
 
 @pytest.fixture(
-    scope="module", params=[(1, 1), (1, 3), (3, 1)], ids=["single", "multidrive", "cluster"]
+    scope="module",
+    params=[(1, 1), extended((1, 3)), (3, 1)],
+    ids=["single", "multidrive", "cluster"],
 )
 def store(request):
     nodes, drives = request.param

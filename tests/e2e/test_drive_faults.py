@@ -525,6 +525,7 @@ def test_no_process_ends_where_an_index_of_a_file_has_no_blocks(drives):
         assert (done.returncode, done.stdout) == (0, "full\n"), done
 
 
+@pytest.mark.extended
 def test_the_process_may_be_killed_in_the_middle(drives):
     """SIGKILL while a wiped directory is being filled again: nothing is lost, and it is filled after the start."""
     directories = drives.directories

@@ -9,6 +9,7 @@ import pytest
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.machines.warm_server import QUICK, WarmServer
 from tests.kit.waiting import wait_until
+from tests.tiers import extended
 
 pytestmark = pytest.mark.system
 
@@ -49,7 +50,7 @@ def wait_until_in_place(server):
     )
 
 
-@pytest.mark.parametrize("count", [3, 4])
+@pytest.mark.parametrize("count", [extended(3), 4])
 def test_the_first_directory_may_be_lost_when_others_came(tmp_path, count):
     """Its objects had one copy, and people add drives to be safe."""
     paths = [tmp_path / f"d{number}" for number in range(count)]

@@ -13,6 +13,7 @@ from objstore.drives.startup_plan import decide
 from objstore.model.startup import StartupError
 from objstore.testing import S3Server
 from objstore.testing.server import ServerFailed
+from tests.tiers import extended
 
 pytestmark = pytest.mark.system
 
@@ -42,7 +43,7 @@ def next_version(tmp_path):
     return {"PYTHONPATH": str(tmp_path / "next")}
 
 
-@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize("count", [extended(1), 3])
 def test_an_upgrade_and_the_way_back(tmp_path, next_version, count):
     """Everything is there after the upgrade; the version of before says what it met, and opens the copies that were kept."""
     directories = [tmp_path / name for name in "abc"[:count]]

@@ -9,6 +9,7 @@ import pytest
 from tests.e2e.test_drive_loss import empty
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
 from tests.kit.waiting import wait_until
+from tests.tiers import extended
 
 pytestmark = pytest.mark.system
 
@@ -16,7 +17,7 @@ BODY = bytes(range(256)) * 800
 KEPT = 12
 
 
-@pytest.mark.parametrize(("nodes", "drives"), [(1, 3), (3, 1)])
+@pytest.mark.parametrize(("nodes", "drives"), [extended(1, 3), (3, 1)])
 def test_a_rebuild_reports_the_object_that_it_cannot_restore(etcd_program, tmp_path, nodes, drives):
     with MixedCluster(tmp_path, nodes=nodes, drives=drives) as cluster:
         cluster.start_all()

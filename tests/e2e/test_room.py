@@ -13,6 +13,7 @@ from objstore.testing import S3Server
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.waiting import wait_until
 from tests.needs import require
+from tests.tiers import extended
 
 pytestmark = pytest.mark.system
 
@@ -21,7 +22,7 @@ SMALL = b"s" * 30_000
 """Lies in the catalogue, however many directories there are."""
 
 
-@pytest.fixture(params=[1, 3])
+@pytest.fixture(params=[1, extended(3)])
 def drives(request, tmp_path):
     require("drives")
     with LoopDrives(tmp_path, count=request.param, size_mib=64) as drives:

@@ -20,6 +20,7 @@ from objstore.model.startup import StartupError
 from objstore.testing import S3Server
 from tests.kit.machines.old_stores import contents_then, unpack_store
 from tests.samples.write_stores import LARGE, contents_of, go_on_with_upload
+from tests.tiers import extended
 
 pytestmark = pytest.mark.system
 
@@ -61,7 +62,9 @@ def test_of_two_directories_the_one_with_the_catalogue_opens(store):
     assert str(first) in refusal.value.next_step
 
 
-@pytest.mark.parametrize(("count", "left_out"), [(1, 0), (2, 0), (3, 1), (4, 0), (6, 1)])
+@pytest.mark.parametrize(
+    ("count", "left_out"), [(1, 0), (2, 0), (3, 1), extended(4, 0), extended(6, 1)]
+)
 def test_everything_is_as_it_was(store, count, left_out):
     """Every key, version, header, tag, checksum, byte and open upload; the directories in another order, one of them missing.
 

@@ -14,6 +14,7 @@ from botocore.config import Config
 from objstore.testing import S3Server
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.waiting import wait_until
+from tests.tiers import extended
 
 pytestmark = pytest.mark.system
 
@@ -79,7 +80,7 @@ def send_unfinished(server, key, over):
         raw.send_stream(raw.signed(call, payload="UNSIGNED-PAYLOAD"), Unfinished(size, over))
 
 
-@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize("count", [extended(1), 3])
 def test_disk_gets_back_what_killed_uploads_left(tmp_path, pattern, count):
     """Kill during three large uploads; after the next start only the bytes of finished objects are left, and they read."""
     directories = [tmp_path / f"d{index}" for index in range(count)]

@@ -11,7 +11,7 @@ from tests.kit.clients.certificates import make_certificates
 from tests.kit.s3_twin.arena import Arena, play_examples, quick_directory
 from tests.kit.s3_twin.machine import S3Machine
 
-pytestmark = pytest.mark.system(long=True)
+pytestmark = [pytest.mark.system(long=True), pytest.mark.extended]
 
 EXAMPLES = 8
 STEPS = 40
