@@ -410,6 +410,7 @@ class LocalMember:
                 await remove_member(client, own)
             if own is None or own.is_learner:
                 self._files.set_aside()
+                self._failures = FailedStarts()  # No data is left that could be damaged.
 
     # --- while etcd runs
 

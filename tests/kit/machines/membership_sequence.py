@@ -112,6 +112,8 @@ class MembershipSequence:
         self._heal()
         cluster, voters, node = self._cluster, self._voters, self._new_node()
         fitting = cluster.installed[node]
+        # A fifth node also makes the fourth join etcd. That join is separate, and may succeed.
+        outcomes = [voters, self._data.copy()] if len(self._data) == 4 else [voters]
         with ExitStack() as fault:
             self._prepare_fault(node, cause, fault)
             self._start(node)
@@ -124,8 +126,8 @@ class MembershipSequence:
                 self._take_down(node, cluster.power_off if node in self._down else cluster.stop)
             self._wait(
                 self._members,
-                f"the voters {sorted(voters)} and no learner",
-                lambda now: now and now.voters == voters and not now.learners,
+                f"the voters {outcomes} and no learner",
+                lambda now: now and now.voters in outcomes and not now.learners,
             )
         if ending == "repaired":
             self._repair_join(node, cause, fitting)
@@ -154,7 +156,7 @@ class MembershipSequence:
         self._remove(self._pick(self._down))
 
     def kill_node(self) -> None:
-        if len(self._data) < 5 and self._down:
+        if self._down and len(self._voters) < 5:
             self._heal()
         node = self._pick(self._up)
         self._take_down(node, self._rng.choice((self._cluster.kill, self._cluster.power_off)))
