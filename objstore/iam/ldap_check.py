@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from objstore.config.ldap import server_address
 from objstore.iam.ldap_access import policy_name
 from objstore.iam.ldap_view import LdapView
 from objstore.model.distinguished_names import is_dn
@@ -20,6 +21,12 @@ if TYPE_CHECKING:
 __all__ = ["LdapStep", "check_server"]
 
 _STEPS: Final = ("connect", "bind", "find bases", "find user", "find groups", "resolve policies")
+_GLOBAL_CATALOG_PORTS: Final = (3268, 3269)
+_GLOBAL_CATALOG: Final = (
+    "this port is for an Active Directory global catalog. By default it omits accountExpires, so the keys of an expired account "
+    "keep working. It also omits the members of other domains' global and domain local groups, so their policies do not apply, "
+    "not even a Deny. Disable accounts that expire, and attach policies to universal groups"
+)
 
 
 class LdapStep(msgspec.Struct, frozen=True):
@@ -29,6 +36,7 @@ class LdapStep(msgspec.Struct, frozen=True):
     step: str
     is_ok: bool
     detail: str
+    warning: str = ""
 
 
 def check_server(users: LdapUsers, view: LdapView, server: str, login: str) -> list[LdapStep]:
@@ -40,6 +48,8 @@ def check_server(users: LdapUsers, view: LdapView, server: str, login: str) -> l
                 steps.append(LdapStep(server, _STEPS[len(steps)], is_ok=True, detail=detail))
         except OutboundError as error:
             steps.append(LdapStep(server, _STEPS[len(steps)], is_ok=False, detail=str(error)))
+    if server_address(server, users.settings.ldap_tls)[1] in _GLOBAL_CATALOG_PORTS:
+        steps[0] = msgspec.structs.replace(steps[0], warning=_GLOBAL_CATALOG)
     return steps
 
 

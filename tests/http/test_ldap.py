@@ -225,6 +225,19 @@ def test_wrong_settings_remove_no_user_and_no_settings_grant_nothing(story):
     story(has_none, ldap_servers="")
 
 
+def test_the_port_of_a_global_catalog_causes_a_warning(story, slapd, monkeypatch):
+    async def play(root):
+        assert not any(step["warning"] for step in await root.steps("alice"))
+        port = int(slapd.address.rpartition(":")[2])
+        monkeypatch.setattr("objstore.iam.ldap_check._GLOBAL_CATALOG_PORTS", (port,))
+        steps = await root.steps("alice")
+        (warning,) = (step["warning"] for step in steps if step["warning"])
+        assert all(step["is_ok"] for step in steps)
+        assert all(limit in warning for limit in ("accountExpires", "domain local groups"))
+
+    story(play, ldap_servers=slapd.address, ldap_tls="starttls")
+
+
 def test_each_step_is_named_and_servers_fail_over(story, slapd):
     def fails(step, text, user="alice", **changes):
         async def play(root):

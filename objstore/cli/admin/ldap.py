@@ -50,6 +50,8 @@ async def check(client: AdminClient, user: str, *, is_json: bool) -> int:
         if step["step"] == "connect":
             echo(step["server"])
         echo(f"  {'ok' if step['is_ok'] else 'FAILED':<7}{step['step']:<18}{step['detail']}")
+        if warning := step.get("warning"):
+            echo(f"  WARNING {warning}")
     return int(not all(step["is_ok"] for step in response["steps"]))
 
 
