@@ -12,9 +12,9 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from time import monotonic
 from typing import Any, Final, Protocol, TypeVar
 
+from objstore.clock import boot_time_s
 from objstore.metadata.catalog import DueItem
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of, partitions_of
@@ -195,7 +195,7 @@ class ReplicatedCatalog(RoutedCatalog):
 
         `SlowDown` and `StorageFull` end the retries at once. So does damage that a retry cannot avoid, which raises `Corrupt`.
         """
-        until = monotonic() + self.retry_timeout_s
+        until = boot_time_s() + self.retry_timeout_s
         failure: Exception | None = None
         has_waited = False
         while True:
@@ -205,7 +205,7 @@ class ReplicatedCatalog(RoutedCatalog):
                     if not has_waited:
                         # The first attempt has no timer, which would cost as much as a lookup.
                         return await call()
-                    async with asyncio.timeout(until - monotonic()):
+                    async with asyncio.timeout(until - boot_time_s()):
                         return await call()
             except (SlowDown, StorageFull) as error:
                 raise rejection_error(error, after=failure) from failure
@@ -216,13 +216,18 @@ class ReplicatedCatalog(RoutedCatalog):
             if is_write:
                 self._check_space(partitions, failure)
             has_waited = True
-            left_s = until - monotonic()
+            left_s = until - boot_time_s()
             if left_s <= 0:
                 raise timeout_error(failure)
-            if all(map(self._replicas.is_serving, partitions)):
-                await asyncio.sleep(RETRY_S)
-            else:
-                await self._replicas.wait_for_change(min(left_s, 1.0))
+            await self._pause(partitions, left_s)
+            if boot_time_s() >= until:  # After a suspend, a command's stored result may be gone.
+                raise timeout_error(failure)
+
+    async def _pause(self, partitions: Sequence[PartitionId], left_s: float) -> None:
+        if all(map(self._replicas.is_serving, partitions)):
+            await asyncio.sleep(RETRY_S)
+        else:
+            await self._replicas.wait_for_change(min(left_s, 1.0))
 
     def _check_space(self, partitions: Sequence[PartitionId], failure: Exception | None) -> None:
         for partition in partitions:

@@ -25,7 +25,7 @@ from objstore.metadata.replicas.machine import ReplicaMachine
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.partition_rows import digest_of
 from objstore.metadata.state_machine.commands import OpenShard
-from objstore.model.errors import CorruptRecord, DriveUnavailable, StorageFull
+from objstore.model.errors import CorruptRecord, DriveUnavailable, StorageFull, Unavailable
 from objstore.model.names import PartitionId
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.replica_group import open_group
@@ -325,6 +325,24 @@ def test_full_drive_keeps_an_inspection_until_there_is_space(tmp_path, drive, mo
         assert inspection.result()
 
     run(tmp_path, scenario, vfs="faulty")
+
+
+def test_a_command_is_not_retried_after_a_suspend(tmp_path, monkeypatch):
+    async def scenario(group, client):
+        calls = []
+
+        def lose_result(*arguments):
+            calls.append(arguments)
+            suspend = partial(monkeypatch.setattr, "time.clock_gettime", lambda _clock: 1e12)
+            asyncio.get_running_loop().call_soon(suspend)
+            raise DriveUnavailable("the outcome is unknown")
+
+        monkeypatch.setattr(group.keeper.at(PARTITION), "submit", lose_result)
+        with pytest.raises(Unavailable):
+            await client.put(b"key", b"x")
+        assert len(calls) == 1
+
+    run(tmp_path, scenario)
 
 
 def test_full_drive_delays_the_notice_that_a_follower_has_restarted(tmp_path, drive):
