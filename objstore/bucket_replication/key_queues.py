@@ -11,6 +11,7 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice, takewhile
 from typing import Final
 
@@ -19,7 +20,7 @@ from objstore.bucket_replication.writer import is_outage
 from objstore.model.bucket_replication import is_small
 from objstore.model.names import ObjectKey
 from objstore.outbound.errors import OutboundError
-from objstore.tasks import cancel_and_wait
+from objstore.tasks import TaskScope
 
 __all__ = ["KeyQueues", "new_slots"]
 
@@ -58,7 +59,8 @@ class KeyQueues:
         """They keep a long backlog from lining up before that of other buckets."""
         self._on_result = on_result
         self._queues: dict[ObjectKey, _Queue] = {}
-        self._tasks: dict[ObjectKey, asyncio.Task[None]] = {}
+        self._tasks = TaskScope()
+        self._draining: set[ObjectKey] = set()
         self._errors: dict[ObjectKey, str] = {}
         self.size = 0
 
@@ -97,16 +99,16 @@ class KeyQueues:
         self.start()
 
     def start(self) -> None:
-        if len(self._tasks) < len(self._queues):
-            loop = asyncio.get_running_loop()
+        self._tasks.begin()
+        if len(self._draining) < len(self._queues):
             for key, queue in self._queues.items():
-                if key not in self._tasks:
-                    self._tasks[key] = loop.create_task(self._drain(key, queue))
+                if key not in self._draining:
+                    self._draining.add(key)
+                    self._tasks.add(partial(self._drain, key, queue), may_return=True)
 
     async def stop(self) -> None:
         """Interrupt the transfers. Their work stays queued."""
-        await cancel_and_wait(list(self._tasks.values()))
-        self._tasks.clear()
+        await self._tasks.end()
 
     async def _drain(self, key: ObjectKey, queue: _Queue) -> None:
         backoff_s = _BACKOFF_S_FIRST
@@ -120,7 +122,8 @@ class KeyQueues:
                     self._errors[key] = error
                     await asyncio.sleep(backoff_s)  # Holding the slot limits the rate of retries.
             backoff_s = min(2 * backoff_s, _BACKOFF_S_MAX) if error else _BACKOFF_S_FIRST
-        del self._queues[key], self._tasks[key]
+        self._queues.pop(key, None)
+        self._draining.discard(key)
         self._errors.pop(key, None)
         self._on_result()
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, Protocol
 
 import msgspec
@@ -25,7 +26,7 @@ from objstore.rpc.method import TEXT, Method
 from objstore.rpc.router import Router
 from objstore.storage.drive import Drive
 from objstore.storage.offline_drive import OfflineDrive
-from objstore.tasks import until_tick
+from objstore.tasks import TaskScope, until_tick
 
 __all__ = ["DIRECTORIES", "ClusterDrives", "register_drives"]
 
@@ -125,12 +126,12 @@ class ClusterDrives(Mapping[DriveId, Drive]):
 
     async def follow(self) -> None:
         followed: set[_Node] = set()
-        async with asyncio.TaskGroup() as group:
+        async with TaskScope() as tasks:
             while True:
                 self._track_peers()
                 current = set(self._nodes.values())
                 for node in current - followed:
-                    group.create_task(self._follow(node))
+                    tasks.add(partial(self._follow, node), may_return=True)
                 followed = current
                 await asyncio.sleep(until_tick(_HEALTH_S))
 

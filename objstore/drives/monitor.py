@@ -53,7 +53,7 @@ from objstore.storage.layout import SHARDS_NAME, TMP_NAME, read_identity
 from objstore.storage.posix_drive import PosixDrive
 from objstore.storage.publish import replace_file
 from objstore.storage.system import FAILURES
-from objstore.tasks import gather, shielded, until_tick
+from objstore.tasks import shielded, supervise, until_tick
 
 __all__ = [
     "DriveMonitor",
@@ -191,9 +191,8 @@ class DriveMonitor:
 
     async def run(self) -> None:
         data_dirs = self._dirs.listed
-        await gather(
-            [suspend_hung_drives(self._in_service, len(data_dirs)), *map(self._watch, data_dirs)]
-        )
+        guard = partial(suspend_hung_drives, self._in_service, len(data_dirs))
+        await supervise(guard, *(partial(self._watch, data_dir) for data_dir in data_dirs))
 
     async def _watch(self, data_dir: DataDirectory) -> None:
         thread = ThreadPool(1, thread_name_prefix=f"watch {data_dir.directory.name}")

@@ -14,7 +14,7 @@ import structlog
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
 from objstore.model.errors import ObjstoreError
 from objstore.observability.metrics import Gauge
-from objstore.tasks import background, until_tick
+from objstore.tasks import TaskScope, supervise, supervised, until_tick
 
 __all__ = ["JobRunner"]
 
@@ -43,12 +43,13 @@ class JobRunner:
 
     async def run(self) -> None:
         """Run the jobs until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            for job in self.jobs:
-                if job.scope is not Scope.COORDINATOR or self._is_coordinator is None:
-                    group.create_task(self._run_job(job))
-            if self._is_coordinator is not None:
-                group.create_task(self._run_while(self._is_coordinator))
+        is_cluster = self._is_coordinator is not None
+        local = [job for job in self.jobs if job.scope is not Scope.COORDINATOR or not is_cluster]
+        async with self._supervising(TaskScope(), local):
+            if self._is_coordinator is None:
+                await asyncio.Event().wait()
+            else:
+                await supervise(partial(self._run_while, self._is_coordinator))
 
     async def run_only(self, name: str, subject: str = "") -> None:
         """Run one job until cancelled, for a command on a stopped store."""
@@ -85,17 +86,22 @@ class JobRunner:
         for job in self.jobs:
             yield from job.gauges()
 
+    def _supervising(self, tasks: TaskScope, jobs: Sequence[Job]) -> TaskScope:
+        for job in jobs:
+            tasks.add(partial(self._run_job, job), name=f"job {job.name}")
+        return tasks
+
     async def _run_while(self, is_coordinator: Callable[[], bool]) -> None:
         """Start the coordinator's jobs when this node is elected, and cancel them when it loses the role."""
-        loops = [partial(self._run_job, job) for job in self.jobs if job.scope is Scope.COORDINATOR]
+        jobs = [job for job in self.jobs if job.scope is Scope.COORDINATOR]
         while True:
             while not is_coordinator():  # noqa: ASYNC110 - the election has no event
                 await asyncio.sleep(until_tick(_ROLE_POLL_S))
-            _log.info("jobs_begin", jobs=len(loops))
-            async with background(*loops):
+            _log.info("jobs_begin", jobs=len(jobs))
+            async with self._supervising(supervised(), jobs):
                 while is_coordinator():  # noqa: ASYNC110
                     await asyncio.sleep(until_tick(_ROLE_POLL_S))
-            _log.info("jobs_end", jobs=len(loops))
+            _log.info("jobs_end", jobs=len(jobs))
 
     async def _run_job(self, job: Job) -> None:
         self._active.add(job.name)

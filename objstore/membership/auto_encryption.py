@@ -12,7 +12,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.nodes import NODES, REMOVED, decode_node, list_nodes
 from objstore.model.names import NodeId
-from objstore.tasks import gather
+from objstore.tasks import background
 
 __all__ = ["AutoEncryptionWatch", "record_auto_encryption"]
 
@@ -44,7 +44,8 @@ class AutoEncryptionWatch:
         return self._is_on
 
     async def follow(self) -> None:
-        await gather([self._settings.follow(), self._nodes.follow()])
+        async with background(self._settings.follow):
+            await self._nodes.follow()
 
     async def loaded(self) -> None:
         await self._settings.loaded.wait()

@@ -23,7 +23,7 @@ from objstore.metadata.nodes.node import CatalogNode
 from objstore.observability.health import Readiness
 from objstore.placement import Ring
 from objstore.rpc.client import RemoteNode
-from objstore.tasks import background
+from objstore.tasks import supervised
 
 __all__ = ["open_catalog", "publisher", "startup_step"]
 
@@ -49,7 +49,8 @@ async def open_catalog(
     stack.push_async_callback(node.close)
     replicas = LocalReplicas(node, patient, sites)
     replicas.permit = permit = await initial_permit(control)
-    await stack.enter_async_context(background(partial(grant_on_request, permit, control)))
+    granting = supervised().add(partial(grant_on_request, permit, control), may_return=True)
+    await stack.enter_async_context(granting)
     stack.push_async_callback(replicas.close)
     stores = await replicas.open()
     logs = {store.replica: store.log_ends for store in stores}
@@ -57,7 +58,7 @@ async def open_catalog(
     register_acknowledged(peers.router, node.host, node.transport.leader_commits)
     node.register(peers.router)
     replicas.register(peers.router)
-    await stack.enter_async_context(background(lambda: node.run([publisher(peers.others)])))
+    await stack.enter_async_context(supervised(partial(node.run, [publisher(peers.others)])))
     await node.map.loaded()
     for store in stores:
         node.host.add(store)

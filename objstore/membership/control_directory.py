@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from functools import partial
+from math import inf
 from pathlib import Path
 from time import monotonic
 from types import TracebackType
@@ -23,8 +25,9 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.drives.directories import DataDirectory
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.storage.scratch_folder import ScratchFolder
+from objstore.tasks import TaskScope
 
-__all__ = ["ControlDirectory", "Resident"]
+__all__ = ["ControlDirectory", "control_task"]
 
 ETCD_FOLDER: Final = "etcd/data"
 JOIN_S: Final = 30.0
@@ -35,37 +38,9 @@ REST_S: Final = 60.0
 _log = structlog.get_logger("objstore.cluster")
 
 
-class Resident:
-    """Work that can be ended and begun again; runs for the length of the block."""
-
-    def __init__(self, work: Callable[[], Coroutine[None, None, None]]) -> None:
-        self._work = work
-        self._task: asyncio.Task[None] | None = None
-        self._is_over = False
-
-    async def __aenter__(self) -> Self:
-        self.begin()
-        return self
-
-    async def __aexit__(
-        self,
-        _kind: type[BaseException] | None,
-        _error: BaseException | None,
-        _trace: TracebackType | None,
-    ) -> None:
-        self._is_over = True
-        await self.end()
-
-    def begin(self) -> None:
-        """Begin, unless it runs, or the block has ended."""
-        if self._task is None and not self._is_over:
-            self._task = _start(self._work())
-
-    async def end(self) -> None:
-        task, self._task = self._task, None
-        if task is not None:
-            task.cancel()
-            await asyncio.wait([task])
+def control_task(loop: Callable[..., Coroutine[None, None, None]], *arguments: object) -> TaskScope:
+    """Return the scope of a control store loop. It is restarted even during the node's start, which may wait for it."""
+    return TaskScope("control_task_failed", restarts_max=inf).add(partial(loop, *arguments))
 
 
 class ControlDirectory:
@@ -77,8 +52,8 @@ class ControlDirectory:
         self,
         control: EtcdMirror,
         folder: Path,
-        following: Resident,
-        member: Resident | None,
+        following: TaskScope,
+        member: TaskScope | None,
     ) -> None:
         self.control = control
         self.revision, self.get, self.list = control.revision, control.get, control.list
@@ -117,7 +92,8 @@ class ControlDirectory:
     def leave(self) -> None:
         """Begin to do without the first directory; tried again with the next call where that fails."""
         if self._temporary is None and (self._leaving is None or self._leaving.done()):
-            self._leaving = _start(self._leave())
+            self._leaving = asyncio.get_running_loop().create_task(self._leave())
+            self._leaving.add_done_callback(_log_failure)
 
     def was_full(self, name: str) -> bool:
         """See `ControlOnDrives`: the drive is in service, and the file had to leave it."""
@@ -194,13 +170,6 @@ class ControlDirectory:
             temporary.close()
 
 
-def _start(work: Coroutine[None, None, None]) -> asyncio.Task[None]:
-    """Start a task whose failure is logged. The node keeps serving with the last state of the mirror."""
-
-    def log_failure(task: asyncio.Task[None]) -> None:
-        if not task.cancelled() and (error := task.exception()) is not None:
-            _log.error("control_task_failed", exc_info=error)
-
-    task = asyncio.get_running_loop().create_task(work)
-    task.add_done_callback(log_failure)
-    return task
+def _log_failure(task: asyncio.Task[None]) -> None:
+    if not task.cancelled() and (error := task.exception()) is not None:
+        _log.error("control_task_failed", exc_info=error)

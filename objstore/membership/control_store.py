@@ -6,7 +6,6 @@ import asyncio
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -39,7 +38,7 @@ from objstore.config.control_address import (
 from objstore.config.settings import ClusterSettings
 from objstore.drives.control_mirror import FOLDER
 from objstore.membership.admission import Admission
-from objstore.membership.control_directory import ControlDirectory, Resident
+from objstore.membership.control_directory import ControlDirectory, control_task
 from objstore.membership.control_repair import ControlRepair
 from objstore.membership.control_sync import PeerSync
 from objstore.membership.etcd_node import EtcdNode
@@ -97,7 +96,7 @@ async def open_cluster_control(
         named = parse_control(cluster.control)
         member = None
         if program is not None:
-            member = await stack.enter_async_context(Resident(partial(node.run_member, program)))
+            member = await stack.enter_async_context(control_task(node.run_member, program))
         source = await stack.enter_async_context(
             EtcdControlStore(named or node.etcd(), jitter=random.Random())  # noqa: S311 - spreads retries
         )
@@ -116,9 +115,9 @@ async def open_cluster_control(
             )
             jitter = random.Random()  # noqa: S311 - spreads retries
             changes = ControlView(control, NODES, jitter=jitter, on_change=lambda _: node.wake())
-            await stack.enter_async_context(Resident(changes.follow))
+            await stack.enter_async_context(control_task(changes.follow))
         removal = RemovedNodes(control, peers.roster.node_id, peers.address)
-        await stack.enter_async_context(Resident(removal.follow))
+        await stack.enter_async_context(control_task(removal.follow))
         control.on_wrong_etcd = source.forget_servers
         peers.control_position = lambda: tuple(control.position)
         repair = ControlRepair(source)
@@ -127,9 +126,9 @@ async def open_cluster_control(
             control, peers.others, repair, lambda node: peers.watch.health(node) is Health.ALIVE
         )
         sync.register(peers.router)
-        following = await stack.enter_async_context(Resident(sync.run))
+        following = await stack.enter_async_context(control_task(sync.run))
         health = ControlHealth(control, repair, source.check_space, is_managed=not named)
-        await stack.enter_async_context(Resident(health.watch_space))
+        await stack.enter_async_context(control_task(health.watch_space))
         node.home = ControlDirectory(control, folder, following, member)
         await stack.enter_async_context(node.home)
         recovery = Recovery(node.home, source, peers.others, clock, node.seat(program))

@@ -29,7 +29,7 @@ from objstore.model.names import NodeId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import SizedMethod
 from objstore.rpc.router import Router
-from objstore.tasks import until_tick
+from objstore.tasks import TaskScope, until_tick
 
 __all__ = ["FORWARD", "UPDATES", "MirrorPeer", "PeerSync", "Repairer"]
 
@@ -109,9 +109,9 @@ class PeerSync:
     async def run(self) -> None:
         """Follow etcd and the peers until cancelled."""
         try:
-            async with asyncio.TaskGroup() as self._group:
-                self._group.create_task(self._mirror.follow())
-                self._group.create_task(self._repair_own())
+            loops = TaskScope("control_task_failed").add(self._repair_own)
+            loops.add(self._mirror.follow, may_return=True)  # It reports why it returns.
+            async with loops, asyncio.TaskGroup() as self._group:
                 if self._load_at_s is None:
                     await self._compare_first()
                 while True:

@@ -19,7 +19,7 @@ from objstore.drives.control_mirror import FOLDER
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
 from objstore.storage.publish import replace_file
-from objstore.tasks import background, until_tick
+from objstore.tasks import supervised, until_tick
 
 __all__ = ["EXPELLED", "Expulsion", "enforce_expulsion"]
 
@@ -86,7 +86,7 @@ async def enforce_expulsion(
     expulsion = Expulsion(peers, node_id, directories)
     await expulsion.check(reads_marker=True)
     try:
-        async with background(expulsion.watch):
+        async with supervised(expulsion.watch):
             yield expulsion
     except ExceptionGroup as group:
         if isinstance(cause := group.exceptions[0], StartupError):

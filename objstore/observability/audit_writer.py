@@ -13,7 +13,7 @@ import stat
 from collections import defaultdict, deque
 from contextlib import suppress
 from pathlib import Path
-from threading import Event, Thread
+from threading import Event
 from time import monotonic
 from typing import Final
 
@@ -22,6 +22,7 @@ import structlog
 from objstore.model.limits import MIB
 from objstore.model.startup import StartupError
 from objstore.observability.metrics import AuditCounts
+from objstore.tasks import supervised_thread
 
 __all__ = ["AuditWriter", "check_destination"]
 
@@ -79,7 +80,7 @@ class AuditWriter:
         self._report_due_s = defaultdict[str, float](float)
         self._caught_up_s = monotonic()
         self._closing = Event()
-        self._thread = Thread(target=self._run, name="audit-log", daemon=True)
+        self._thread = supervised_thread(self._run, "audit-log")
         self._thread.start()
 
     def append(self, line: bytes) -> None:

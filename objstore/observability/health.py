@@ -13,7 +13,9 @@ from typing import Any
 
 from objstore.lazy_imports import load
 from objstore.model.instant import Clock
+from objstore.model.startup import StartupError
 from objstore.observability.metrics import Gauge, Metrics
+from objstore.tasks import TaskSupervisor
 
 __all__ = ["NodeState", "Readiness", "health_app"]
 
@@ -32,13 +34,14 @@ class NodeState(Enum):
 class Readiness:
     """The answer to "may I send requests here?", kept by the node and changed only forwards."""
 
-    __slots__ = ("_checks", "_notices", "_on_drain", "_remote", "state", "step")
+    __slots__ = ("_checks", "_notices", "_on_drain", "_remote", "state", "step", "tasks")
 
     def __init__(self) -> None:
         self.state = NodeState.STARTING
         self.step = ""
         """What a start is busy with."""
-        self._checks: dict[str, Callable[[], str]] = {}
+        self.tasks = TaskSupervisor(StartupError)
+        self._checks: dict[str, Callable[[], str]] = {"tasks": self.tasks.problem}
         self._notices: dict[str, Callable[[], str]] = {}
         self._remote: dict[str, Callable[[], bool]] = {}
         self._on_drain: list[Callable[[], None]] = []

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Itera
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Final, cast
 
 import apsw
@@ -58,6 +59,7 @@ from objstore.server.space import watch_space
 from objstore.server.workers.propagation import propagate_from_main
 from objstore.service.targets import TargetRegistry
 from objstore.storage.format import SHARD_PAYLOAD_BYTES_MAX
+from objstore.tasks import background
 
 if TYPE_CHECKING:
     from objstore.server.backends.cluster import ClusterBackend
@@ -174,6 +176,7 @@ def _corrected(clock: Clock) -> Clock:
 
 
 async def _open_store(process: Process, settings: Settings) -> Backend:
+    process.supervise_tasks()
     try:
         backend = await _open_backend(process, settings)
     except PlacementError as error:
@@ -209,6 +212,7 @@ async def _start_jobs(process: Process, runner: JobRunner, scrub: Scrub) -> None
     """A node that a command opens on a stopped store only collects its status."""
     if process.mode is Mode.SERVER:
         await process.start(runner.run)
+        process.readiness.tasks.restarts_max = inf  # The start can no longer hang on a loop.
     else:
         for job in runner.jobs:
             if isinstance(job, _STATUS_JOBS):
@@ -228,7 +232,7 @@ async def _offline_backend(backend: Backend, mode: Mode) -> Backend:
 async def _open_backend(process: Process, settings: Settings) -> Backend:
     """Import and open the one backend that this node needs."""
     if settings.workers > 1:
-        await process.start(_record_program)
+        await process.stack.enter_async_context(background(_record_program))
     if settings.cluster.join:
         from objstore.server.backends.cluster import open_cluster
 

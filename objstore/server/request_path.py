@@ -25,7 +25,7 @@ from objstore.model.instant import Clock
 from objstore.model.names import DriveId
 from objstore.model.trusted_time import ReadTrustedTime
 from objstore.observability.health import Readiness
-from objstore.observability.metrics import Metrics
+from objstore.observability.metrics import Gauge, Metrics
 from objstore.replication.data_rings import DataRings
 from objstore.replication.locations import DamageReport, Drives
 from objstore.replication.store import DataStore
@@ -33,7 +33,7 @@ from objstore.server.gateway.build import Gateway, GatewayParts, open_gateway
 from objstore.service.access_log import AccessLogBuffer
 from objstore.service.delivery import Delivery
 from objstore.service.ports import Ids
-from objstore.tasks import Loop, background
+from objstore.tasks import FEW_RESTARTS, SUPERVISOR, Loop, supervised
 
 __all__ = [
     "Mode",
@@ -66,9 +66,21 @@ class Process(NamedTuple):
     readiness: Readiness
     mode: Mode = Mode.SERVER
 
-    async def start(self, *loops: Loop) -> None:
-        """Run loops until the stack closes. A loop that fails stops the process."""
-        await self.stack.enter_async_context(background(*loops))
+    async def start(self, *loops: Loop, is_vital: bool = False) -> None:
+        """Supervise loops until the stack closes. A vital loop that keeps failing stops the process."""
+        limit = FEW_RESTARTS if is_vital else None
+        await self.stack.enter_async_context(supervised(*loops, restarts_max=limit))
+
+    def supervise_tasks(self) -> None:
+        """Report the failures of the tasks that start before the stack closes to this process's readiness and metrics."""
+        tasks = self.readiness.tasks
+        self.stack.callback(SUPERVISOR.reset, SUPERVISOR.set(tasks))
+        meaning = "Failures of the background task."
+        tasks.failures = self.metrics.counter(
+            "objstore_task_failures", meaning, label="name", values=()
+        )
+        meaning = "Background tasks that keep failing."
+        self.metrics.add(Gauge("objstore_tasks_failing", meaning, lambda: len(tasks.failing)))
 
 
 @dataclass(kw_only=True)
@@ -148,9 +160,8 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
     if isinstance(stores.control, MirroredStore):
         gateway.pipeline.require_current = stores.control.require_current
     gateway.pipeline.lease = stores.lease
-    await process.start(
-        process.metrics.sample_loop_lag, gateway.directory.follow, stores.rings.follow
-    )
+    await process.start(process.metrics.sample_loop_lag, stores.rings.follow)
+    await process.start(gateway.directory.follow, is_vital=True)
     await gateway.directory.loaded()
     if stores.settings.cluster.join and not stores.settings.kms.auto_encryption:
         await _follow_auto_encryption(process, gateway)
@@ -164,7 +175,7 @@ async def _follow_auto_encryption(process: Process, gateway: Gateway) -> None:
     from objstore.membership.auto_encryption import AutoEncryptionWatch  # noqa: PLC0415 - only clusters need it
 
     watch = AutoEncryptionWatch(gateway.parts.control)
-    await process.start(watch.follow)
+    await process.start(watch.follow, is_vital=True)
     await watch.loaded()
     gateway.keys.has_auto_encryption = watch.is_on
 

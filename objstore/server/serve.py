@@ -57,7 +57,7 @@ from objstore.server.process.resource_limits import require_threads
 from objstore.server.process.signals import EXIT_IN_ORDER, ShutdownSignals
 from objstore.server.process.supervisor import Supervisor
 from objstore.server.workers.count import ProcessCount, choose_process_count
-from objstore.tasks import background
+from objstore.tasks import SUPERVISOR, background, supervised
 
 if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup
@@ -153,10 +153,10 @@ async def _serve(
     gate = StartupGate(pages, host_names(listen, machine=socket.gethostname()))
     listener = Listener(gate, listen, tls=tls)
     supervisor = Supervisor.from_environment(os.environ)
-    signals = ShutdownSignals()
     reloads: list[Callable[[], object]] = [lambda: reload_certificate(tls, settings)]
     reload = partial(_reload, reloads, supervisor)
-    alive = listener.sweep, console.sweep, supervisor.keep_told
+    SUPERVISOR.set(readiness.tasks)
+    optional = console.sweep, supervisor.keep_told  # They return if they are not configured.
     if count.is_explicit and count.processes > 1:
         readiness.add_check("workers", lambda: "starting")
 
@@ -168,11 +168,11 @@ async def _serve(
         supervisor.say_ready()
         await _preload(metrics, node.console if console.address else None)
 
-    with signals.heard(reload):
+    with (signals := ShutdownSignals()).heard(reload):
         await listener.start(sockets)
         try:
             async with AsyncExitStack() as stack:
-                async with background(*alive):
+                async with supervised(listener.sweep).add(*optional, may_return=True):
                     node = await stack.enter_async_context(open_node(settings, readiness))
                 signals.has_started()
                 gate.open(node.app)
@@ -182,7 +182,8 @@ async def _serve(
                 await console.start(node.console, tls)
                 settle_objects()
                 reloads.append(partial(_after_reload, tls, node))
-                async with background(*alive, partial(watch_files, pair, seen, reload)):
+                watch = partial(watch_files, pair, seen, reload)
+                async with supervised(listener.sweep).add(*optional, watch, may_return=True):
                     async with background(partial(finish_start, node)):
                         await signals.asked.wait()
                     supervisor.say_stopping(listen.drain_delay_s + listen.drain_deadline_s)

@@ -35,7 +35,7 @@ from objstore.service.configurations import ConfigurationService
 from objstore.service.delivery import LOGGING_SERVICE, Delivery, DeliveryAuthorizer, Route, cause_of
 from objstore.service.ports import Call, SetConfiguration
 from objstore.service.registry import BucketRegistry, configuration_prefix
-from objstore.tasks import background
+from objstore.tasks import supervised
 
 __all__ = ["AccessLogBuffer", "AccessLogTargets", "DeliveryFailure"]
 
@@ -206,7 +206,7 @@ class AccessLogBuffer:
             closed.set()
 
         try:
-            async with background(run):
+            async with supervised().add(run, name="access log", may_return=True):
                 try:
                     yield
                 finally:

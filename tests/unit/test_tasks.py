@@ -4,11 +4,22 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from math import inf
 
 import pytest
+from structlog.testing import capture_logs
 
 from objstore import tasks
-from objstore.tasks import background, gather, shielded
+from objstore.tasks import (
+    SUPERVISOR,
+    TaskScope,
+    TaskSupervisor,
+    background,
+    gather,
+    shielded,
+    supervised,
+    supervised_thread,
+)
 from tests.kit.fakes.virtual_time import run_in_virtual_time
 
 
@@ -147,3 +158,125 @@ def test_periodic_loops_wake_together_whenever_they_started():
 
     loops = wakeups(0.13, 0.5), wakeups(0.41, 1.0), wakeups(0.4995, 0.5)
     assert run_in_virtual_time(gather(loops)) == [[0.5, 1.0], [1.0, 2.0], [1.0, 1.5]]
+
+
+def serving(*fatal):
+    """Give the current task the supervisor of a node that has started."""
+    supervisor = TaskSupervisor(*fatal)
+    supervisor.restarts_max = inf
+    SUPERVISOR.set(supervisor)
+    return supervisor
+
+
+async def await_cancelled_future():
+    future = asyncio.get_running_loop().create_future()
+    future.cancel()
+    await future
+
+
+@pytest.mark.parametrize("ending", [fail, await_cancelled_future, lambda: asyncio.sleep(0)])
+def test_a_loop_that_ends_is_restarted_with_backoff_and_reported_until_it_recovers(ending):
+    starts = []
+
+    async def loop():
+        starts.append(asyncio.get_running_loop().time())
+        await (ending() if len(starts) <= 4 else forever())
+
+    async def scenario():
+        supervisor = serving()
+        async with TaskScope("some_event").add(loop, name="poller"):
+            await asyncio.sleep(0.2)
+            assert supervisor.problem() == ""
+            await asyncio.sleep(5)
+            assert "poller" in supervisor.problem()
+            await asyncio.sleep(10)
+            assert supervisor.problem() == ""
+        return supervisor.failures
+
+    with capture_logs() as logs:
+        assert run_in_virtual_time(scenario()) == {"poller": 4}
+    assert [at - starts[0] for at in starts] == pytest.approx([0, 0.1, 0.3, 0.7, 1.5], abs=0.01)
+    assert [(log["event"], log["task"]) for log in logs] == [("some_event", "poller")] * 4
+
+
+def test_a_slow_loop_that_fails_in_every_round_stays_reported():
+    async def loop():
+        await asyncio.sleep(30)
+        raise KeyError
+
+    async def scenario():
+        supervisor = serving()
+        async with supervised(loop):
+            await asyncio.sleep(100)
+            for _ in range(200):
+                await asyncio.sleep(1)
+                assert supervisor.problem()
+        assert supervisor.problem() == ""
+
+    run_in_virtual_time(scenario())
+
+
+@pytest.mark.parametrize(("fatal", "limit", "runs"), [((KeyError,), None, 1), ((), 2, 3)])
+def test_a_failure_that_is_not_restarted_ends_the_block(fatal, limit, runs):
+    started = []
+
+    async def loop():
+        started.append(True)
+        raise KeyError
+
+    async def scenario():
+        serving(*fatal)
+        with pytest.raises(ExceptionGroup) as caught:
+            async with supervised(loop, restarts_max=limit):
+                await forever()
+        assert caught.group_contains(KeyError)
+        assert not asyncio.current_task().cancelling()
+
+    run_in_virtual_time(scenario())
+    assert len(started) == runs
+
+
+def test_a_loop_that_returns_before_the_node_serves_ends_the_block():
+    async def scenario():
+        async with supervised(lambda: asyncio.sleep(0)):
+            await forever()
+
+    with pytest.raises(ExceptionGroup):
+        run_in_virtual_time(scenario())
+
+
+def test_a_failure_just_before_the_end_of_the_block_is_raised():
+    async def scenario():
+        async with background(fail):
+            await asyncio.sleep(0)
+
+    with pytest.raises(ExceptionGroup):
+        asyncio.run(scenario())
+
+
+def test_an_ended_scope_restarts_nothing_until_it_begins():
+    async def scenario():
+        supervisor = serving()
+        async with supervised(fail) as scope:
+            await asyncio.sleep(0.05)
+            await scope.end()
+            await asyncio.sleep(60)
+            assert supervisor.failures == {"fail": 1}
+            scope.begin()
+            await asyncio.sleep(0.05)
+        scope.begin()
+        await asyncio.sleep(60)
+        assert supervisor.failures == {"fail": 2}
+
+    run_in_virtual_time(scenario())
+
+
+def test_a_dead_thread_is_reported_without_its_directory():
+    async def scenario():
+        supervisor = serving()
+        thread = supervised_thread(lambda: 1 / 0, "writer private-directory")
+        thread.start()
+        thread.join()
+        return supervisor.problem()
+
+    assert ": writer;" in asyncio.run(scenario())

@@ -139,4 +139,11 @@ class ControlView:
             self._items[change.key] = Item(change.key, change.value, change.revision)
         elif self._items.pop(change.key, None) is None:
             return
-        self._on_change(change)
+        try:
+            self._on_change(change)
+        except Exception:
+            # The reload after a restart of `follow` must deliver this change again.
+            self._items[change.key] = Item(
+                change.key, known.value if known else change.value or b"", -1
+            )
+            raise

@@ -35,6 +35,7 @@ from objstore.rpc.frame_stream import FrameStream
 from objstore.rpc.framed_transport import FramedConnection, TransportLimits
 from objstore.rpc.router import Router
 from objstore.rpc.tcp import HANDSHAKE_S, TLS_SHUTDOWN_S
+from objstore.tasks import supervise
 
 __all__ = ["PeerListener", "TakeBulk"]
 
@@ -79,8 +80,7 @@ class PeerListener:
     async def run(self) -> None:
         """Accept connections until cancelled."""
         async with asyncio.TaskGroup() as group:
-            for listening in self._listening:
-                group.create_task(self._accept(listening, group))
+            await supervise(*(partial(self._accept, one, group) for one in self._listening))
 
     async def _accept(self, listening: socket.socket, group: asyncio.TaskGroup) -> None:
         loop = asyncio.get_running_loop()
@@ -89,8 +89,10 @@ class PeerListener:
             await self._unauthenticated.acquire()
             try:
                 connected, address = await loop.sock_accept(listening)
-            except OSError as error:
+            except BaseException as error:
                 self._unauthenticated.release()
+                if not isinstance(error, OSError):
+                    raise
                 _log.warning("peer_not_accepted", cause=str(error))
                 await asyncio.sleep(_ACCEPT_RETRY_S)
                 continue

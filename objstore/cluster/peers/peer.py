@@ -7,6 +7,7 @@ import random
 import socket
 from collections.abc import Awaitable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -93,7 +94,8 @@ class Peer:
         self._ahead_ms = 0
         self._is_dropped = False
         self._redial = asyncio.Event()
-        self._bulk = BulkPool(address, local, take, expected=lambda: self.node_id)
+        self._new_pool = partial(BulkPool, address, local, take, expected=lambda: self.node_id)
+        self._bulk = self._new_pool()
 
     @property
     def node_id(self) -> NodeId:
@@ -165,6 +167,8 @@ class Peer:
     async def keep(self) -> None:
         """Keep the RPC connection to the peer open, redialing after failures, until `drop` is called or the task is cancelled."""
         pause_s = _PAUSE_FIRST_S
+        if self.tried.is_set():  # This is a restart, and the last run has closed the pool.
+            self._bulk = self._new_pool()
         try:
             while not self._is_dropped:
                 self._redial.clear()

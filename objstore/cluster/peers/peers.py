@@ -22,7 +22,7 @@ from objstore.cluster.peers.peer import BEAT, Beat, NodeView, Peer
 from objstore.cluster.peers.roster import DiscoveryReport, Roster
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
-from objstore.tasks import background
+from objstore.tasks import TaskScope
 
 __all__ = ["DISCOVER", "VIEWS", "Peers"]
 
@@ -36,11 +36,7 @@ _log = structlog.get_logger("objstore.peers")
 
 
 class Peers:
-    """An async context manager that owns the listening sockets and stays connected to every other cluster node.
-
-    An unexpected error in the listener or in a connection to a peer cancels the body of the `async with` block, because an
-    isolated node must not keep running.
-    """
+    """An async context manager that owns the listening sockets and stays connected to every other cluster node."""
 
     def __init__(
         self,
@@ -78,7 +74,7 @@ class Peers:
         """A callback that returns the handshakes of the nodes that have an RPC connection to this node."""
         self._allocate = take
         self._listening = listening
-        self._added: asyncio.Queue[Peer] = asyncio.Queue()
+        self._tasks = TaskScope("peers_ended")
         self._stack = AsyncExitStack()
         self.refresh()
 
@@ -89,7 +85,11 @@ class Peers:
     async def __aenter__(self) -> Self:
         for listening in self._listening:
             self._stack.callback(listening.close)
-        await self._stack.enter_async_context(background(self._run))
+        service = BulkService(self.local, self.router, self._allocate)
+        self._stack.push_async_callback(service.close)
+        listener = PeerListener(self._listening, self.local, self.router, service.take)
+        listener.on_call, self.callers = self._on_incoming, listener.callers
+        await self._stack.enter_async_context(self._tasks.add(listener.run, self.watch.run))
         return self
 
     async def __aexit__(self, *exception: object) -> None:
@@ -125,7 +125,7 @@ class Peers:
 
     def _add(self, address: str) -> Peer:
         peer = Peer(address, self.local, self.watch, self._allocate)
-        self._added.put_nowait(peer)
+        self._tasks.add(peer.keep, may_return=True)
         return peer
 
     def views(self) -> list[NodeView]:
@@ -158,23 +158,6 @@ class Peers:
         if any(peer.is_connected and not peer.objection for peer in self.others):
             return ()
         return tuple(peer.objection for peer in self.others if peer.objection)
-
-    async def _run(self) -> None:
-        service = BulkService(self.local, self.router, self._allocate)
-        try:
-            async with asyncio.TaskGroup() as group:
-                listener = PeerListener(self._listening, self.local, self.router, service.take)
-                listener.on_call, self.callers = self._on_incoming, listener.callers
-                group.create_task(listener.run())
-                group.create_task(self.watch.run())
-                while True:
-                    peer = await self._added.get()
-                    group.create_task(peer.keep())
-        except Exception:
-            _log.exception("peers_ended")
-            raise
-        finally:
-            await service.close()
 
     def _on_incoming(self, handshake: Handshake) -> None:
         self.refresh()

@@ -30,7 +30,7 @@ from objstore.metadata.coordinator.layout import Layout
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.model.errors import NotLeader, ObjstoreError
 from objstore.model.names import NodeId, PartitionId
-from objstore.tasks import until_tick
+from objstore.tasks import supervise, until_tick
 
 __all__ = ["CoordinatorDriver", "CoordinatorJob"]
 
@@ -114,11 +114,11 @@ class CoordinatorDriver:
 
         Each loop has its own task, so that a slow job cannot delay the replacement of a failed leader.
         """
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._repeat("step", self.step, WRITE_S, self._wake_step))
-            group.create_task(self._repeat("probe", self.probe, PROBE_S, asyncio.Event()))
-            run_jobs = partial(self.run_jobs, jobs)
-            group.create_task(self._repeat("duties", run_jobs, None, self._wake_jobs))
+        await supervise(
+            partial(self._repeat, "step", self.step, WRITE_S, self._wake_step),
+            partial(self._repeat, "probe", self.probe, PROBE_S, asyncio.Event()),
+            partial(self._repeat, "duties", partial(self.run_jobs, jobs), None, self._wake_jobs),
+        )
 
     async def attempt(self, activity: str, work: Awaitable[None]) -> None:
         """Await one attempt of a coordinator activity, such as the election or a job, and record whether it failed."""

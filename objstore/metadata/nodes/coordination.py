@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from time import monotonic
 from typing import Final
 
@@ -26,7 +27,7 @@ from objstore.model.names import NodeId, PartitionId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import TEXT, Codec, Method
 from objstore.rpc.router import Router
-from objstore.tasks import until_tick
+from objstore.tasks import supervise, until_tick
 
 __all__ = ["REJOINED", "Coordination"]
 
@@ -90,10 +91,11 @@ class Coordination:
 
     async def run(self, duties: Sequence[CoordinatorJob] = ()) -> None:
         """Send status reports to the coordinator until cancelled. While elected, also coordinate and run the jobs in `duties`."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self.driver.run((self.finish_bootstrap, *duties)))
-            group.create_task(_repeat(self.report, self._report_now))
-            group.create_task(_repeat(self._announce, asyncio.Event()))
+        await supervise(
+            partial(self.driver.run, (self.finish_bootstrap, *duties)),
+            partial(_repeat_report, self.report, self._report_now),
+            partial(_repeat_report, self._announce, asyncio.Event()),
+        )
 
     def wake(self) -> None:
         """Send a status report and wake the coordinator loop now, because the failure detector has changed a node's health."""
@@ -192,7 +194,7 @@ class Coordination:
         self._host.rejoined(replicas)
 
 
-async def _repeat(work: Callable[[], Awaitable[None]], wake: asyncio.Event) -> None:
+async def _repeat_report(work: Callable[[], Awaitable[None]], wake: asyncio.Event) -> None:
     while True:
         wake.clear()
         await work()

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import ReplicaId
@@ -26,6 +26,7 @@ from objstore.metadata.replicas.snapshot_receiver import LocalReceiver, Snapshot
 from objstore.model.names import NodeId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.router import Router
+from objstore.tasks import supervise
 
 __all__ = ["CatalogNode"]
 
@@ -79,11 +80,8 @@ class CatalogNode:
 
     async def run(self, duties: Sequence[CoordinatorJob] = ()) -> None:
         """Run the node's catalog tasks until cancelled. `duties` are the jobs that it runs while it is the coordinator."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self.map.follow())
-            group.create_task(self.host.run())
-            group.create_task(self.availability.run())
-            group.create_task(self.coordination.run(duties))
+        coordinate = partial(self.coordination.run, duties)
+        await supervise(self.map.follow, self.host.run, self.availability.run, coordinate)
 
     async def found(self, control: ControlStore) -> None:
         """Wait for the cluster's first metadata ring. If the cluster is still bootstrapping, create this node's replicas."""

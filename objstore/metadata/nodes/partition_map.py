@@ -24,6 +24,7 @@ from objstore.metadata.replicas.leader_assignments import LeaderAssignment, deco
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
 from objstore.rpc.client import RemoteNode
+from objstore.tasks import supervise
 
 __all__ = ["PartitionMap", "RemoteNodeOf"]
 
@@ -103,9 +104,7 @@ class PartitionMap:
 
     async def follow(self) -> None:
         """Keep the partition map up to date by watching the control store. Runs until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            for view in self._views:
-                group.create_task(view.follow())
+        await supervise(*(view.follow for view in self._views))
 
     async def loaded(self) -> None:
         """Wait until the partition map has been read from the control store for the first time."""

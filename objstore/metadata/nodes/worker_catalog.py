@@ -27,7 +27,7 @@ from objstore.model.errors import InvariantError, Unavailable
 from objstore.model.names import NodeId
 from objstore.rpc.client import Buffer, Client, RemoteNode
 from objstore.rpc.shared_page import Words
-from objstore.tasks import until_tick
+from objstore.tasks import supervise, until_tick
 
 __all__ = ["MainProcessNode", "WorkerCatalog"]
 
@@ -88,9 +88,7 @@ class WorkerCatalog:
 
     async def follow(self) -> None:
         """Keep the partition map current, and keep open the catalog files that the main process lists. Runs until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self.map.follow())
-            group.create_task(self._follow_files())
+        await supervise(self.map.follow, self._follow_files)
 
     async def close(self) -> None:
         await self._reads.close()

@@ -21,7 +21,6 @@ Guarantees
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -47,6 +46,7 @@ from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.ballast import BallastFile, open_with_ballast
 from objstore.sqlite.file import close_writer
 from objstore.sqlite.free_pages import FreePages
+from objstore.tasks import supervised_thread
 
 __all__ = ["CatalogWriter"]
 
@@ -109,9 +109,7 @@ class CatalogWriter:
         self._reserve = Reserve(path.parent, reserve_bytes, self._wal)
         self._checkpointer = Checkpointer(path, self._wal, self.stats, on_failure=self._on_failure)
         self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
-        self._thread = threading.Thread(
-            target=self._run, name=f"catalog-writer {path.parent.name}", daemon=True
-        )
+        self._thread = supervised_thread(self._run, f"catalog-writer {path.parent.name}")
 
     def start(self, *, is_dedicated: bool = False) -> None:
         """Start the writer thread. Results are delivered to the running event loop.

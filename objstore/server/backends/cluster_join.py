@@ -91,7 +91,7 @@ async def join_cluster_node(
         await expulsion.follow(control)
         _serve_recovery(stack, ThisNode(peers.address, node_id, paths, peers.router), peers, etcd)
         members = MemberWatch(peers, control)
-        await process.start(members.follow)
+        await process.start(members.follow, is_vital=True)
         readiness.step = awaited(control.cluster, cluster)
         is_blank = bool(paths) and not (had_replica or marked.store)
         founder = Bootstrapper(standalone, secret, settings.storage.initial_tolerance)

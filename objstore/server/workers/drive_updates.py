@@ -29,7 +29,7 @@ from objstore.storage.drive import Drive
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.system import System
-from objstore.tasks import until_tick
+from objstore.tasks import supervise, until_tick
 
 __all__ = ["GET_DIRECTORIES", "SET_DIRECTORIES", "FollowedDirectories", "register_drive_failures"]
 
@@ -89,9 +89,10 @@ class FollowedDirectories:
 
     async def watch(self, main: Client) -> None:
         """Suspend drives that hang, tell the main process of those that fail; until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(suspend_hung_drives(self.in_service, len(self.drives)))
-            group.create_task(self._report_failures(main))
+        await supervise(
+            partial(suspend_hung_drives, self.in_service, len(self.drives)),
+            partial(self._report_failures, main),
+        )
 
     async def _report_failures(self, main: Client) -> None:
         while True:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Container
 from contextlib import AsyncExitStack, suppress
+from functools import partial
 from types import TracebackType
 from typing import Final, Self
 
@@ -21,7 +22,7 @@ from objstore.server.workers.balancer import Balancer
 from objstore.server.workers.drive_updates import SET_DIRECTORIES
 from objstore.server.workers.messages import COUNTS, DRAIN, RELOAD
 from objstore.server.workers.supervisor import START_S, WorkerSetup, WorkerSupervisor
-from objstore.tasks import background, until_tick
+from objstore.tasks import TaskScope, until_tick
 
 __all__ = ["WorkerGroup"]
 
@@ -41,14 +42,15 @@ class WorkerGroup:
         self._setup = setup
         self._settings = setup.assignment.settings
         self._workers = [WorkerSupervisor(n, setup) for n in range(1, self._settings.workers)]
-        self._balancer: asyncio.Future[Balancer] = asyncio.get_running_loop().create_future()
+        self._balancer: Balancer | None = None
+        self._tasks = TaskScope()
         self._stale_certificates: set[WorkerSupervisor] = set()
         self._drained: set[FramedConnection] = set()
         self._is_stopping = False
         self._stack = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
-        await self._stack.enter_async_context(background(self._run))
+        await self._stack.enter_async_context(self._tasks)
         self._stack.push_async_callback(self._end)
         return self
 
@@ -66,9 +68,10 @@ class WorkerGroup:
         With `divides_limit`, the connection limit applies to all processes together, and otherwise to each.
         """
         limit = self._settings.listen.connections_max
-        balancer = Balancer(listener, limit, divides_limit=divides_limit)
+        self._balancer = balancer = Balancer(listener, limit, divides_limit=divides_limit)
         listener.dispatch = balancer.dispatch
-        self._balancer.set_result(balancer)
+        self._tasks.add(balancer.run).add(self._send_updates, may_return=True)
+        self._tasks.add(*(partial(one.run, balancer) for one in self._workers), may_return=True)
 
     async def started(self) -> None:
         """Wait until each worker serves or has failed to start."""
@@ -128,22 +131,14 @@ class WorkerGroup:
             _log.warning("worker_not_drained", worker=workers[connection].number)
         return sum(results.responses.values())
 
-    async def _run(self) -> None:
-        balancer = await self._balancer
-        async with asyncio.TaskGroup() as group:
-            group.create_task(balancer.run())
-            group.create_task(self._send_updates(group))
-            for worker in self._workers:
-                group.create_task(worker.run(balancer))
-
-    async def _send_updates(self, group: asyncio.TaskGroup) -> None:
+    async def _send_updates(self) -> None:
         """Send reloads and drive changes to the workers. Kill a worker that does not apply a drive change."""
         applied: dict[FramedConnection, list[PublishedDirectory]] = {}
         while not self._is_stopping:
             current, workers = self._setup.directories(), self.serving()
             if stale := [one for one in workers if workers[one] in self._stale_certificates]:
                 self._stale_certificates.difference_update(workers.values())
-                group.create_task(RELOAD.broadcast(stale, None))
+                self._tasks.add(partial(RELOAD.broadcast, stale, None), may_return=True)
             applied = {one: current for one in workers if applied.get(one) == current}
             if behind := workers.keys() - applied:
                 responses, errors = await SET_DIRECTORIES.broadcast(behind, current)
@@ -154,8 +149,8 @@ class WorkerGroup:
     def _stop_starting(self) -> None:
         """Pass on no more connections, and start no more workers."""
         self._is_stopping = True
-        if self._balancer.done() and not self._balancer.cancelled():
-            self._balancer.result().close()
+        if self._balancer is not None:
+            self._balancer.close()
         for worker in self._workers:
             worker.stop_restarting()
 

@@ -46,6 +46,7 @@ from objstore.server.workers.endpoints import NodeEndpoints
 from objstore.server.workers.messages import ASSIGNMENT, COUNTS, DRAIN, RELOAD, SERVING, Assignment
 from objstore.server.workers.propagation import propagate_through_main
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_worker_stores
+from objstore.tasks import FEW_RESTARTS
 
 __all__ = ["run"]
 
@@ -82,6 +83,7 @@ async def _run(
         settings = assignment.settings
         configure_logs(settings.log)
         process = Process(stack, SystemClock(), Metrics(), Readiness())
+        process.supervise_tasks()
         await process.start(partial(_exit_with, link))
         if assignment.place is not None:
             process = await _with_cluster_time(process, page)
@@ -99,6 +101,7 @@ async def _run(
         _register(router, process, listener, lambda: reload_certificate(tls, settings), drained)
         router.register(SET_DIRECTORIES, stores.directories.take)
         settle_objects()
+        process.readiness.tasks.restarts_max = FEW_RESTARTS  # Then the main process replaces it.
         process.readiness.become_ready()
         await SERVING.call(link, None)
         asyncio.get_running_loop().run_in_executor(None, preload, REQUEST_MODULES)

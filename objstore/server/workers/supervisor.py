@@ -101,10 +101,13 @@ class WorkerSupervisor:
             if await self._is_replaced() or self._stopping.is_set():
                 continue
             begun_s = monotonic()
-            code = await self._run_process(balancer)
-            failed_starts = 0 if self._connection else failed_starts + 1
-            self._connection, self._has_exited = None, True
-            self._setup.metrics.retire(str(self.number))
+            try:
+                code = await self._run_process(balancer)
+                failed_starts = 0 if self._connection else failed_starts + 1
+            finally:
+                self.kill()  # After a failure of this task, its restart launches a new process.
+                self._connection, self._has_exited = None, True
+                self._setup.metrics.retire(str(self.number))
             if self._stopping.is_set():
                 return
             is_short = monotonic() - begun_s < STABLE_S

@@ -19,6 +19,7 @@ from objstore.config.settings import Settings
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
 from objstore.server.node import Node, open_node
+from objstore.tasks import background
 from objstore.testing.rehearsal.due_actions import advance_in_steps
 from objstore.testing.rehearsal.rollback import FastRollback
 from objstore.testing.rehearsal.stage_app import StageApp, StageConsole
@@ -231,15 +232,18 @@ async def open_stage(
 ) -> AsyncIterator[Stage]:
     """Open a node on a stage for the length of the block; raises what opening a node raises."""
     stage = Stage(settings, clock, scratch)
-    keeper = asyncio.get_running_loop().create_task(stage.keep_open(readiness))
-    try:
+    closed = asyncio.Event()
+
+    async def keep_open() -> None:
         try:
-            await stage.opened()
-        except asyncio.CancelledError:  # the start was given up
-            keeper.cancel()
-            raise
-        yield stage
-    finally:
-        stage.close()
-        with suppress(asyncio.CancelledError):
-            await keeper
+            await stage.keep_open(readiness)
+        finally:
+            closed.set()
+
+    async with background(keep_open):
+        await stage.opened()
+        try:
+            yield stage
+        finally:
+            stage.close()
+            await closed.wait()

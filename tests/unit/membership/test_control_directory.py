@@ -11,7 +11,7 @@ import pytest
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.drives.directories import DataDirectory
 from objstore.membership import control_directory as control_home
-from objstore.membership.control_directory import ControlDirectory, Resident
+from objstore.membership.control_directory import ControlDirectory, control_task
 from tests.kit.fakes.memory_etcd import MemoryEtcd
 
 
@@ -34,7 +34,7 @@ def test_what_is_known_survives_the_drive_that_it_is_on(tmp_path, monkeypatch, i
         control = EtcdMirror(
             folder / "control.sqlite", etcd, jitter=random.Random(1), on_fatal=pytest.fail
         )
-        following, own = Resident(control.follow), Resident(member)
+        following, own = control_task(control.follow), control_task(member)
         async with (
             control,
             following,

@@ -20,6 +20,7 @@ from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
 from objstore.observability.health import NodeState
 from objstore.server.node import open_node
+from tests.kit.waiting import until
 
 
 class Clock:
@@ -176,3 +177,27 @@ def test_offline_directory_is_told(tmp_path):
             assert shown["drives_offline"] == 1  # and no path: nobody has signed for this
 
     anyio.run(story)
+
+
+def test_a_task_that_keeps_failing_is_named_by_readiness_and_metrics(tmp_path, monkeypatch):
+    is_broken = asyncio.Event()
+
+    async def sampler(_metrics):
+        await is_broken.wait()
+        raise KeyError("a private detail")
+
+    monkeypatch.setattr("objstore.observability.metrics.Metrics.sample_loop_lag", sampler)
+    monkeypatch.setattr("objstore.tasks._BACKOFF_S", 0.001)
+
+    async def scenario():
+        async with open_node(settings_of(tmp_path / "a"), clock=Clock()) as node:
+            assert (await page(node, "/_/health/ready"))[0] == 200
+            is_broken.set()
+            await until(node.readiness.problems)
+            status, body = await page(node, "/_/health/ready")
+            assert (status, b"sampler" in body, b"private" in body) == (503, True, False)
+            metrics = (await page(node, "/_/metrics"))[1].decode()
+            assert "\nobjstore_tasks_failing 1.0\n" in metrics
+            assert f'objstore_task_failures_total{{name="{sampler.__qualname__}"}}' in metrics
+
+    asyncio.run(scenario())

@@ -13,6 +13,8 @@ from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import Change
 from objstore.cluster.control.view import ControlView, Write
 from objstore.model.errors import CorruptRecord, HistoryForgotten, Unavailable
+from objstore.tasks import supervised
+from tests.kit.waiting import until
 
 
 class Faulty:
@@ -237,3 +239,26 @@ def test_corrupt_record_stops_the_views_watch_without_a_retry(tmp_path):
     with pytest.raises(ExceptionGroup) as found:
         asyncio.run(scenario())
     assert found.group_contains(CorruptRecord)
+
+
+@pytest.mark.parametrize("value", [b"2", None])
+def test_a_change_whose_callback_failed_is_delivered_after_a_restart(tmp_path, value):
+    """Otherwise a revoked key would stay valid."""
+    seen = []
+
+    def take(change):
+        seen.append(change.value)
+        if len(seen) == 2:
+            raise KeyError
+
+    async def scenario():
+        async with following(tmp_path) as (store, *_):
+            await store.put("w/a", b"1")
+            view = ControlView(store, "w/", jitter=random.Random(1), on_change=take)
+            async with supervised(view.follow, restarts_max=1):
+                await view.loaded.wait()
+                await (store.put("w/a", value) if value else store.delete("w/a"))
+                await until(lambda: len(seen) == 3)
+
+    asyncio.run(scenario())
+    assert seen == [b"1", value, value]

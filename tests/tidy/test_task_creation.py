@@ -1,0 +1,46 @@
+"""Tasks and threads start in `objstore.tasks` or in a task group, so that their failure has an owner."""
+
+from __future__ import annotations
+
+import re
+
+UNOWNED = re.compile(r"loop(\(\))?\.create_task\(|ensure_future\(|\bThread\(")
+ALLOWED = {
+    "the supervisor": ["tasks"],
+    "one call or request, whose caller receives the error": [
+        "admin/api",
+        "cluster/control/replicated_store",
+        "membership/cluster_recovery",
+        "membership/serving_leases",
+        "metadata/nodes/catalog",
+        "outbound/credentials",
+        "replication/background",
+        "replication/parallel",
+        "rpc/tcp",
+    ],
+    "one step, whose error is logged": [
+        "membership/control_directory",
+        "metadata/nodes/background_calls",
+    ],
+    "one connection, which closes with it": [
+        "cluster/peers/bulk_service",
+        "cluster/peers/dial",
+        "rpc/framed_transport",
+        "server/http/listener",
+        "server/http/protocol",
+    ],
+    "a thread that passes each error to a caller": ["metadata/replicas/read_thread", "threads"],
+    "a thread whose failure takes its drive out of service": ["metadata/replicas/store"],
+    "only at the start or the exit": ["observability/otel", "server/process/resource_limits"],
+    "the link to a test's process": ["testing/events", "testing/rehearsal/owner"],
+}
+
+
+def test_only_listed_modules_start_their_own_tasks_and_threads(sources) -> None:
+    """Use `objstore.tasks.supervised` for a loop, and `supervised_thread` for a thread."""
+    found = {
+        source.path
+        for source in sources
+        if source.path.startswith("objstore/") and UNOWNED.search(source.text)
+    }
+    assert found == {f"objstore/{name}.py" for names in ALLOWED.values() for name in names}
