@@ -26,7 +26,7 @@ from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.problems import NO_LEASE
 from objstore.cluster.control.propagating_store import Propagate
 from objstore.cluster.control.view import Write
-from objstore.cluster.nodes import NodeRecord
+from objstore.cluster.nodes import REMOVED, NodeRecord
 from objstore.iam.records import PREFIX as IAM
 from objstore.model.errors import ObjstoreError
 from objstore.rpc.client import RemoteNode
@@ -214,7 +214,13 @@ class ServingLeases:
         await _RELEASE.broadcast([peer for peer in self._peers if peer.is_connected], self._node_id)
 
     def _voters(self) -> dict[str, NodeRecord]:
+        """Release 0.2.0 also counts nodes without data. Majorities overlap only if all nodes count the same ones."""
+        if self._is_mixed():
+            return {m.node_id: m for m in self._members() if m.has_drives and m.out != REMOVED}
         return {m.node_id: m for m in self._members() if m.is_data_node}
+
+    def _is_mixed(self) -> bool:
+        return any(0 < member.level < _LONG_LEASE_LEVEL for member in self._members())
 
     def _is_majority(self, nodes: Collection[str]) -> bool:
         voters = self._voters()
@@ -235,8 +241,7 @@ class ServingLeases:
 
     def _usable_s(self) -> float:
         """Return how long a renewal lasts. Any member can be a writer, so the one that waits least decides."""
-        is_mixed = any(0 < member.level < _LONG_LEASE_LEVEL for member in self._members())
-        return _USABLE_SHARE * (_OLD_LEASE_S if is_mixed else LEASE_S)
+        return _USABLE_SHARE * (_OLD_LEASE_S if self._is_mixed() else LEASE_S)
 
     async def _renew_at(self, source: RemoteNode | None) -> None:
         asked_s = self._now_s()

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.system
 
 TUNED = {
     "objstore.cluster.etcd.local_member.RETRY_MAX_S": 1.0,
-    "objstore.membership.etcd_zones._LOOK_S": 1.0,
+    "objstore.membership.etcd_members._LOOK_S": 1.0,
     "objstore.jobs.rebalance._IDLE_S": 0.5,
 }
 CONFIG = Config(read_timeout=300, retries={"mode": "standard", "total_max_attempts": 5})

@@ -48,6 +48,20 @@ async def change(cluster, writer, value):
     return loop.time() - started_s
 
 
+@pytest.mark.parametrize(("level", "is_served"), [(4, True), (3, False)])
+def test_nodes_without_data_count_only_beside_an_older_release(tmp_path, level, is_served):
+    async def scenario(cluster, first, *waiting):
+        for node in waiting:
+            record = cluster.members[node.name]
+            cluster.members[node.name] = msgspec.structs.replace(record, out="new", level=level)
+            node.cut_from = {first}
+        first.route.is_cut, first.cut_from = True, set(waiting)
+        await asyncio.sleep(2 * LEASE_S)
+        assert serves(first) == is_served
+
+    play(tmp_path, scenario)
+
+
 def test_a_change_waits_for_a_node_that_gets_it_late(tmp_path):
     async def scenario(cluster, first, _second, late):
         assert await change(cluster, first, b"1") < 0.1
