@@ -28,7 +28,7 @@ from objstore.cluster.etcd.local_member import LocalMember
 from objstore.cluster.etcd.member_files import MemberFiles
 from objstore.cluster.etcd.member_plan import MemberPlan
 from objstore.cluster.etcd.membership import member_nodes, remove_abandoned_learners
-from objstore.cluster.etcd.program import EtcdProgram, find_program
+from objstore.cluster.etcd.program import NO_ETCD, EtcdProgram, find_program
 from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.cluster.etcd.version_check import running_versions
 from objstore.cluster.feature_level import mirrored_level
@@ -65,16 +65,16 @@ _REACH: Final = Method[str, bool]("etcd.reach", 4.0)
 """Returns whether the called node can connect to the etcd peer port of the node at an address."""
 _CHECK_S: Final = 2.0
 _ADMISSION_S: Final = 30.0
-NO_ETCD: Final = "none"
-"""The version that a node reports if it has no usable etcd."""
 
 _log = structlog.get_logger("objstore.cluster")
 
 
-async def needed_program(cluster: ClusterSettings, roster: Roster) -> EtcdProgram | None:
+async def needed_program(
+    cluster: ClusterSettings, roster: Roster, folder: Path
+) -> EtcdProgram | None:
     """Return the etcd program, if it is installed and the nodes manage etcd. Call before anything is formatted.
 
-    Raises `StartupError` if an initial member lacks it.
+    Raises `StartupError` if an initial member lacks it. But a node whose `folder` has a member's data starts, and waits for it.
     """
     if cluster.control != OWN_ETCD:
         return None
@@ -83,7 +83,10 @@ async def needed_program(cluster: ClusterSettings, roster: Roster) -> EtcdProgra
     try:
         return await find_program()
     except ControlStoreUnfit as error:
-        if node_address(roster.address) not in members:
+        own = node_address(roster.address)
+        if await asyncio.to_thread(MemberFiles(folder / "etcd", own).has_data):
+            return EtcdProgram(Path("etcd"), NO_ETCD)
+        if own not in members:
             return None
         raise StartupError(str(error)) from error
 

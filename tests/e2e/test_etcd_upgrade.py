@@ -66,6 +66,12 @@ def test_the_limits_of_a_rollback_are_those_of_the_manual(etcd_versions, old):
             lambda: f"install etcd 3.{old + 1}" in cluster.ask("status").stdout, "the remedy"
         )
         cluster.client(2).create_bucket(Bucket="served")
+        cluster.etcd_package = folder / "unsupported"
+        cluster.etcd_package.write_text("#!/bin/sh\necho 'etcd Version: 3.5.4'\n")
+        cluster.etcd_package.chmod(0o755)
+        cluster.install_etcd(2)
+        cluster.restart(2)
+        wait_until(lambda: "install 3.5.6" in cluster.ask("status").stdout, "the other remedy")
         cluster.etcd_package = etcd_versions[old + 1]
         cluster.install_etcd(2)
         assert cluster.ask("wait").returncode == 0

@@ -62,7 +62,7 @@ from objstore.cluster.etcd.membership import (
     remove_member,
 )
 from objstore.cluster.etcd.messages import MemberInfo
-from objstore.cluster.etcd.program import EtcdProgram
+from objstore.cluster.etcd.program import NO_ETCD, EtcdProgram
 from objstore.cluster.etcd.server_pool import EtcdSettings
 from objstore.cluster.etcd.stored_state import StoredMember, StoredState, read_state
 from objstore.cluster.etcd.version_check import founding_problem, running_versions, version_problem
@@ -271,6 +271,7 @@ class LocalMember:
         try:
             self._program = await self._program.reread()
         except ControlStoreUnfit as error:
+            self._program.version = NO_ETCD
             return self._accept_version(error.message)
         return True
 

@@ -11,16 +11,18 @@ import re
 import shutil
 import signal
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
 from objstore.cluster.etcd.versions import check_server_version
 from objstore.model.errors import ControlStoreUnfit
 
-__all__ = ["EtcdProgram", "child_environment", "find_program"]
+__all__ = ["NO_ETCD", "EtcdProgram", "child_environment", "find_program"]
 
 VERSION_TIMEOUT_S: Final = 30.0
+NO_ETCD: Final = "none"
+"""The version that a node reports if it has no usable etcd."""
 _MISSING: Final = (
     "etcd is not installed: install it (apt install etcd-server on Debian and Ubuntu, the package etcd "
     "elsewhere), or use an existing etcd with --control etcd://HOST:2379,HOST:2379,HOST:2379"
@@ -69,7 +71,7 @@ class EtcdProgram:
 
     async def reread(self) -> EtcdProgram:
         """Return the program that is at this path now. Raises like `find_program`."""
-        return EtcdProgram(self.path, await _version_of(str(self.path)), *self._options)
+        return await find_program(name=str(self.path), options=self._options)
 
 
 def child_environment(environ: Mapping[str, str]) -> dict[str, str]:
@@ -85,15 +87,13 @@ def child_environment(environ: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-async def find_program(search_path: str | None = None) -> EtcdProgram:
+async def find_program(
+    search_path: str | None = None, *, name: str = "etcd", options: Sequence[str] = ()
+) -> EtcdProgram:
     """Find etcd on PATH. Raises `ControlStoreUnfit`, with the remedy, if it is missing or unsupported."""
-    found = shutil.which("etcd", path=search_path)
+    found = shutil.which(name, path=search_path)
     if found is None:
         raise ControlStoreUnfit(_MISSING)
-    return EtcdProgram(Path(found), await _version_of(found))
-
-
-async def _version_of(found: str) -> str:
     try:
         process = await asyncio.create_subprocess_exec(
             found, "--version", env=child_environment(os.environ),
@@ -106,4 +106,4 @@ async def _version_of(found: str) -> str:
     if version is None:
         raise ControlStoreUnfit("the etcd on PATH does not report its version", endpoint=found)
     check_server_version(version[1].decode("ascii", "replace"), endpoint=found)
-    return version[1].decode("ascii")
+    return EtcdProgram(Path(found), version[1].decode("ascii"), *options)

@@ -76,7 +76,7 @@ async def join_cluster_node(
         await _find_cluster_and_time(process, peers)
         expulsion = await stack.enter_async_context(enforce_expulsion(peers, node_id, paths))
         readiness.add_notice("nodes", partial(nodes_notice, peers))
-        program = await needed_program(cluster, roster) if paths else None
+        program = await needed_program(cluster, roster, paths[0] / FOLDER) if paths else None
         if standalone is not None and not await aiofiles.os.path.exists(paths[0] / FOLDER):
             await require_no_other(cluster, peers, standalone.store_id)
         mirror = await asyncio.to_thread(_mirror_directory, stack, paths)

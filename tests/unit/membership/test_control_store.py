@@ -28,6 +28,6 @@ def test_only_members_of_an_own_etcd_need_the_program(
     roster = Roster(address=founders[own], node_id="n", founders=founders)
     if is_needed:
         with pytest.raises(StartupError, match="apt install"):
-            asyncio.run(needed_program(settings, roster))
+            asyncio.run(needed_program(settings, roster, tmp_path))
     else:
-        assert asyncio.run(needed_program(settings, roster)) is None
+        assert asyncio.run(needed_program(settings, roster, tmp_path)) is None
