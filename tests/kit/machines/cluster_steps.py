@@ -118,6 +118,8 @@ def upgrade_etcd(cluster: DocumentedCluster, load: Workload) -> None:
 def roll_back_etcd(cluster: DocumentedCluster, load: Workload) -> None:
     load.begin("roll back etcd", set())
     cluster.follow("Roll back etcd")
+    wait_until(cluster.are_connected, "the nodes to connect")
+    cluster.follow("etcd is lost")
 
 
 def add_and_retire(cluster: DocumentedCluster, load: Workload) -> None:

@@ -132,7 +132,7 @@ def test_a_full_etcd_is_named_and_still_takes_deletes(tmp_path):
         etcd.is_full = True
         with pytest.raises(StorageFull) as raised:
             await first.mirror.put("buckets/a", b"1")
-        assert b"alarm disarm" in shown(raised.value).body
+        assert b"etcd is full" in shown(raised.value).body
         assert await first.mirror.delete("iam/ann")
         await asyncio.sleep(35)
         assert all("etcd is full" in node.readiness.notices()["etcd"] for node in (first, second))
