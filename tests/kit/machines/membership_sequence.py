@@ -156,12 +156,16 @@ class MembershipSequence:
         self._remove(self._pick(self._down))
 
     def kill_node(self) -> None:
+        """Kill a node, or two of five. Without a majority, start it again at once."""
         if self._down and len(self._voters) < 5:
             self._heal()
         node = self._pick(self._up)
         self._take_down(node, self._rng.choice((self._cluster.kill, self._cluster.power_off)))
         if not self._has_quorum(self._down):
             self._bring_up(node)
+        elif len(self._voters - self._down - self._unfit) == 4 and len(self._voters) == 5:
+            self._check_service()
+            self._take_down(self._pick(self._up), self._cluster.power_off)
 
     def kill_etcd(self) -> None:
         if not self._has_quorum(self._down | self._unfit):
@@ -288,7 +292,9 @@ class MembershipSequence:
         return self._data - self._down
 
     def _has_quorum(self, absent: set[int]) -> bool:
-        return 2 * len(self._data - absent) > len(self._data)
+        """etcd adds no member while one is down, so five data nodes can still have three voters."""
+        groups = [self._data, self._voters] if len(self._data) == 5 else [self._data]
+        return all(2 * len(nodes - absent) > len(nodes) for nodes in groups)
 
     def _start(self, node: int) -> None:
         self._note(f"start node {node} with etcd 3.{self._cluster.installed[node]}")
