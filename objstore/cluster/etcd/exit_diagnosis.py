@@ -39,8 +39,9 @@ _HOST_ERRORS: Final = (
     "invalid downgrade",
     "cannot be downgraded",
     "flag provided but not defined",
+    "permanently removed",
 )
-"""Errors to look for in etcd's log. They show that the machine or the etcd version, not damaged data, stopped etcd."""
+"""Errors to look for in etcd's log. They show that the machine, the etcd version or a removal, not damaged data, stopped etcd."""
 _KILLED: Final = (-9, -15)
 """Exit codes after SIGKILL and SIGTERM, which come from an operator or the OOM killer."""
 

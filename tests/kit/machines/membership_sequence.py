@@ -6,8 +6,9 @@
     * No etcd panics, no member is taken for damaged, and no log advises `cluster recover` while a majority is up.
 
 A killed node and a refused version can remain for the following steps, which can reach two documented limits. With two of five
-nodes down, a partition can lack its quorum, so only CreateBucket is required. If refused versions cost etcd its quorum, no node
-can start or fail over, so requests are required again only after the advised version is installed.
+nodes down, a partition can lack its quorum, which CreateBucket needs too, so only PutBucketTagging is required. If refused
+versions cost etcd its quorum, no node can start or fail over, so requests are required again only after the advised
+version is installed.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import ExitStack
+from functools import partial
 from itertools import count
 from random import Random
 from typing import Any, Final
@@ -390,7 +392,11 @@ class MembershipSequence:
         if self._has_quorum(self._down | self._unfit):
             s3 = self._client.connect(self._pick(self._up))
             name = f"bucket-{next(self._buckets)}"
-            self._wait(lambda: _creation_error(s3, name), "CreateBucket", lambda error: not error)
+            write = partial(s3.create_bucket, Bucket=name)
+            if not self._is_serving:
+                tags = {"TagSet": [{"Key": "next", "Value": name}]}
+                write = partial(s3.put_bucket_tagging, Bucket=self._client.bucket, Tagging=tags)
+            self._wait(lambda: _error_of(write), "the control store", lambda error: not error)
 
     def _settle(self) -> None:
         """Wait until etcd has all its members, and the data is balanced."""
@@ -407,7 +413,11 @@ class MembershipSequence:
 
         self._voters = self._wait(self._members, "etcd's members", is_complete).voters
         self._await_redundancy(len(self._data))
-        minors = self._cluster.running_minors()[0]
+        minors = self._wait(
+            lambda: self._cluster.running_minors()[0],
+            "removed members to exit",
+            lambda running: running.keys() == self._voters,
+        )
         assert max(minors.values()) - min(minors.values()) <= 1, minors
         self._note(f"settled: data nodes {sorted(self._data)}, etcd {minors}")
 
@@ -459,9 +469,9 @@ class MembershipSequence:
         self.history.append(f"{time.strftime('%H:%M:%S', time.gmtime())} {text}")
 
 
-def _creation_error(s3: Any, bucket: str) -> str:
+def _error_of(write: Callable[[], object]) -> str:
     try:
-        s3.create_bucket(Bucket=bucket)
+        write()
     except (BotoCoreError, ClientError) as error:
         return "" if "BucketAlreadyOwnedByYou" in str(error) else str(error)
     return ""
