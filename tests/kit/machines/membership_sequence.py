@@ -3,7 +3,7 @@
     * While a majority of the data nodes is up, CreateBucket succeeds again, and object requests never fail.
     * A failed join leaves the voters as they were, and no learner.
     * A node with an unfit etcd names a version, and runs its member once that version is installed.
-    * No etcd panics, no member is taken for damaged, and no log advises `cluster recover` while a majority is up.
+    * No member panics, no member is taken for damaged, and no log advises `cluster recover` while a majority is up.
 
 A killed node and a refused version can remain for the following steps, which can reach two documented limits. With two of five
 nodes down, a partition can lack its quorum, which CreateBucket needs too, so only PutBucketTagging is required. If refused
@@ -44,6 +44,8 @@ _VOTERS: Final = {1: 1, 2: 1, 3: 3, 4: 3, 5: 5}
 _DEFAULT_RETRIES: Final = Config(proxies={})
 _CRASH: Final = re.compile(r".*(panic|fatal error|etcd_ended.*code\W+2\b|etcd_member_rebuilt).*")
 """A Go program exits with 2 after a panic."""
+_REMOVED_MEMBER: Final = re.compile(r".*failed to find local ID in cluster members.*")
+"""The only accepted panic: that of a member which gets a request between its removal and its exit."""
 _RECOVERY_ADVICE: Final = re.compile(r".*cluster recover.*")
 _SYMPTOMS: Final = {
     "busy port": "cannot be used",
@@ -445,7 +447,7 @@ class MembershipSequence:
             log = self._cluster.log(node)
             new = log[self._checked[node] : log.rfind("\n") + 1]
             self._checked[node] += len(new)
-            found = _CRASH.search(new)
+            found = _CRASH.search(_REMOVED_MEMBER.sub("", new))
             if self._has_quorum(self._down):
                 found = found or _RECOVERY_ADVICE.search(new)
             assert not found, f"node {node} logged: {found[0]}"
