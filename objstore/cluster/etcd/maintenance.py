@@ -15,7 +15,7 @@ from typing import Final
 import structlog
 
 from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.membership import step_down
+from objstore.cluster.etcd.membership import quorum_read, step_down
 from objstore.cluster.etcd.messages import AlarmsReply, DeleteReply, StatusReply
 from objstore.model.errors import HistoryForgotten
 from objstore.model.limits import MIB
@@ -81,6 +81,8 @@ class Maintenance:
             return
         if not is_full:
             await step_down(self._client)
+        # Before 3.5.23, a member that defragments while it applies a snapshot can corrupt its data.
+        await quorum_read(self._client)
         await self._client.write("/v3/maintenance/defragment", {}, DeleteReply)
         _log.info("etcd_defragmented", bytes_before=status.size_bytes)
 
