@@ -7,6 +7,7 @@ import os
 import random
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from structlog.testing import capture_logs
@@ -119,6 +120,22 @@ def test_failed_joins_leave_a_single_member_alone_and_later_ones_succeed(
             await scenario(cluster, store)
 
     asyncio.run(inside())
+
+
+def test_the_last_member_survives_a_crash_just_after_the_others_were_removed(program, tmp_path):
+    async def scenario():
+        async with EtcdNodes(program, tmp_path, 3) as cluster:
+            last, *others = cluster.nodes
+            for member in [cluster.start(node) for node in cluster.nodes]:
+                await member.serving.wait()
+            cluster.removed.update(others)
+            for node in others:
+                await patiently(partial(EtcdMembership(cluster.settings).resign, node))
+                await cluster.kill(node)
+            await cluster.kill(last)
+            await asyncio.wait_for(cluster.start(last).serving.wait(), 60)
+
+    asyncio.run(scenario())
 
 
 def test_a_full_member_frees_its_space_and_clears_the_alarm(program, tmp_path, monkeypatch):

@@ -48,6 +48,7 @@ _REMOVE: Final = "/v3/cluster/member/remove"
 _STATUS: Final = "/v3/maintenance/status"
 _TRANSFER: Final = "/v3/maintenance/transfer-leadership"
 _PROMOTE: Final = "/v3/cluster/member/promote"
+_NO_KEY: Final = {"key": b"objstore/"}
 _BUSY: Final = "another node is joining etcd"
 
 ReportsOf = Callable[[Sequence[NodeAddress]], Awaitable[Mapping[NodeAddress, MemberReport]]]
@@ -55,7 +56,7 @@ ReportsOf = Callable[[Sequence[NodeAddress]], Awaitable[Mapping[NodeAddress, Mem
 
 async def quorum_read(client: EtcdClient) -> None:
     """Raise `Unavailable` unless etcd has a quorum. Afterwards, the member list of the same server is current."""
-    await client.read("/v3/kv/range", {"key": b"objstore/"}, RangeReply)
+    await client.read("/v3/kv/range", _NO_KEY, RangeReply)
 
 
 def entry_of(members: Sequence[MemberInfo], node: NodeAddress) -> MemberInfo | None:
@@ -123,6 +124,9 @@ async def _set_url(client: EtcdClient, member: MemberInfo, url: str) -> None:
 async def remove_member(client: EtcdClient, member: MemberInfo) -> None:
     """Remove a member from the etcd cluster. Raises `Unavailable` on failure, including if the removal would lose the quorum."""
     await client.write(_REMOVE, {"ID": str(member.id)}, DeleteReply)
+    # etcd persists a commit only with the next entry. Without one, a crashed last member would wait for the removed one.
+    with suppress(Unavailable):
+        await client.read("/v3/kv/deleterange", _NO_KEY, DeleteReply)
 
 
 async def add_learner(client: EtcdClient, node: NodeAddress) -> str:
