@@ -29,6 +29,16 @@ _IDLE: Final = {
     ABSENT: "was offline too long, so its data is rebuilt on the other nodes. "
     "Start it, or run `objstore-node cluster remove {0}`.",
 }
+_UNTESTED: Final = (
+    "has joined and stores no data yet. It admits itself when its etcd works. "
+    "If it shows no etcd problem and keeps waiting, run `objstore-node cluster add {0}`."
+)
+_LAST_PAIR: Final = (
+    "is drained, but the only data node still needs its copy of the catalog. When the rebalance has ended, stop it and run "
+    "`objstore-node cluster recover --without {0}`; `cluster add {0}` undoes the drain."
+)
+_SMALL: Final = {1: {NEW: _UNTESTED, DRAINED: _LAST_PAIR}, 2: {NEW: _UNTESTED}}
+"""The texts that differ, by the number of data nodes."""
 
 
 def offline_nodes(records: Sequence[NodeRecord], views: Sequence[NodeView]) -> dict[NodeId, str]:
@@ -88,7 +98,8 @@ def change_warnings(before: Ring, after: Ring, offline: dict[NodeId, str]) -> It
 
 
 def idle_nodes(records: Sequence[NodeRecord]) -> Iterator[Problem]:
+    texts = _IDLE | _SMALL.get(count_data_nodes(records), {})
     for record in records:
-        if STORAGE in record.roles and record.out in _IDLE:
-            text = f"this node {_IDLE[record.out].format(record.address)}"
+        if STORAGE in record.roles and record.out in texts:
+            text = f"this node {texts[record.out].format(record.address)}"
             yield Problem(name=record.out, text=text, nodes=(record.address,))

@@ -88,7 +88,8 @@ async def needed_program(
             return EtcdProgram(Path("etcd"), NO_ETCD)
         if own not in members:
             return None
-        raise StartupError(str(error)) from error
+        other = "install etcd, or use an existing one with --control etcd://HOST:2379,HOST:2379,HOST:2379"
+        raise StartupError(str(error), next_step=other) from error
 
 
 class EtcdNode:

@@ -199,7 +199,7 @@ def _cause(safety: Redundancy) -> str:
         )
         return (
             f"etcd is not running on {' and '.join(safety.etcd_missing)}, and {effect}. Start that node, or see "
-            "its warning in `objstore-node cluster status` and `etcd_ended` in its log. "
+            "its warning in `objstore-node cluster status` and its log. "
             "If it is lost, run `objstore-node cluster remove`."
         )
     if safety.control_error:
@@ -211,6 +211,8 @@ def _cause(safety: Redundancy) -> str:
             f"only {int(100 * safety.catalogue)}% of the catalog and {int(100 * safety.data)}% of "
             "the data would stay available. If these figures do not rise, a node, drive or link "
             "is down: `objstore-node cluster check` identifies it."
+            + " Two data nodes also need a third node or a witness."
+            * (safety.data_nodes == 2)
         )
     if safety.rebuilding:
         return f"a drive of {' and '.join(safety.rebuilding)} is being rebuilt. `objstore-node status` shows the progress."

@@ -114,3 +114,24 @@ def test_one_node_grows_to_three_and_changes_its_address(cluster, pattern):
     cluster.kill(1)
     read(cluster, 2, pattern)
     cluster.client(2, config=CONFIG).create_bucket(Bucket="needs-etcd")
+
+
+@pytest.mark.extended
+def test_two_nodes_shrink_to_one_as_status_advises(cluster, pattern):
+    first, second = map(cluster.peer_address, range(2))
+    cluster.join(0, first)
+    cluster.join(1, first)
+    write(cluster, 1, pattern)
+    cluster.change(1, drain=first)
+    assert f"cluster recover --without {first}" in cluster.cluster_command(1, "status").stdout
+    trial = ChangeRequest(is_trial=True)
+    wait_until(lambda: getattr(cluster.call(1, CHANGE, trial), "is_in_place", 0), "the rebalance")
+    cluster.stop(0)
+    wait_until(
+        lambda: cluster.cluster_command(1, "status").returncode == 1, "the node to be missed"
+    )
+    done = cluster.cluster_command(1, "recover", "--without", first)
+    assert done.returncode in {0, 1}, done
+    read(cluster, 1, pattern)
+    cluster.client(1, config=CONFIG).create_bucket(Bucket="needs-etcd")
+    assert [view.address for view in cluster.call(1, VIEWS)] == [second]

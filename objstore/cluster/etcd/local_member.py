@@ -389,9 +389,10 @@ class LocalMember:
             return True
         voters = [n for n in self._nodes if n != self._own and entry_of(members, n) is not None]
         if not await self._cluster.is_reachable(voters):
-            port = self._own.port + MEMBER_OFFSET
+            ports = f"{self._own.port + CLIENT_OFFSET} and {self._own.port + MEMBER_OFFSET}"
             self._fail(
-                "etcd_cannot_join", f"other nodes cannot connect to etcd here: open TCP port {port}"
+                "etcd_cannot_join",
+                f"other nodes cannot connect to etcd here: open TCP ports {ports}",
             )
             return False
         self.problem = ""

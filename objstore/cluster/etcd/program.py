@@ -23,10 +23,7 @@ __all__ = ["NO_ETCD", "EtcdProgram", "child_environment", "find_program"]
 VERSION_TIMEOUT_S: Final = 30.0
 NO_ETCD: Final = "none"
 """The version that a node reports if it has no usable etcd."""
-_MISSING: Final = (
-    "etcd is not installed: install it (apt install etcd-server on Debian and Ubuntu, the package etcd "
-    "elsewhere), or use an existing etcd with --control etcd://HOST:2379,HOST:2379,HOST:2379"
-)
+_MISSING: Final = "etcd is not installed: install it (apt install etcd-server on Debian and Ubuntu, the package etcd elsewhere)"
 _LAUNCHER: Final = (
     "import ctypes, os, sys\n"
     f"ctypes.CDLL(None).prctl(1, {int(signal.SIGTERM)})\n"

@@ -25,7 +25,7 @@ def program_that_says(directory, words):
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
-        (None, "apt install etcd-server.*--control etcd://"),
+        (None, "apt install etcd-server"),
         ("etcd Version: 3.5.4", "install 3.5.6"),
         ("good morning", "does not report its version"),
     ],
