@@ -24,7 +24,7 @@ from objstore.cluster.etcd.initial_members import (
     members_count,
     missing_members,
 )
-from objstore.cluster.etcd.local_member import LocalMember
+from objstore.cluster.etcd.local_member import LocalMember, Reports
 from objstore.cluster.etcd.member_files import MemberFiles
 from objstore.cluster.etcd.member_plan import MemberPlan
 from objstore.cluster.etcd.membership import member_nodes, remove_abandoned_learners
@@ -263,24 +263,30 @@ class EtcdNode:
         """Return the nodes whose etcd must serve before any one node can be lost."""
         if self._is_foreign:
             return ()
-        members, serving = await self._members_and_serving()
-        idle = (await self.plan()).idle
-        nodes = [node for node in self._nodes if node not in idle]
-        return tuple(map(str, missing_members(nodes, members, serving)))
+        members, parts = await self._members_and_parts()
+        plan = await self.plan()
+        nodes = [node for node in self._nodes if node not in plan.idle]
+        # A drained node is about to be stopped. A node of release 0.2.0 replaces its member only after that.
+        if members_count(len(nodes)) > 1 and all(part.version for part in parts.values()):
+            members = [member for member in members if member not in plan.drained]
+        serving = [node for node, part in parts.items() if part.is_serving]
+        missing = missing_members(nodes, members, serving)
+        # Members are added in pairs, so a healthy node may only be waiting for one that cannot join.
+        causes = [n for n in missing if n in members or not (n in parts and parts[n].has_program)]
+        return tuple(map(str, causes or missing))
 
     async def member_states(self) -> Mapping[str, bool]:
         """Return whether each member serves, by the address of its node. Empty for an external etcd."""
-        members, serving = ((), ()) if self._is_foreign else await self._members_and_serving()
-        return {str(member): member in serving for member in members}
+        members, parts = ((), {}) if self._is_foreign else await self._members_and_parts()
+        return {str(member): member in parts and parts[member].is_serving for member in members}
 
-    async def _members_and_serving(self) -> tuple[Sequence[NodeAddress], Sequence[NodeAddress]]:
+    async def _members_and_parts(self) -> tuple[Sequence[NodeAddress], Reports]:
         parts = await self.parts(list(self._nodes))
-        serving = [node for node, part in parts.items() if part.is_serving]
         try:
             members = await self.members()
         except Unavailable:
             members = first_members(self._nodes)
-        return members, serving
+        return members, parts
 
     async def plan(self) -> MemberPlan:
         """Return the rules for the current nodes. Reads only the mirror."""

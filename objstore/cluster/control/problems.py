@@ -67,7 +67,7 @@ def explained(error: Unavailable) -> Unavailable:
         return error
     if isinstance(error, StorageFull):
         return public_error(
-            ETCD_FULL.format("`objstore-node cluster status` shows the remedy"), StorageFull
+            ETCD_FULL.format("see the warning in `objstore-node cluster status`"), StorageFull
         )
     if isinstance(error, ControlStoreUnfit):
         return public_error(f"etcd cannot be used: {error.message}", ControlStoreUnfit)

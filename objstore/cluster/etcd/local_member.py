@@ -69,7 +69,7 @@ from objstore.cluster.etcd.version_check import founding_problem, running_versio
 from objstore.model.errors import ControlStoreUnfit, ObjstoreError, Unavailable
 from objstore.tasks import background
 
-__all__ = ["KnownCluster", "LocalMember"]
+__all__ = ["KnownCluster", "LocalMember", "Reports"]
 
 _CHECK_S: Final = 5.0
 _CHECKS_PER_BALLAST: Final = 6
@@ -83,6 +83,7 @@ _POSTPONED_S: Final = 1.0
 _log = structlog.get_logger("objstore.etcd")
 
 _LOST: Final = "most etcd members have lost their data: run `objstore-node cluster recover`"
+_FIREWALL_THERE: Final = "this node cannot connect to etcd on the other nodes: open the two TCP ports above their peer ports"
 
 Reports = Mapping[NodeAddress, MemberReport]
 
@@ -349,6 +350,10 @@ class LocalMember:
     async def _join(self, reports: Reports) -> list[str] | None:
         if len(self._nodes) == 1:
             self._warn("etcd_is_lost", "this node ran the only etcd member", next_step=_LOST)
+            return None
+        serving = [node.member_url for node, part in reports.items() if part.is_serving]
+        if serving and not await running_versions(serving, self._credentials.client_context):
+            self._fail("etcd_cannot_join", _FIREWALL_THERE)
             return None
         with self._others() as client:
             members = await list_members(client)

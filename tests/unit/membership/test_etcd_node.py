@@ -11,7 +11,7 @@ from objstore.cluster import nodes
 from objstore.cluster.control.store import Item
 from objstore.cluster.etcd.initial_members import MemberReport, MemberState
 from objstore.cluster.etcd.server_pool import ServerPool
-from objstore.cluster.nodes import GATEWAY, NEW, NODES, REMOVED, STORAGE, NodeRecord
+from objstore.cluster.nodes import DRAINED, GATEWAY, NEW, NODES, REMOVED, STORAGE, NodeRecord
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.roster import Roster
 from objstore.cluster.peers.secret import new_secret
@@ -35,18 +35,18 @@ class Subject:
         self.loaded = asyncio.Event()
         self.node.control = SimpleNamespace(loaded=self.loaded, cluster="", list=self._no_items)
         self.node._member = SimpleNamespace(
-            part=MemberReport(MemberState.BLANK, "", is_serving=False)
+            part=MemberReport(MemberState.BLANK, "", is_serving=False, version="3.5.16")
         )
         monkeypatch.setattr("objstore.membership.etcd_node.member_nodes", self._member_nodes)
 
-    def record(self, storage, removed="", gateways="", waiting=""):
+    def record(self, storage, removed="", gateways="", **out):
         self.peers.roster.has_cluster = True
         self.peers.roster.records = [
             NodeRecord(
                 name,
                 f"{name}:9002",
                 roles=(GATEWAY if name in gateways else STORAGE,),
-                out=REMOVED if name in removed else NEW if name in waiting else "",
+                out=REMOVED if name in removed else out.get(name, ""),
             )
             for name in storage + removed + gateways
         ]
@@ -57,7 +57,9 @@ class Subject:
 
     async def _part(self, name):
         serves, has_program = name in self.members, name not in self.without_program
-        return msgspec.msgpack.encode(MemberReport(MemberState.MEMBER, "", 0, serves, has_program))
+        return msgspec.msgpack.encode(
+            MemberReport(MemberState.MEMBER, "", 0, serves, has_program, "3.5.16")
+        )
 
     async def _member_nodes(self, _client):
         return [node_address(f"{name}:9002") for name in self.members]
@@ -86,6 +88,7 @@ def test_a_seat_needs_a_vacancy_a_current_record_and_a_drive(tmp_path, monkeypat
         assert await subject.node.missing() == ("b:9002", "c:9002")
         subject.without_program = "c"
         assert await target_size() == 0
+        assert await subject.node.missing() == ("c:9002",)
         subject.without_program = ""
         subject.record("ab", gateways="c")
         assert await target_size() == 0
@@ -94,10 +97,19 @@ def test_a_seat_needs_a_vacancy_a_current_record_and_a_drive(tmp_path, monkeypat
         assert await target_size() == 0
         subject.record("abc", removed="d")
         assert await target_size() == 3
-        subject.record("abcd", waiting="b")
+        subject.record("abcd", b=NEW)
         assert await target_size() == 0
 
     asyncio.run(scenario())
+
+
+def test_a_drain_lacks_a_member_until_the_successor_has_joined(tmp_path, monkeypatch) -> None:
+    subject = Subject(tmp_path, monkeypatch)
+    subject.members = "acd"
+    subject.record("abcd")
+    assert asyncio.run(subject.node.missing()) == ()
+    subject.record("abcd", d=DRAINED)
+    assert asyncio.run(subject.node.missing()) == ("b:9002",)
 
 
 def test_the_client_follows_the_nodes_and_keeps_its_preference(tmp_path, monkeypatch) -> None:
