@@ -389,7 +389,7 @@ class MembershipSequence:
     def _check_service(self) -> None:
         self._direct_client()
         if self._is_serving:
-            for node in sorted({self._pick(self._up), *self._unfit}):
+            for node in sorted({self._pick(self._up), *self._unfit - self._down}):
                 self._client.exercise(node)
         if self._has_quorum(self._down | self._unfit):
             s3 = self._client.connect(self._pick(self._up))
