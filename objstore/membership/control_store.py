@@ -53,7 +53,9 @@ __all__ = ["ClusterControl", "ControlHealth", "open_cluster_control"]
 
 SPACE_CHECK_S: Final = 30.0
 _FULL_CHECK_S: Final = 2.0
-_ROUTINE_OUTAGE_S: Final = 14.0
+_ELECTION_S: Final = 14.0
+_REBOOT_S: Final = 600.0
+"""An outage of etcd is routine for `_ELECTION_S`, or for this long while a stopped node or an etcd version explains it."""
 
 _log = structlog.get_logger("objstore.control")
 
@@ -127,7 +129,13 @@ async def open_cluster_control(
         )
         sync.register(peers.router)
         following = await stack.enter_async_context(control_task(sync.run))
-        health = ControlHealth(control, repair, source.check_space, is_managed=not named)
+        health = ControlHealth(
+            control,
+            repair,
+            source.check_space,
+            is_managed=not named,
+            is_explained=node.explains_outage,
+        )
         await stack.enter_async_context(control_task(health.watch_space))
         node.home = ControlDirectory(control, folder, following, member)
         await stack.enter_async_context(node.home)
@@ -156,12 +164,14 @@ class ControlHealth:
         check_space: Callable[[], Awaitable[None]],
         *,
         is_managed: bool = False,
+        is_explained: Callable[[], bool] = bool,
     ) -> None:
         self._mirror = mirror
         self._repair = repair
         self._check_space = check_space
         self._full = ETCD_FULL.format(FULL_REMEDY_MANAGED if is_managed else FULL_REMEDY_EXTERNAL)
-        self._outage_s = 0.0
+        self._is_explained = is_explained
+        self._outage_s = self._unexplained_s = 0.0
 
     def report_to(self, readiness: Readiness) -> None:
         readiness.add_check("control", lambda: BEHIND if self._mirror.is_behind else "")
@@ -174,7 +184,10 @@ class ControlHealth:
         while True:
             await asyncio.sleep(_FULL_CHECK_S)
             waited_s += _FULL_CHECK_S
-            self._outage_s = 0.0 if mirror.problem is None else self._outage_s + _FULL_CHECK_S
+            is_up = mirror.problem is None
+            self._outage_s = 0.0 if is_up else self._outage_s + _FULL_CHECK_S
+            is_routine = is_up or self._is_explained()
+            self._unexplained_s = 0.0 if is_routine else self._unexplained_s + _FULL_CHECK_S
             if mirror.is_etcd_full or waited_s >= SPACE_CHECK_S:
                 waited_s = 0.0
                 with suppress(Unavailable):  # The mirror reports an unreachable etcd.
@@ -196,8 +209,8 @@ class ControlHealth:
             return self._full if self._mirror.is_etcd_full else ""
         if self._mirror.find_relay() is None or isinstance(problem, ControlStoreUnfit):
             text = explained(problem).message
-            is_lasting = text == ETCD_UNREACHABLE and self._outage_s >= _ROUTINE_OUTAGE_S
-            return text + ETCD_LOST if is_lasting else text
+            is_lasting = self._outage_s >= _REBOOT_S or self._unexplained_s >= _ELECTION_S
+            return text + ETCD_LOST if is_lasting and text == ETCD_UNREACHABLE else text
         return ETCD_CUT_OFF
 
     def _rollback_notice(self) -> str:
