@@ -20,6 +20,8 @@ __all__ = ["ZONES_MIN", "MemberPlan"]
 
 ZONES_MIN: Final = 3
 """The minimum number of zones over which etcd members are spread. With fewer, one zone always holds a majority of the members."""
+_PAIR: Final = 2
+"""Two members that remain after a removal both stay. If the last one crashed during a further removal, etcd could be lost."""
 
 
 class MemberPlan(NamedTuple):
@@ -62,7 +64,8 @@ class MemberPlan(NamedTuple):
         kept: NodeAddress | None = None,
     ) -> NodeAddress | None:
         """Return the member to remove if etcd has too many: an idle one, or one of the fullest zone, if possible not `kept`."""
-        if not 0 < self._size(members, candidates) < len(members):
+        is_pair = len(members) == _PAIR and not any(each in self.idle for each in members)
+        if is_pair or not 0 < self._size(members, candidates) < len(members):
             return None
         seats = self._count(members)
         return max(members, key=lambda m: (m in self.idle, seats[self._zone(m)], m != kept, m))

@@ -39,7 +39,7 @@ __all__ = ["MembershipSequence"]
 
 _TIMEOUT_S: Final = 90.0
 _POLL_S: Final = 0.4
-_VOTERS: Final = {1: 1, 2: 1, 3: 3, 4: 3, 5: 5}
+_VOTERS: Final = {1: {1}, 2: {1, 2}, 3: {3}, 4: {3}, 5: {5}}
 """By the number of data nodes."""
 _DEFAULT_RETRIES: Final = Config(proxies={})
 _CRASH: Final = re.compile(r".*(panic|fatal error|etcd_ended.*code\W+2\b|etcd_member_rebuilt).*")
@@ -409,7 +409,7 @@ class MembershipSequence:
             for node in self._data - now.voters - now.learners:
                 if self._is_newly_refused(node):
                     self._follow_advice(node)
-            is_sized = len(now.voters) == _VOTERS[len(self._data)] and now.voters <= self._data
+            is_sized = len(now.voters) in _VOTERS[len(self._data)] and now.voters <= self._data
             is_listed = is_sized and not now.learners
             return is_listed and all(map(self._cluster.has_serving_member, now.voters))
 

@@ -61,3 +61,10 @@ def test_a_node_without_data_gets_no_member_and_a_drained_one_is_replaced_first(
     assert draining.surplus([a, b, c], nodes) is None
     assert draining.target_size(d, [a, b, c], nodes) == 4
     assert draining.surplus(nodes, nodes) == c
+
+
+def test_two_members_stay_unless_one_is_drained():
+    a, b = nodes = [NodeAddress(name, 1) for name in "ab"]
+    zones = dict.fromkeys(nodes, "")
+    assert MemberPlan(zones).surplus(nodes, nodes) is None
+    assert MemberPlan(zones, idle=[a], drained=[a]).surplus(nodes, nodes, kept=b) == a
