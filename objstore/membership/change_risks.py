@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
-from objstore.cluster.nodes import ABSENT, DRAINED, NEW, STORAGE, NodeRecord
+from objstore.cluster.nodes import ABSENT, DRAINED, NEW, REMOVED, STORAGE, NodeRecord
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.tolerance import count_data_nodes, domains_needed
 from objstore.membership.diagnosis import Problem
@@ -37,8 +37,7 @@ _LAST_PAIR: Final = (
     "is drained, but the only data node still needs its copy of the catalog. When the rebalance has ended, stop it and run "
     "`objstore-node cluster recover --without {0}`; `cluster add {0}` undoes the drain."
 )
-_SMALL: Final = {1: {NEW: _UNTESTED, DRAINED: _LAST_PAIR}, 2: {NEW: _UNTESTED}}
-"""The texts that differ, by the number of data nodes."""
+_PAIR: Final = 2
 
 
 def offline_nodes(records: Sequence[NodeRecord], views: Sequence[NodeView]) -> dict[NodeId, str]:
@@ -98,7 +97,11 @@ def change_warnings(before: Ring, after: Ring, offline: dict[NodeId, str]) -> It
 
 
 def idle_nodes(records: Sequence[NodeRecord]) -> Iterator[Problem]:
-    texts = _IDLE | _SMALL.get(count_data_nodes(records), {})
+    texts = dict(_IDLE)
+    if sum(record.is_data_node for record in records) <= _PAIR:
+        texts[NEW] = _UNTESTED
+    if sum(record.has_drives and record.out not in {NEW, REMOVED} for record in records) == _PAIR:
+        texts[DRAINED] = _LAST_PAIR
     for record in records:
         if STORAGE in record.roles and record.out in texts:
             text = f"this node {texts[record.out].format(record.address)}"

@@ -62,6 +62,7 @@ class Redundancy(msgspec.Struct, frozen=True, kw_only=True):
         return self.catalogue == self.data == 1 and self.is_writable and not is_hindered
 
 
+_PAIR: Final = 2
 _PROBE_KEY: Final = "probe"
 _PROBE_S: Final = 4.0
 _DECIMAL: Final = Codec[int](lambda number: b"%d" % number, int)
@@ -206,13 +207,13 @@ def _cause(safety: Redundancy) -> str:
         return f"failover needs etcd, which accepts no writes: {safety.control_error}"
     if safety.data_nodes == 1:
         return "only one node stores data. Add nodes with `objstore-node cluster add`."
+    if safety.data_nodes == _PAIR and not safety.catalogue:
+        return "the catalog needs both data nodes. Add a third node or a witness, or start the one that is down."
     if min(safety.catalogue, safety.data) < 1:
         return (
             f"only {int(100 * safety.catalogue)}% of the catalog and {int(100 * safety.data)}% of "
             "the data would stay available. If these figures do not rise, a node, drive or link "
             "is down: `objstore-node cluster check` identifies it."
-            + " Two data nodes also need a third node or a witness."
-            * (safety.data_nodes == 2)
         )
     if safety.rebuilding:
         return f"a drive of {' and '.join(safety.rebuilding)} is being rebuilt. `objstore-node status` shows the progress."

@@ -25,7 +25,7 @@ ETCD_UNREACHABLE: Final = (
     "its members (the stopped nodes, or the servers in --control) and check their ports"
 )
 ETCD_LOST: Final = "; if most members are permanently lost or have new addresses, run `objstore-node cluster recover`"
-"""Follows `ETCD_UNREACHABLE` once the outage has lasted longer than an election or a restart."""
+"""Follows `ETCD_UNREACHABLE` once the outage is no longer routine."""
 ETCD_CUT_OFF: Final = (
     "this node cannot reach etcd, and uses it through other nodes: check the firewall and the route from this node to the "
     "client and peer ports of etcd"
