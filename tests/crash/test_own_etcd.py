@@ -162,6 +162,37 @@ def test_a_full_member_frees_its_space_and_clears_the_alarm(program, tmp_path, m
     asyncio.run(scenario())
 
 
+@pytest.mark.parametrize(
+    "minor", [5, *(pytest.param(m, marks=pytest.mark.extended) for m in (4, 6, 7))]
+)
+def test_members_shrink_their_files_under_steady_writes(
+    etcd_versions, tmp_path, monkeypatch, minor
+):
+    monkeypatch.setattr(maintenance, "GROWTH_BYTES", 1_000_000)
+    monkeypatch.setattr(maintenance, "_DEFRAGMENT_CHANCE", 0.3)
+    monkeypatch.setattr(local_member, "_CHECK_S", 0.2)
+
+    def sizes():
+        return [path.stat().st_size for path in tmp_path.glob("*/data/member/snap/db")]
+
+    async def scenario():
+        program = await find_program(str(etcd_versions[minor].parent))
+        async with (
+            EtcdNodes(program, tmp_path, 3) as cluster,
+            EtcdControlStore(cluster.settings, jitter=random.Random(1)) as store,
+        ):
+            for member in [cluster.start(node) for node in cluster.nodes]:
+                await member.serving.wait()
+            for _ in range(60):
+                await patiently(lambda: store.put("a", os.urandom(100_000)))
+            while max(sizes()) > 3_000_000:
+                await patiently(lambda: store.put("b", b"1"))
+                await asyncio.sleep(0.05)
+            assert len((await patiently(lambda: store.get("a"))).value) == 100_000
+
+    asyncio.run(scenario())
+
+
 @pytest.mark.parametrize("minor", MINORS)
 def test_the_database_of_a_stopped_member_reveals_version_and_members(
     etcd_versions, tmp_path, minor
