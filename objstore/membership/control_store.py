@@ -112,12 +112,9 @@ async def open_cluster_control(
         )
         node.control = control
         if program is not None:
-            node.admission = Admission(
-                RetryingControlStore(control), NodeId(peers.roster.node_id), folder
-            )
-            jitter = random.Random()  # noqa: S311 - spreads retries
-            changes = ControlView(control, NODES, jitter=jitter, on_change=lambda _: node.wake())
-            await stack.enter_async_context(control_task(changes.follow))
+            node_id = NodeId(peers.roster.node_id)
+            node.admission = Admission(RetryingControlStore(control), node_id, folder)
+            await stack.enter_async_context(control_task(_wake_on_changes, control, node))
         removal = RemovedNodes(control, peers.roster.node_id, peers.address)
         await stack.enter_async_context(control_task(removal.follow))
         control.on_wrong_etcd = source.forget_servers
@@ -152,6 +149,11 @@ async def open_cluster_control(
             health.report_to,
             repair.restored_buckets,
         )
+
+
+async def _wake_on_changes(control: EtcdMirror, node: EtcdNode) -> None:
+    jitter = random.Random()  # noqa: S311 - spreads retries
+    await ControlView(control, NODES, jitter=jitter, on_change=lambda _: node.wake()).follow()
 
 
 class ControlHealth:
