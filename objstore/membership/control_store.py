@@ -126,13 +126,7 @@ async def open_cluster_control(
         )
         sync.register(peers.router)
         following = await stack.enter_async_context(control_task(sync.run))
-        health = ControlHealth(
-            control,
-            repair,
-            source.check_space,
-            is_managed=not named,
-            is_explained=node.explains_outage,
-        )
+        health = ControlHealth(control, repair, source.check_space, None if named else node)
         await stack.enter_async_context(control_task(health.watch_space))
         node.home = ControlDirectory(control, folder, following, member)
         await stack.enter_async_context(node.home)
@@ -164,15 +158,14 @@ class ControlHealth:
         mirror: EtcdMirror,
         repair: ControlRepair,
         check_space: Callable[[], Awaitable[None]],
-        *,
-        is_managed: bool = False,
-        is_explained: Callable[[], bool] = bool,
+        node: EtcdNode | None = None,
     ) -> None:
+        """`node` is None for an external etcd."""
         self._mirror = mirror
         self._repair = repair
         self._check_space = check_space
-        self._full = ETCD_FULL.format(FULL_REMEDY_MANAGED if is_managed else FULL_REMEDY_EXTERNAL)
-        self._is_explained = is_explained
+        self._full = ETCD_FULL.format(FULL_REMEDY_MANAGED if node else FULL_REMEDY_EXTERNAL)
+        self._node = node
         self._outage_s = self._unexplained_s = 0.0
 
     def report_to(self, readiness: Readiness) -> None:
@@ -188,7 +181,7 @@ class ControlHealth:
             waited_s += _FULL_CHECK_S
             is_up = mirror.problem is None
             self._outage_s = 0.0 if is_up else self._outage_s + _FULL_CHECK_S
-            is_routine = is_up or self._is_explained()
+            is_routine = is_up or (self._node is not None and self._node.explains_outage())
             self._unexplained_s = 0.0 if is_routine else self._unexplained_s + _FULL_CHECK_S
             if mirror.is_etcd_full or waited_s >= SPACE_CHECK_S:
                 waited_s = 0.0

@@ -245,7 +245,7 @@ class EtcdNode:
     def explains_outage(self) -> bool:
         """Return whether something other than lost data explains why the managed etcd has no quorum."""
         is_stopped = not all(peer.is_connected for peer in self._peers.others)
-        return not self._is_foreign and (is_stopped or bool(self.notice()))
+        return is_stopped or bool(self.notice())
 
     def wake(self) -> None:
         if self._member is not None:
