@@ -231,6 +231,7 @@ def change_the_volumes(kubelet):
 
 
 @pytest.mark.system
+@pytest.mark.extended
 def test_one_node_generates_its_keys_and_keeps_its_data(kubelet, pattern, tmp_path) -> None:
     api, s3, body = kubelet.api, kubelet.network.s3, pattern(1_000_000)
     files = make_certificates(tmp_path)

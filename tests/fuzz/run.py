@@ -113,7 +113,7 @@ def load(imports: AbstractContextManager[object] | None = None) -> ModuleType:
 # --- without coverage ------------------------------------------------------------------------------------------
 
 
-def mutate(name: str, seconds: int, findings: Path) -> int:
+def mutate(name: str, seconds: float, findings: Path) -> int:
     """Give the parser damaged files of its corpus until the time is over."""
     parser: Callable[[bytes], None] = load().PARSERS[name]
     corpus = [path.read_bytes() for path in sorted((HERE / "corpus" / name).iterdir())]

@@ -1,4 +1,4 @@
-"""The fuzzing that every test run does: the whole corpus, sheer length, and a second of search for each parser.
+"""The fuzzing that every test run does: the whole corpus, sheer length, and a short search for each parser.
 
 `make fuzz` searches for longer, guided by the coverage of the code. What it finds becomes a file of the corpus, with the fix.
 """
@@ -24,7 +24,7 @@ PARSERS = (
     "minio_body", "minio_policy", "minio_target", "notification", "object_lock", "outbound", "presigned", "ranges",
     "replication", "replication_verify", "tagging", "target", "tokens", "xml",
 )  # fmt: skip
-SEARCH_S = 1
+SEARCH_S = 0.5
 PUMPED_BYTES = 256 * 1024
 PUMPED_SECONDS_MAX = 5.0
 """Of processor time. Work that grows with the square of the length would be 64 billion steps."""

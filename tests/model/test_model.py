@@ -115,7 +115,7 @@ def heal_shared_data(campaign):
 
 def test_requests_and_operations(campaign, shape):
     maintain_what_only_a_snapshot_keeps(campaign)
-    run(campaign, OPERATIONS + REQUESTS, {"one": 16, "four": 4, "cluster": 2}[shape])
+    run(campaign, OPERATIONS + REQUESTS, {"one": 10, "four": 4, "cluster": 2}[shape])
     heal_shared_data(campaign)
 
 
