@@ -27,6 +27,7 @@ from objstore.model.limits import KIB, MIB
 from objstore.model.names import DataId, DriveId, NodeId, Zone
 from objstore.model.objects import Scheme
 from objstore.replication import DataStore
+from objstore.replication.scheme import Schemes
 from objstore.storage import DriveIdentity, DriveSettings, PosixDrive, format_drive
 
 BLOCKS = (1 * MIB, 4 * MIB, 8 * MIB, 16 * MIB)
@@ -47,16 +48,19 @@ class OneRing:
 
     def __init__(self, drives: list[DriveId], scheme: Scheme) -> None:
         self._drives = drives
-        self.scheme = scheme
+        self.schemes = Schemes.of(scheme)
         self.nodes: dict[DriveId, NodeId] = {}
         self.zones: dict[DriveId, Zone] = {}
         self.leaving: tuple[DriveId, ...] = ()
 
+    def schemes_at(self, ring_version: int) -> Schemes:  # noqa: ARG002 -- a port
+        return self.schemes
+
     async def catch_up(self, ring_version: int) -> None: ...
 
-    def homes(self, block: bytes, ring_version: int) -> list[DriveId]:  # noqa: ARG002 -- a port
+    def homes(self, block: bytes, ring_version: int, width: int) -> list[DriveId]:  # noqa: ARG002 -- a port
         turn = block[-1] % len(self._drives)
-        return self._drives[turn:] + self._drives[:turn]
+        return (self._drives[turn:] + self._drives[:turn])[:width]
 
 
 class Memory:

@@ -22,7 +22,7 @@ from objstore.observability.metrics import Metrics
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
 from objstore.replication.locations import Drives
-from objstore.replication.scheme import scheme_of_class, write_quorum
+from objstore.replication.scheme import write_quorum
 from objstore.storage import Drive as StoreDrive
 
 __all__ = ["Cluster", "Drive", "RingShape", "StoreView"]
@@ -104,7 +104,7 @@ class StoreView:
         )
 
     async def _cluster(self, _: AdminPrincipal, __: Nothing) -> Cluster:
-        scheme = scheme_of_class(self.rings.scheme, is_reduced=self.is_reduced)
+        scheme = self.rings.schemes.of_class(is_reduced=self.is_reduced)
         readiness = self.readiness
         return Cluster(
             cluster_id=self.directories.cluster_id,
@@ -114,7 +114,7 @@ class StoreView:
             durable_shards_min=write_quorum(scheme, self.rings.tolerance),
             problems={**readiness.problems(), **readiness.notices(), **await self._rebalance()},
             drives=await self.list_drives(),
-            ring=_shape(self.rings.current),
+            ring=_shape(self.rings.current.widest),
         )
 
     async def _rebalance(self) -> dict[str, str]:

@@ -18,9 +18,15 @@ __all__ = ["ToleranceRequest", "tolerance_operations"]
 class ToleranceRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A choice of the store's tolerance."""
 
-    tolerance: Literal[1, 2]
-    """How many nodes, or drives of a standalone server, may fail at the same time."""
+    tolerance: Literal[1, 2] | None = None
+    """How many nodes, or drives of a standalone server, may fail at the same time. Null keeps the current choice."""
     is_dry_run: bool = False
+    data: Literal["node", "node+drive", "two-nodes"] | None = None
+    """What the object data of a cluster must survive. The best erasure code for it is chosen. Null keeps the current code."""
+
+    def __post_init__(self) -> None:
+        if self.tolerance is None and self.data is None:
+            raise ValueError("give `tolerance`, `data` or both")
 
 
 def tolerance_operations(handler: ToleranceHandler) -> Iterator[Operation]:
@@ -28,7 +34,7 @@ def tolerance_operations(handler: ToleranceHandler) -> Iterator[Operation]:
         return await handler.report()
 
     async def put(_principal: AdminPrincipal, request: ToleranceRequest) -> TolerancePlan:
-        return await handler.choose(request.tolerance, is_dry_run=request.is_dry_run)
+        return await handler.choose(request.tolerance, request.data, is_dry_run=request.is_dry_run)
 
     yield Operation(
         method="GET",
@@ -41,7 +47,7 @@ def tolerance_operations(handler: ToleranceHandler) -> Iterator[Operation]:
     yield Operation(
         method="PUT",
         path="tolerance",
-        meaning="Choose whether the store survives one loss or two.",
+        meaning="Choose whether the store survives one loss or two, and what the data of a cluster survives.",
         serve=put,
         takes=ToleranceRequest,
         gives=TolerancePlan,

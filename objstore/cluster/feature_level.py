@@ -171,6 +171,10 @@ class FeatureGate:
             await self._raise_to(feature.level, feature.name, only_if_new=True)
         return await self.level() >= feature.level
 
+    async def could_be_available(self, feature: Feature) -> bool:
+        """Predict `is_available`, without raising the level."""
+        return await self.level() >= feature.level or await self._is_new_cluster(feature.level)
+
     async def is_supported(self, feature: Feature) -> bool:
         """Predict whether `require` would succeed."""
         outdated = await self._outdated(await self.level(), feature.level)

@@ -86,12 +86,16 @@ async def is_balanced(control: ControlStore, ring_version: int) -> bool:
 def require_valid(prefix: str, newest: Ring | None, ring: Ring) -> None:
     """Raise `InvalidRing` unless `ring` obeys every placement rule and is a valid successor of the current ring, `newest`.
 
-    Unlike the data ring, the metadata ring may put several replicas of a partition on one node, because a cluster that is
-    converted from a standalone server starts with all replicas on that server.
+    Unlike the data ring's first table, the metadata ring may put several replicas of a partition on one node, because a cluster
+    that is converted from a standalone server starts with all replicas on that server.
     """
     violations = validate(ring, distinct_nodes=prefix == DATA_RINGS)
     if newest is not None:
         violations += validate_change(newest, ring)
+    if ring.wide is not None:
+        violations += validate(ring.wide)
+        if newest is not None and newest.wide is not None and newest.wide.width == ring.wide.width:
+            violations += validate_change(newest.wide, ring.wide)
     if violations:
         rules = "; ".join(dict.fromkeys(violation.rule.value for violation in violations))
         raise InvalidRing(

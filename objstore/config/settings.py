@@ -326,6 +326,15 @@ class StorageSettings:
         least=1,
         most=2,
     )
+    initial_data_tolerance: str = per_node(
+        Kind.CHOICE,
+        "What object data survives in a new cluster: the loss of a `node`, of a node and then a drive (`node+drive`), or of "
+        "`two-nodes`. The first two need less space and at least three nodes. `auto` is `node+drive` for three to five nodes "
+        "with several drives, and otherwise `two-nodes`. It is read only by the first node, when it creates the cluster; "
+        "`objstore-node tolerance --survive` changes the choice later.",
+        default="auto",
+        choices=("auto", "node", "node+drive", "two-nodes"),
+    )
     bucket_directories: bool = per_node(
         Kind.FLAG,
         "Create a bucket for each empty subdirectory of a data directory, as MinIO does after `mkdir`.",

@@ -145,6 +145,11 @@ def _ranges(settings: Settings) -> Iterator[str]:
             least, most = row.limits
             if not least <= value <= most:
                 yield f"{row.names[0]}: {value} is not from {least} to {most}; set a value in this range"
+    if (data := settings.storage.initial_data_tolerance).startswith("node"):
+        if settings.storage.initial_tolerance > 1:
+            yield f"initial_data_tolerance: with initial_tolerance 2, data survives two nodes; remove {data!r} or that setting"
+        elif not settings.cluster.join:
+            yield f"initial_data_tolerance: {data!r} applies to a cluster; remove it, or list the nodes in --join"
     block = settings.storage.block_bytes
     if block & (block - 1):
         yield f"block_bytes: {block} is not a power of two; use a size such as 1MiB, 4MiB or 16MiB"

@@ -21,7 +21,7 @@ can still be committed. The control store records that period and the position o
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from time import monotonic
 from typing import Final, Protocol
 
@@ -45,6 +45,7 @@ from objstore.jobs.rebalance_progress import (
     space_advice,
 )
 from objstore.jobs.repair import MoveGuard
+from objstore.jobs.rewrite import Rewriter
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.sqlite.reference_walk import Reference
@@ -52,7 +53,6 @@ from objstore.metadata.state_machine.commands import (
     Command,
     CommandResult,
     MoveShards,
-    ReplaceExtent,
 )
 from objstore.model.errors import (
     CorruptRecord,
@@ -67,7 +67,6 @@ from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.model.objects import Extent, Scheme
 from objstore.model.versioned import RecordCodec
 from objstore.observability.metrics import Gauge
-from objstore.replication.extent_copy import copy_extent, planned_copy
 from objstore.replication.locations import located
 from objstore.replication.migration import as_placed_by
 from objstore.replication.store import DataStore
@@ -84,7 +83,6 @@ _LOST_RETRY_S_MAX: Final = 30.0
 """An operator who has deleted the unrecoverable objects is waiting for the next attempt."""
 _POLL_S: Final = 1.0
 _SAVE_EVERY_S: Final = 2.0
-_COPY_STREAMS: Final = 2
 _TRASH_MS: Final = 5000
 """How long a drive that is down to its margin keeps deleted shards, for downloads that are in flight."""
 _STALLED_S: Final = 12.0
@@ -159,6 +157,7 @@ class Rebalancer(HealingJob):
         self._node = node
         self._directory_of = directory_of
         self._margin = UploadMargin(data)
+        self._rewriter = Rewriter(catalog, data, ids, clock, self._nodes.throttle)
         self._moved_s = -_STALLED_S
         self._is_tight = False
         """The current round could reach the margin of a drive."""
@@ -376,13 +375,20 @@ class Rebalancer(HealingJob):
         survives = extent.scheme.m - lost
         if extent.scheme == target and is_at_home and not lost:
             return Urgency.NONE
-        if survives >= target.m:
+        # A code with several shards on a node has more parity shards than copies, but survives no more nodes.
+        if survives >= (
+            min(target.m, 2) if self._data.locations.schemes.has_goal and not lost else target.m
+        ):
             return Urgency.TIDY
         return Urgency.SHORT if survives > 0 else Urgency.LAST
 
     def _target_scheme(self, extent: Extent) -> Scheme:
-        """Return the scheme that the extent would get if it were uploaded now. Its ring must be loaded."""
-        return self._data.scheme_of(extent.size, is_reduced=self._data.is_reduced(extent))
+        """Return the scheme that the extent would get if it were uploaded now. Its ring must be loaded.
+
+        A marked extent may keep its fallback scheme, because the repair job converts it as soon as enough nodes are online.
+        """
+        schemes = self._data.schemes_to_try(extent.size, is_reduced=self._data.is_reduced(extent))
+        return extent.scheme if extent.marks and extent.scheme in schemes else schemes[0]
 
     async def _before_round(self, state: HealCheckpoint) -> None:
         """Read the throttle, and wait while the rebalance is paused."""
@@ -447,7 +453,9 @@ class Rebalancer(HealingJob):
         self, partition: PartitionId, reference: Reference
     ) -> Failure | None:
         try:
-            await self._rewrite(partition, reference)
+            await self._rewriter.rewrite(
+                partition, reference, self._margin if self._is_tight else None
+            )
         except (StorageFull, MarginReached) as error:
             if not self._migration_makes_room(reference.extent):
                 raise
@@ -463,33 +471,11 @@ class Rebalancer(HealingJob):
             is_standalone = not self._late_writes_s
             if not is_standalone or extent.size <= self._data.copied_bytes_max:
                 return False
-        return locations.scheme.k > 1
-
-    async def _rewrite(self, partition: PartitionId, reference: Reference) -> None:
-        """Copy an extent with the current scheme, and point its record to the copy."""
-        old, lives = reference.extent, self._data.lives()
-        data_id = self._ids.data(self._clock.now())
-        planned = await planned_copy(self._data, old, data_id, self._target_scheme(old))
-        self._nodes.throttle.own_streams_count += _COPY_STREAMS
-        try:
-            is_reduced = self._data.is_reduced(old)
-            async with self._margin.rewriting(old, planned) if self._is_tight else nullcontext():
-                extent = await copy_extent(self._data, old, data_id, is_reduced=is_reduced)
-        finally:
-            self._nodes.throttle.own_streams_count -= _COPY_STREAMS
-        command = ReplaceExtent(
-            op_id=self._ids.op(),
-            at=self._clock.now(),
-            bucket_id=reference.bucket_id or NO_BUCKET,
-            key=reference.key,
-            version_id=reference.version_id,
-            upload_id=reference.upload_id,
-            data_id=old.data_id,
-            part=old.part,
-            extent=extent,
-        )
-        await self._catalog.submit_to(partition, command)
-        self._data.report_replaced(extent, lives)
+        elif extent.scheme.m == 1 and not self._data.is_reduced(extent):
+            return False  # Under another ring, this scheme would count as reduced redundancy too.
+        if locations.schemes.has_goal and extent.scheme.k > 1:
+            return False  # The table of one code does not spread the shards of another one safely.
+        return locations.schemes.large.k > 1
 
     async def _migrate(self, partition: PartitionId, reference: Reference) -> bool:
         """Move the misplaced shards of an extent and record that. Return whether all reached their primary drives."""
@@ -497,7 +483,7 @@ class Rebalancer(HealingJob):
         store = self._margin if self._is_tight else self._data
         async with self._guard.moving(old):
             extent = await store.rehome(old)
-            is_refused = self._margin.shortages and extent.misplaced
+            is_refused = self._margin.shortages and extent.misplaced_shards
             if is_refused and extent == as_placed_by(old, self._data.locations):
                 return False  # Recording that would only fill the repair queue.
             command = MoveShards(
@@ -518,4 +504,4 @@ class Rebalancer(HealingJob):
         await self._data.leave(old, extent)
         if extent != old:
             self._moved_s = monotonic()
-        return not extent.misplaced
+        return not extent.misplaced_shards

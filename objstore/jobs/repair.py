@@ -1,4 +1,4 @@
-"""Repair: restores full redundancy to blocks that were written degraded or found damaged."""
+"""Repair: restores full redundancy to blocks that were written degraded or found damaged, and converts fallback data."""
 
 from __future__ import annotations
 
@@ -6,16 +6,18 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 from time import monotonic
 from typing import Final
 
-import msgspec
 import structlog
+from msgspec.structs import replace
 
 from objstore.jobs.heal_batch import heal_each
 from objstore.jobs.heal_throttle import HealThrottle
 from objstore.jobs.job import COUNTED_MAX, Job, JobState, JobStatus, Scope
 from objstore.jobs.queue_scan import QueueScan
+from objstore.jobs.rewrite import Rewriter
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import MoveShards
 from objstore.metadata.state_machine.records import RepairItem, RepairPosition
@@ -23,8 +25,9 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError, OperationAbor
 from objstore.model.instant import Clock
 from objstore.model.names import DataId, DriveId, PartitionId
 from objstore.model.objects import Extent, Misplaced
+from objstore.replication.locations import located
 from objstore.replication.store import DataStore
-from objstore.replication.upload_margin import UploadMargin
+from objstore.replication.upload_margin import MarginReached, UploadMargin
 from objstore.service.ports import Ids
 
 __all__ = ["MoveGuard", "Repairer", "survives"]
@@ -90,7 +93,7 @@ class MoveGuard:
 
 def survives(extent: Extent) -> int:
     """Return how many more losses the worst block of an extent survives, according to its record."""
-    lost = Counter(entry.block for entry in extent.misplaced if entry.drive is None)
+    lost = Counter(entry.block for entry in extent.misplaced_shards if entry.drive is None)
     return extent.scheme.m - max(lost.values(), default=0)
 
 
@@ -123,6 +126,7 @@ class Repairer(Job):
         """Set the data store. It is built later than this job, because it needs `report_damage`."""
         self._data = data
         self._margin = UploadMargin(data)
+        self._rewriter = Rewriter(self._catalog, data, self._ids, self._clock, self.heal_throttle)
 
     def report_damage(self, extent: Extent, block: int, shard: int, error: ObjstoreError) -> None:
         """Queue a damaged shard. A report beyond the limit is dropped, because the next read repeats it."""
@@ -154,10 +158,7 @@ class Repairer(Job):
             except ObjstoreError as error:
                 await _note_failure(data, extent, block, error)  # The next read reports it again.
 
-        async def repair(entry: tuple[PartitionId, RepairItem]) -> bool:
-            async with self.guard.moving(entry[1].extent):
-                return await self._repair(data, *entry)
-
+        repair = partial(self._heal, data)
         rounds = self._rounds
         rounds.begin(data.lives())
         entries = await self._catalog.repairs(limit=_BATCH, after=rounds.after)
@@ -201,23 +202,58 @@ class Repairer(Job):
             raise DriveUnavailable("the data store is not open")
         async with self.guard.moving(extent):
             lives = data.lives()
-            misplaced = [entry for entry in extent.misplaced if entry.block != block]
+            misplaced = [entry for entry in extent.misplaced_shards if entry.block != block]
             misplaced += await data.repair(extent, block)
             misplaced.sort(key=lambda entry: (entry.block, entry.shard))
-            await self._record(data, partition, item, misplaced, lives)
-        return msgspec.structs.replace(extent, misplaced=tuple(misplaced))
+            return await self._record(data, partition, item, misplaced, lives) or extent
+
+    async def _heal(self, data: DataStore, entry: tuple[PartitionId, RepairItem]) -> bool:
+        """Work on one entry of the queue. Return False if nothing changed."""
+        if entry[1].extent.marks and await self._convert(data, *entry):
+            return True
+        async with self.guard.moving(entry[1].extent):
+            return await self._repair(data, *entry)
+
+    async def _convert(self, data: DataStore, partition: PartitionId, item: RepairItem) -> bool:
+        """Rewrite an extent that has a fallback scheme, if enough nodes are online. Return whether that happened."""
+        extent = item.extent
+        try:
+            await data.locations.catch_up(extent.ring_version)
+            scheme = data.scheme_of(extent.size, is_reduced=data.is_reduced(extent))
+            if extent.scheme == scheme or not data.fallbacks.is_usable(scheme):
+                return False
+            await self._rewriter.rewrite(partition, item, self._margin)
+        except MarginReached:
+            return False
+        except ObjstoreError as error:
+            await _note_failure(data, extent, 0, error)
+            return False
+        return True
 
     async def _repair(self, data: DataStore, partition: PartitionId, item: RepairItem) -> bool:
         """Repair as many blocks of an extent as possible, and record their drives. Return False if nothing changed."""
         extent, lives = item.extent, data.lives()
         misplaced: list[Misplaced] = []
-        for block in sorted({entry.block for entry in extent.misplaced}):
+        for block in extent.misplaced_blocks:
+            entries = tuple(entry for entry in extent.misplaced if entry.block == block)
             try:
-                misplaced += await self._margin.repair(extent, block)
+                entries = await self._repair_block(data, extent, block, entries)
             except ObjstoreError as error:
                 await _note_failure(data, extent, block, error)
-                misplaced += [entry for entry in extent.misplaced if entry.block == block]
-        return await self._record(data, partition, item, misplaced, lives)
+            misplaced += entries
+        return await self._record(data, partition, item, misplaced, lives) is not None
+
+    async def _repair_block(
+        self, data: DataStore, extent: Extent, block: int, entries: tuple[Misplaced, ...]
+    ) -> tuple[Misplaced, ...]:
+        """Shards that were only handed off are copied, and only when one of their primary drives is online."""
+        if not all(entry.drive for entry in entries):
+            return await self._margin.repair(extent, block)
+        await data.locations.catch_up(extent.ring_version)
+        homes, online = located(data.locations, replace(extent, misplaced=()), block), data.lives()
+        if not any(homes[entry.shard] in online for entry in entries):
+            return entries
+        return await self._margin.repair(extent, block, is_migration=True)
 
     async def _record(
         self,
@@ -226,11 +262,12 @@ class Repairer(Job):
         item: RepairItem,
         misplaced: Sequence[Misplaced],
         lives: Mapping[DriveId, DriveId],
-    ) -> bool:
-        """Record where the shards of an extent are now. Return False if that has not changed."""
+    ) -> Extent | None:
+        """Record where the shards of an extent are now, and return the new extent, or None if nothing has changed."""
         extent = item.extent
-        if tuple(misplaced) == extent.misplaced:
-            return False
+        new = data.marked(replace(extent, misplaced=(*extent.marks, *misplaced)))
+        if new == extent:
+            return None
         command = MoveShards(
             op_id=self._ids.op(),
             at=self._clock.now(),
@@ -240,12 +277,12 @@ class Repairer(Job):
             upload_id=item.upload_id,
             data_id=extent.data_id,
             part=extent.part,
-            misplaced=tuple(misplaced),
+            misplaced=new.misplaced,
             placed_by=extent.ring_version,
         )
         try:
             await self._catalog.submit_to(partition, command)
         except OperationAborted:
-            return True  # The extent was moved meanwhile, and its queue entry is current.
-        data.report_replaced(msgspec.structs.replace(extent, misplaced=tuple(misplaced)), lives)
-        return True
+            return new  # The extent was moved meanwhile, and its queue entry is current.
+        data.report_replaced(new, lives)
+        return new

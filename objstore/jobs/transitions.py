@@ -19,7 +19,7 @@ from objstore.metadata.state_machine.commands import (
     TransitionVersion,
 )
 from objstore.metadata.state_machine.due import REDUCED, REWRITE_LANE
-from objstore.model.errors import Conflict, DriveUnavailable, StorageFull
+from objstore.model.errors import Conflict, DriveUnavailable, QuorumNotReached, StorageFull
 from objstore.model.names import DataId, VersionId
 from objstore.model.objects import Extent
 from objstore.replication.extent_copy import copy_extent
@@ -102,7 +102,7 @@ class TransitionJob(LifecycleJob):
         replacements: _Replacements = []
         try:
             for old in plan.extents:
-                if old.scheme == data.scheme_of(old.size, is_reduced=is_reduced):
+                if not old.marks and old.scheme == data.scheme_of(old.size, is_reduced=is_reduced):
                     continue
                 data_id = context.ids.data(context.clock.now())
                 new = await self._copy_one(old, data_id, is_reduced=is_reduced)
@@ -113,14 +113,15 @@ class TransitionJob(LifecycleJob):
         return replacements
 
     async def _copy_one(self, old: Extent, data_id: DataId, *, is_reduced: bool) -> Extent:
-        """While a drive is missing, the data store uses the standard scheme. Such a copy would never save space."""
+        """A copy with a fallback scheme would not save space, so the transition waits while a drive is missing."""
         if self._monotonic_s() < self._blocked_until_s.get(is_reduced, 0.0):
             raise DriveUnavailable(_NO_PLACE)
-        with suppress(StorageFull):
-            new = await copy_extent(self._data, old, data_id, is_reduced=is_reduced)
-            if not is_reduced or self._data.is_reduced(new):
-                return new
-            await self._data.discard(new)
+        data = self._data
+        if data.fallbacks.is_usable(data.scheme_of(old.size, is_reduced=is_reduced)):
+            with suppress(StorageFull, QuorumNotReached):
+                return await copy_extent(
+                    data, old, data_id, is_reduced=is_reduced, may_fall_back=False
+                )
         self._blocked_until_s[is_reduced] = self._monotonic_s() + _BLOCKED_S
         raise DriveUnavailable(_NO_PLACE)
 

@@ -14,6 +14,7 @@ import os
 import random
 from collections.abc import Mapping
 from contextlib import suppress
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 import structlog
@@ -31,7 +32,7 @@ from objstore.cluster.tolerance import require_enough, store_tolerance
 from objstore.config.addresses import parse_address
 from objstore.config.control_address import OWN_ETCD, parse_control
 from objstore.config.nodes import listed_nodes, own_node
-from objstore.config.settings import ClusterSettings
+from objstore.config.settings import ClusterSettings, Settings
 from objstore.membership.local_drives import name_without_disks
 from objstore.membership.root_keys import KEY as ROOT_KEYS
 from objstore.membership.root_keys import seal_keys_of
@@ -39,6 +40,7 @@ from objstore.membership.standalone_migration import StandaloneStore
 from objstore.model.errors import Unavailable
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
+from objstore.replication.goals import founding_item
 from objstore.rpc.method import TEXT, Method
 
 __all__ = [
@@ -118,6 +120,16 @@ class Bootstrapper(NamedTuple):
     secret: ClusterSecret
     tolerance: int = 1
     """The tolerance of a new store. A standalone store keeps its own."""
+    founding: Mapping[str, bytes] = MappingProxyType({})
+    """The control store item that lets the founders choose an erasure code."""
+
+    @classmethod
+    def of(
+        cls, settings: Settings, before: StandaloneStore | None, secret: ClusterSecret
+    ) -> Bootstrapper:
+        storage = settings.storage
+        founding = founding_item(storage.initial_data_tolerance, len(settings.cluster.join))
+        return cls(before, secret, storage.initial_tolerance, founding)
 
 
 async def begin_cluster(
@@ -181,7 +193,7 @@ async def bootstrap_cluster(control: ControlStore, founder: Bootstrapper) -> Non
         fresh = before.store_id
         keys = await seal_keys_of(before.control, before.directories, founder.secret)
         content = await before.content() | {ROOT_KEYS: keys}
-    await _bring(control, content)
+    await _bring(control, {**content, **founder.founding})
     if before is not None:
         await before.end()
     elif founder.tolerance > 1:

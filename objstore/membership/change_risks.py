@@ -13,7 +13,7 @@ from objstore.model.errors import InvalidArgument
 from objstore.model.names import NodeId
 from objstore.model.plural import counted
 from objstore.placement import Ring
-from objstore.replication.scheme import scheme_for
+from objstore.replication.scheme import nodes_survived, schemes_of
 
 __all__ = [
     "change_warnings",
@@ -85,11 +85,11 @@ def change_warnings(before: Ring, after: Ring, offline: dict[NodeId, str]) -> It
     """Yield what is dangerous about a change of the data ring."""
     if after is before:
         return
-    old, new = scheme_for(before.width), scheme_for(after.width)
-    if new.m < old.m:
+    old, new = (nodes_survived(ring, schemes_of(ring).large) for ring in (before, after))
+    if new < old:
         yield (
-            f"this lowers the redundancy: data survives the loss of {counted(new.m, 'node')} "
-            f"instead of {old.m}. To keep it, add another node first."
+            f"this lowers the redundancy: data survives the loss of {counted(new, 'node')} "
+            f"instead of {old}. To keep it, add another node first."
         )
     receivers = {member.node for member in after.members if not member.is_draining}
     if silent := sorted(offline[node] for node in receivers & offline.keys()):

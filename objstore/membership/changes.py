@@ -43,7 +43,7 @@ from objstore.model.objects import Scheme
 from objstore.placement import Ring
 from objstore.replication.data_rings import open_rings, wanted_ring
 from objstore.replication.placement_report import PlacementReport, placement_report
-from objstore.replication.scheme import describe, scheme_for, scheme_of_class
+from objstore.replication.scheme import describe_ring, nodes_survived, schemes_of
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 
@@ -178,13 +178,13 @@ class RingChanges:
         pace = await read_throttle(self._control)
         scheme = self._scheme(after)
         return Outlook(
-            scheme=describe(scheme, "nodes", tolerance=after.tolerance),
+            scheme=describe_ring(after, "nodes", is_reduced=self._is_reduced),
             nodes=tuple(
                 HoldingNode(
                     address=record.address,
                     node_id=record.node_id,
                     out=change(record).out,
-                    share=shares[record.node_id] / sum(after.loads()),
+                    share=shares[record.node_id] / sum(shares.values()),
                 )
                 for record in holding
                 if record.address in listed or shares[record.node_id]
@@ -274,21 +274,22 @@ class RingChanges:
         for version in sorted(rings, reverse=True):
             ring = rings[version]
             has_several = len({nodes.get(one.drive, one.node) for one in ring.members}) > 1
-            losses_max.append(self._scheme(ring).m if has_several else 0)
+            losses_max.append(nodes_survived(ring, self._scheme(ring)) if has_several else 0)
             if await is_balanced(self._control, version):
                 break
         return min(losses_max)
 
     def _scheme(self, ring: Ring) -> Scheme:
         """Return how new data is kept, where nobody says otherwise."""
-        return scheme_of_class(scheme_for(ring.width), is_reduced=self._is_reduced)
+        return schemes_of(ring).of_class(is_reduced=self._is_reduced)
 
     def _moved_bytes(self, before: Ring, after: Ring, stored_bytes: int) -> int:
         """Estimate the bytes to copy: all data if the scheme changes, or else the shards whose primary drive changes."""
         scheme = self._scheme(after)
         kept_bytes = stored_bytes * scheme.width // scheme.k
-        if before.width != after.width:
+        if schemes_of(before).large != schemes_of(after).large:
             return kept_bytes
+        before, after = before.widest, after.widest
         slots = after.partitions_count * after.width
         moved = sum(
             old != new
@@ -301,7 +302,7 @@ class RingChanges:
 def _shares(ring: Ring, nodes: Mapping[DriveId, NodeId]) -> Counter[NodeId]:
     """Return which part of all shards each node has."""
     shares: Counter[NodeId] = Counter()
-    for member, load in zip(ring.members, ring.loads(), strict=True):
+    for member, load in zip(ring.members, ring.widest.loads(), strict=True):
         shares[nodes.get(member.drive, member.node)] += load
     return shares
 

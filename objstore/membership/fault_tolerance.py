@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, NamedTuple
 
 import msgspec
@@ -20,13 +21,15 @@ from objstore.jobs.rebuild import marked_for_rebuild
 from objstore.membership.loss_limits import Place, StoreState, Voters, loss_limits
 from objstore.model.errors import InvalidArgument, ObjstoreError
 from objstore.model.fault_tolerance import FaultTolerance
-from objstore.model.features import TWO_LOSSES
+from objstore.model.features import DATA_GOALS, TWO_LOSSES
 from objstore.model.names import DriveId, NodeId
 from objstore.placement import Ring, count_domains
 from objstore.replication.data_rings import update_ring, wanted_ring
+from objstore.replication.goals import TWO_NODES
+from objstore.replication.layouts import NODES_MIN
 from objstore.replication.locations import Drives
 from objstore.replication.placement_report import placement_report
-from objstore.replication.scheme import describe, scheme_for, scheme_of_class
+from objstore.replication.scheme import describe_ring, schemes_of
 from objstore.rpc.method import Method
 from objstore.storage.offline_drive import OfflineDrive
 
@@ -59,6 +62,12 @@ class TolerancePlan(msgspec.Struct, frozen=True, kw_only=True):
     """The usable capacity, and the effect of losing a zone."""
     new_feature_level: int | None = None
     """The feature level to which the choice raises the store, which prevents a rollback; null if the level stays."""
+    data: str | None = None
+    """What object data survives: `node`, `node+drive` or `two-nodes`. Null on a standalone server."""
+    previous_scheme: str = ""
+    usable_bytes: int | None = None
+    """The object bytes that fit with this choice; null while the capacity of a drive is unknown."""
+    previous_usable_bytes: int | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -95,7 +104,7 @@ class ToleranceHandler:
             is_reduced=self.is_reduced,
         )
         no_data_loss, reads, writes = await asyncio.to_thread(loss_limits, state)
-        scheme = scheme_of_class(scheme_for(ring.width), is_reduced=self.is_reduced)
+        scheme = schemes_of(ring).of_class(is_reduced=self.is_reduced)
         lowest = min((of.nodes or of.drives).count for of in (no_data_loss, reads, writes))
         tolerance = await read_tolerance(self.control)
         return FaultTolerance(
@@ -108,39 +117,72 @@ class ToleranceHandler:
             notes=tuple(self._notes(tolerance, rings)),
         )
 
-    async def choose(self, tolerance: int, *, is_dry_run: bool = False) -> TolerancePlan:
-        """Store a tolerance and publish its rings. `InvalidArgument` and `UpgradeIncomplete` mean that nothing was changed."""
+    async def choose(
+        self, tolerance: int | None, data: str | None = None, *, is_dry_run: bool = False
+    ) -> TolerancePlan:
+        """Store a tolerance, a goal for `data` or both, and publish their rings.
+
+        `InvalidArgument` and `UpgradeIncomplete` mean that nothing was changed.
+        """
         rings = await read_rings(self.control, DATA_RINGS)
-        before, needed = rings[max(rings)], domains_needed(tolerance)
-        count = await self._count_domains(before)
-        if tolerance > 1 and count < needed:
-            raise InvalidArgument(
-                f"Tolerance {tolerance} needs {needed} {self.domain} that store data, and this store has {count}. "
-                f"Add {needed - count} first."
-            )
+        before, gate = rings[max(rings)], FeatureGate(self.control)
+        tolerance, count = (
+            tolerance or await read_tolerance(self.control),
+            await self._count_domains(before),
+        )
+        goal = "" if data == TWO_NODES or (data is None and tolerance > 1) else data
+        self._require_enough(tolerance, goal, count)
+        if goal and not await gate.is_supported(DATA_GOALS):
+            await gate.require(DATA_GOALS)  # Its error names the nodes that are too old.
         try:
-            after = await wanted_ring(self.control, before, tolerance=tolerance) or before
+            after = (
+                await wanted_ring(self.control, before, tolerance=tolerance, goal=goal) or before
+            )
         except PlacementError as error:
             raise InvalidArgument(error.message) from error
-        raises_level = tolerance > 1 and await FeatureGate(self.control).level() < TWO_LOSSES.level
+        level = DATA_GOALS.level if after.goal else TWO_LOSSES.level if tolerance > 1 else 0
+        raises_level = await gate.level() < level
+        old, new = [
+            await placement_report(self.control, ring, is_reduced=self.is_reduced)
+            for ring in (before, after)
+        ]
         if not is_dry_run:
             # A client that disconnects cancels this handler, which must not leave half of a change.
-            await asyncio.shield(self._apply(tolerance))
-        scheme = scheme_for(after.width)
+            await asyncio.shield(self._apply(tolerance, goal))
+        rewrites_data = schemes_of(before) != schemes_of(after)
+        described = partial(describe_ring, domain=self.domain, is_reduced=self.is_reduced)
         return TolerancePlan(
             tolerance=tolerance,
             catalog_replicas=catalog_replicas(tolerance, count),
-            scheme=describe(scheme, self.domain, is_reduced=self.is_reduced, tolerance=tolerance),
-            new_feature_level=TWO_LOSSES.level if raises_level else None,
-            rewrites_data=before.width != after.width,
-            lines=(await placement_report(self.control, after, is_reduced=self.is_reduced)).lines[
-                :1
-            ],
+            scheme=described(after),
+            new_feature_level=level if raises_level else None,
+            rewrites_data=rewrites_data,
+            lines=new.lines[:1],
+            data=after.goal or TWO_NODES if self.domain == "nodes" else None,
+            previous_scheme=described(before),
+            usable_bytes=new.capacity.usable_bytes if new.capacity else None,
+            previous_usable_bytes=old.capacity.usable_bytes if old.capacity else None,
         )
 
-    async def _apply(self, tolerance: int) -> None:
+    def _require_enough(self, tolerance: int, goal: str | None, count: int) -> None:
+        if goal and self.domain != "nodes":
+            raise InvalidArgument(
+                f"`{goal}` applies to a cluster. A standalone server already uses erasure coding across four or more directories."
+            )
+        if goal and tolerance > 1:
+            raise InvalidArgument(
+                f"With tolerance 2, data survives two nodes. To give that up, run `objstore-node tolerance 1 --survive {goal}`."
+            )
+        needed = NODES_MIN if goal else domains_needed(tolerance)
+        if (goal or tolerance > 1) and count < needed:
+            raise InvalidArgument(
+                f"{f'`{goal}`' if goal else f'Tolerance {tolerance}'} needs {needed} {self.domain} that store data, "
+                f"and this store has {count}. Add {needed - count} first."
+            )
+
+    async def _apply(self, tolerance: int, goal: str | None) -> None:
         await store_tolerance(self.control, tolerance)
-        await update_ring(self.control)
+        await update_ring(self.control, goal)
         if self.place_catalog is not None:
             await self.place_catalog()
 

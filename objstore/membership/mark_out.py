@@ -25,7 +25,8 @@ from objstore.model.instant import Clock
 from objstore.model.names import NodeId
 from objstore.placement import count_domains
 from objstore.replication.data_rings import open_rings
-from objstore.replication.scheme import scheme_for_nodes
+from objstore.replication.layouts import keep_layout
+from objstore.replication.scheme import scheme_for_nodes, schemes_of
 from objstore.rpc.client import RemoteNode
 
 __all__ = ["MarkOutJob"]
@@ -95,11 +96,17 @@ class MarkOutJob(Job):
         rings = await read_rings(self._control, DATA_RINGS)
         newest = rings[max(rings)]
         left = [member for member in newest.members if member.node != record.node_id]
-        if len(left) == len(newest.members) or count_domains(left) < newest.width:
+        if len(left) == len(newest.members) or not count_domains(left):
             return False
-        if scheme_for_nodes(count_domains(left), newest.tolerance).width < newest.width:
-            return False
-        return await self._is_confirmed(record, voters)
+        if newest.parity:
+            fits = (
+                keep_layout(left, newest.goal, schemes_of(newest).large, is_strict=False)
+                is not None
+            )
+        else:
+            count = count_domains(left)
+            fits = min(count, scheme_for_nodes(count, newest.tolerance).width) >= newest.width
+        return fits and await self._is_confirmed(record, voters)
 
     async def _is_confirmed(self, record: NodeRecord, voters: Collection[str]) -> bool:
         """Return whether at least half of the other nodes with drives cannot reach a node either."""

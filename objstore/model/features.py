@@ -19,6 +19,7 @@ from msgspec import Struct, structs
 __all__ = [
     "BASE_LEVEL",
     "BATCHED_PURGES",
+    "DATA_GOALS",
     "ENCRYPTION",
     "ETCD_ZONES",
     "FEATURES",
@@ -160,7 +161,15 @@ FROZEN_CLASSES: Final = Feature(
     ("ApplyLifecycle.keeps_snapshots", "TransitionVersion.keeps_snapshots"),
 )
 
+DATA_GOALS: Final = Feature(
+    "erasure coding across the drives of nodes",
+    4,
+    ("_RingRecord.goal", "_RingRecord.parity", "_RingRecord.wide_table"),
+)
+"""Also the mark in `Extent.misplaced`."""
+
 FEATURES: Final = (
+    DATA_GOALS,
     FROZEN_CLASSES,
     SHARED_CHARGES,
     PACKED_RECORDS,

@@ -37,6 +37,8 @@ from objstore.model.names import (
 from objstore.model.object_lock import ObjectLock
 
 __all__ = [
+    "MARK",
+    "REDUCED_MARK",
     "Body",
     "BucketRecord",
     "Charge",
@@ -125,6 +127,13 @@ class Misplaced(msgspec.Struct, frozen=True, array_like=True):
     drive: DriveId | None
 
 
+MARK: Final = Misplaced(-1, 0, None)
+"""Not a shard. As the first entry of `Extent.misplaced`, it keeps the extent in the repair queue until it has its proper scheme
+and drives."""
+REDUCED_MARK: Final = Misplaced(-1, 1, None)
+"""Like `MARK`, for data whose proper scheme is that of `REDUCED_REDUNDANCY`."""
+
+
 class Extent(msgspec.Struct, frozen=True, array_like=True):
     """The bytes of one write: `size` bytes in blocks of `block_size` (the last one shorter)."""
 
@@ -140,6 +149,20 @@ class Extent(msgspec.Struct, frozen=True, array_like=True):
     def blocks_count(self) -> int:
         """Number of blocks; an extent of no bytes has none."""
         return -(-self.size // self.block_size)
+
+    @property
+    def marks(self) -> tuple[Misplaced, ...]:
+        """The entry `MARK` or `REDUCED_MARK`, or nothing."""
+        return tuple(entry for entry in self.misplaced[:1] if entry.block == MARK.block)
+
+    @property
+    def misplaced_shards(self) -> tuple[Misplaced, ...]:
+        """The other entries of `misplaced`."""
+        return self.misplaced[len(self.marks) :]
+
+    @property
+    def misplaced_blocks(self) -> list[int]:
+        return sorted({entry.block for entry in self.misplaced_shards})
 
 
 class InlineBody(msgspec.Struct, frozen=True, array_like=True, tag="i"):

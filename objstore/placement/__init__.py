@@ -10,7 +10,7 @@ from objstore.placement.ring import (
     key_hash64,
 )
 from objstore.placement.validate import Rule, Violation, validate, validate_change
-from objstore.placement.weights import with_weights
+from objstore.placement.weights import exact_weights, with_weights
 
 __all__ = [
     "DATA_PARTITIONS",
@@ -22,6 +22,7 @@ __all__ = [
     "Violation",
     "assign",
     "count_domains",
+    "exact_weights",
     "in_domains",
     "key_hash64",
     "sort_members",

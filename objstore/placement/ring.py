@@ -52,6 +52,9 @@ class _RingRecord(msgspec.Struct, frozen=True, array_like=True):
     members: tuple[Member, ...]
     table: bytes
     tolerance: int = 1
+    goal: str = ""
+    parity: int = 0
+    wide_table: bytes = b""
 
 
 _CODEC = RecordCodec(_RingRecord, version=1)
@@ -73,6 +76,14 @@ class Ring:
     table: bytes = field(repr=False)
     tolerance: int = 1
     """In a data ring, the number of node losses that a block must survive when it is acknowledged."""
+    goal: str = ""
+    """In a data ring, what data must survive (`objstore.replication.layouts`). Empty for the loss of two nodes."""
+    parity: int = 0
+    """The parity shards of large objects, or 0 if their scheme follows from the width."""
+    wide_table: bytes = field(default=b"", repr=False)
+    """A second table for a code that is wider than `width`. It may have several slots of a partition on one node."""
+    wide: Ring | None = field(init=False, repr=False, compare=False)
+    """The second table as a ring with the same version and members."""
     _shift: int = field(init=False, repr=False, compare=False)
     _homes: tuple[tuple[DriveId, ...], ...] = field(init=False, repr=False, compare=False)
 
@@ -90,6 +101,19 @@ class Ring:
         homes = tuple(zip(*(flat[slot::width] for slot in range(width)), strict=True))
         object.__setattr__(self, "_shift", HASH_BITS - (count.bit_length() - 1))
         object.__setattr__(self, "_homes", homes)
+        wide, slots = None, len(self.wide_table) // (2 * count)
+        if self.wide_table:
+            wide = Ring(self.version, count, slots, self.members, self.wide_table, self.tolerance)
+        object.__setattr__(self, "wide", wide)
+
+    @property
+    def widest(self) -> Ring:
+        """The table that places large objects."""
+        return self.wide or self
+
+    def table_for(self, width: int) -> Ring:
+        """Return the table whose first slots hold the shards of a scheme of this width."""
+        return self if width <= self.width else self.widest
 
     def partition_for(self, key: bytes) -> PartitionId:
         """Return the partition of a key: the top bits of its hash."""
@@ -120,6 +144,9 @@ class Ring:
                 self.members,
                 self.table,
                 self.tolerance,
+                self.goal,
+                self.parity,
+                self.wide_table,
             )
         )
 
@@ -130,14 +157,7 @@ class Ring:
         """
         record = _CODEC.decode(data)
         try:
-            return cls(
-                record.version,
-                record.partitions_count,
-                record.width,
-                record.members,
-                record.table,
-                record.tolerance,
-            )
+            return cls(*msgspec.structs.astuple(record))
         except InvariantError as error:
             raise CorruptRecord(f"record is not a ring: {error}") from error
 

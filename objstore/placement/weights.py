@@ -16,7 +16,7 @@ from objstore.model.names import DriveId
 from objstore.placement.members import WEIGHT_MAX, Member
 from objstore.placement.shares import find_domains, find_shares
 
-__all__ = ["SHARE_TOLERANCE", "with_weights"]
+__all__ = ["SHARE_TOLERANCE", "exact_weights", "with_weights"]
 
 SHARE_TOLERANCE: Final = 0.10
 _ROUNDING_MAX: Final = 0.02
@@ -30,11 +30,7 @@ def with_weights(
 
     All weights stay while the capacity of an active drive is unknown, so a rolling upgrade reweights once, at its end.
     """
-    sizes = {m.drive: capacities.get(m.drive, 0) for m in members if not m.is_draining}
-    if not all(sizes.values()):
-        return members
-    weights = dict(zip(sizes, _small_ratios(list(sizes.values())), strict=True))
-    weighted = tuple(replace(m, weight=weights.get(m.drive, m.weight)) for m in members)
+    weighted = exact_weights(members, capacities)
     if weighted == members:
         return members
     domains = find_domains(members, width=width)
@@ -47,6 +43,17 @@ def with_weights(
         for share, target in zip(current, wanted, strict=True)
     )
     return members if is_close else weighted
+
+
+def exact_weights(
+    members: tuple[Member, ...], capacities: Mapping[DriveId, int]
+) -> tuple[Member, ...]:
+    """Like `with_weights`, however small the change is."""
+    sizes = {m.drive: capacities.get(m.drive, 0) for m in members if not m.is_draining}
+    if not all(sizes.values()):
+        return members
+    weights = dict(zip(sizes, _small_ratios(list(sizes.values())), strict=True))
+    return tuple(replace(m, weight=weights.get(m.drive, m.weight)) for m in members)
 
 
 def _small_ratios(sizes: Sequence[int]) -> list[int]:

@@ -4,9 +4,10 @@ This package has copies and erasure coding, quorum writes, verified reads and re
 """
 
 from objstore.replication.block_writer import WriteTimes
+from objstore.replication.body_reader import BodyReader
 from objstore.replication.locations import DamageReport, Drives, ShardLocations
 from objstore.replication.scheme import scheme_for
-from objstore.replication.store import BodyReader, DataStore
+from objstore.replication.store import DataStore
 
 __all__ = [
     "BodyReader",

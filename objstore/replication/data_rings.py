@@ -18,6 +18,7 @@ import structlog
 from objstore.cluster.control.store import Change, ControlStore
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.drive_capacities import read_capacities
+from objstore.cluster.feature_level import FeatureGate
 from objstore.cluster.nodes import NodeRecord, list_nodes
 from objstore.cluster.ring_builder import data_members, next_ring
 from objstore.cluster.rings import (
@@ -32,16 +33,20 @@ from objstore.cluster.rings import (
 from objstore.cluster.rings import read_rings as read_all_rings
 from objstore.cluster.tolerance import count_data_nodes, domains_needed, read_tolerance
 from objstore.model.errors import RingUnknown
+from objstore.model.features import DATA_GOALS
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Scheme
 from objstore.placement import (
     DATA_PARTITIONS,
     Ring,
     count_domains,
+    exact_weights,
     with_weights,
 )
 from objstore.replication.coding import require_code
-from objstore.replication.scheme import scheme_for, scheme_for_nodes
+from objstore.replication.goals import end_founding, next_layout
+from objstore.replication.layouts import coded_ring
+from objstore.replication.scheme import Schemes, scheme_for, scheme_for_nodes, schemes_of
 
 __all__ = ["DataRings", "open_rings", "read_rings", "update_ring", "wanted_ring"]
 
@@ -59,6 +64,7 @@ class DataRings:
     def __init__(self, rings: Mapping[int, Ring], control: ControlStore | None = None) -> None:
         """Without a control store, no other versions are ever loaded."""
         self._rings = dict(rings)
+        self._schemes = {version: schemes_of(ring) for version, ring in rings.items()}
         self._control = control
         self._use(self._rings[max(self._rings)])
 
@@ -66,8 +72,9 @@ class DataRings:
         self.current = ring
         self.version = ring.version
         """Version that new blocks are placed by."""
-        self.scheme = scheme_for(ring.width)
-        """The scheme of new blocks."""
+        self.schemes = self._schemes[ring.version]
+        self.scheme = self.schemes.large
+        """The scheme of new large objects."""
         self.tolerance = ring.tolerance
         several = count_domains(ring.members) < len(ring.members)
         self.nodes = {member.drive: member.node for member in ring.members if several}
@@ -82,14 +89,19 @@ class DataRings:
     @property
     def first_scheme(self) -> Scheme:
         """The scheme of the store's first ring, whose blocks are not rewritten."""
-        return scheme_for(self._rings[min(self._rings)].width)
+        return self._schemes[min(self._rings)].large
 
-    def homes(self, block_id: bytes, ring_version: int) -> Sequence[DriveId]:
+    def schemes_at(self, ring_version: int) -> Schemes:
+        if ring_version not in self._schemes:
+            raise RingUnknown("data was placed by a newer ring", version=ring_version)
+        return self._schemes[ring_version]
+
+    def homes(self, block_id: bytes, ring_version: int, width: int) -> Sequence[DriveId]:
         """Return the drives of a block in shard order; raise `RingUnknown`."""
         ring = self._rings.get(ring_version)
         if ring is None:
             raise RingUnknown("data was placed by a newer ring", version=ring_version)
-        return ring.homes(ring.partition_for(block_id))
+        return ring.table_for(width).homes(ring.partition_for(block_id))[:width]
 
     def partition(self, block_id: bytes, ring_version: int) -> PartitionId:
         """Return the ring partition of a block. The ring version must be known."""
@@ -115,6 +127,7 @@ class DataRings:
         if change.value is None or version in self._rings:
             return
         self._rings[version] = ring = Ring.decode(change.value)
+        self._schemes[version] = schemes_of(ring)
         if version > self.version:
             self._use(ring)
             _log.info("ring_followed", version=version, width=ring.width)
@@ -136,7 +149,9 @@ async def open_rings(
     if keeps_ring and (rings := await read_all_rings(control, DATA_RINGS)):
         return DataRings(rings, control)
     try:
-        rings = await publish_ring(control, DATA_RINGS, partial(_next_ring, control, slots=slots))
+        rings = await publish_ring(
+            control, DATA_RINGS, partial(_ring_to_publish, control, slots=slots)
+        )
     except InvalidRing as error:
         rings = await read_all_rings(control, DATA_RINGS)
         if not rings:
@@ -145,9 +160,12 @@ async def open_rings(
     return DataRings(rings, control)
 
 
-async def update_ring(control: ControlStore) -> None:
-    """Publish a ring if the newest one no longer matches the recorded drives and nodes. Raises `PlacementError`."""
-    await publish_ring(control, DATA_RINGS, partial(_next_ring, control))
+async def update_ring(control: ControlStore, goal: str | None = None) -> None:
+    """Publish a ring if the newest one no longer matches the recorded drives and nodes, or is not the best one for a new `goal`.
+
+    Raises `PlacementError` or `UpgradeIncomplete`.
+    """
+    await publish_ring(control, DATA_RINGS, partial(_ring_to_publish, control, goal=goal))
 
 
 async def wanted_ring(
@@ -156,14 +174,29 @@ async def wanted_ring(
     *,
     change: Callable[[NodeRecord], NodeRecord] = lambda record: record,
     tolerance: int = 0,
+    goal: str | None = None,
 ) -> Ring | None:
-    """Dry run: return the validated ring that would follow from a `change` to the node records or a new `tolerance`, or None.
+    """Dry run: return the validated ring that would follow from a `change` to the node records or a new choice, or None.
 
     Raises `PlacementError`.
     """
-    ring = await _next_ring(control, newest, change=change, tolerance=tolerance)
+    ring = await _next_ring(control, newest, change=change, tolerance=tolerance, goal=goal)
     if ring is not None:
         require_valid(DATA_RINGS, newest, ring)
+    return ring
+
+
+async def _ring_to_publish(
+    control: ControlStore,
+    newest: Ring | None,
+    *,
+    slots: Collection[DriveId] = (),
+    goal: str | None = None,
+) -> Ring | None:
+    await end_founding(control, newest, is_chosen=goal is not None)
+    ring = await _next_ring(control, newest, slots=slots, goal=goal)
+    if ring is not None and ring.goal:
+        await FeatureGate(control).require(DATA_GOALS)
     return ring
 
 
@@ -174,27 +207,44 @@ async def _next_ring(
     slots: Collection[DriveId] = (),
     change: Callable[[NodeRecord], NodeRecord] = lambda record: record,
     tolerance: int = 0,
+    goal: str | None = None,
 ) -> Ring | None:
     members, has_several, retired = await data_members(control, newest, slots, change)
-    tolerance = tolerance or await read_tolerance(control)
+    tolerance, capacities = (
+        tolerance or await read_tolerance(control),
+        await read_capacities(control),
+    )
+    layout = None
+    if tolerance > 1:
+        goal = ""
+    elif has_several:
+        records = [change(record) for record in (await list_nodes(control)).values()]
+        goal, layout = await next_layout(
+            control, newest, exact_weights(members, capacities), records, goal
+        )
+    elif goal is None:
+        goal = newest.goal if newest else ""
+    if layout is not None:
+        for width in (layout.width, layout.code.width):
+            members = with_weights(members, capacities, width=width)
+        return await asyncio.to_thread(coded_ring, newest, members, goal, layout, retired)
     domains_count = expected_count = count_domains(members)
     if has_several and tolerance > 1:
         expected_count = count_data_nodes(map(change, (await list_nodes(control)).values()))
     if expected_count < domains_needed(tolerance):
         tolerance = 1
     scheme = _scheme_for(newest, domains_count, tolerance, has_several=has_several)
-    members = with_weights(members, await read_capacities(control), width=scheme.width)
+    members = with_weights(members, capacities, width=scheme.width)
     # Retired drives leave with the next change. A ring only for that would cost a walk of the catalog, and older releases would
     # add them again at every start.
     if newest is not None and (newest.members, newest.width) == (members, scheme.width):
-        if newest.tolerance == tolerance:
-            return None
-        return replace(newest, version=newest.version + 1, tolerance=tolerance)
+        ring = replace(newest, tolerance=tolerance, goal=goal, parity=0, wide_table=b"")
+        return None if ring == newest else replace(ring, version=newest.version + 1)
     # A wider code rewrites all large objects anyway. Keeping the old slots would confine small objects, which use only the first
     # slots, to the old drives.
     is_wider_code = newest is not None and scheme.k > 1 and scheme.width > newest.width
     # A large change takes seconds, during which heartbeats must continue.
-    ring = await asyncio.to_thread(
+    built = await asyncio.to_thread(
         next_ring,
         newest,
         tuple(member for member in members if member.drive not in retired),
@@ -202,7 +252,7 @@ async def _next_ring(
         width=scheme.width,
         keeps_slots=not is_wider_code,
     )
-    return ring and replace(ring, tolerance=tolerance)
+    return built and replace(built, tolerance=tolerance, goal=goal)
 
 
 def _scheme_for(
@@ -213,7 +263,7 @@ def _scheme_for(
     try:
         require_code(scheme)
     except ImportError as error:
-        has_codes = newest is not None and scheme_for(newest.width).k > 1
+        has_codes = newest is not None and schemes_of(newest).large.k > 1
         if has_codes or drives_count > _COPIES_DRIVES_MAX:
             raise PlacementError(
                 f"the store uses erasure coding on its {drives_count} directories, which requires the ISA-L library: {error}",

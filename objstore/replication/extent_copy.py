@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
 from objstore.model.names import DataId, origin_of
 from objstore.model.objects import Extent, Scheme
+from objstore.replication.body_reader import PieceReader
 from objstore.replication.store import DataStore
 from objstore.replication.upload import CopySource, Upload
-from objstore.storage import Buffer
 
 __all__ = ["copy_extent", "planned_copy"]
 
 
 async def copy_extent(
-    data: DataStore, old: Extent, data_id: DataId, *, is_reduced: bool, part: int | None = None
+    data: DataStore,
+    old: Extent,
+    data_id: DataId,
+    *,
+    is_reduced: bool,
+    part: int | None = None,
+    may_fall_back: bool = True,
 ) -> Extent:
     """Write the stored bytes of an extent again under a new ID, in constant memory. `part` replaces its part number.
 
@@ -25,15 +30,16 @@ async def copy_extent(
         return await data.write(
             data_id,
             old.part if part is None else part,
-            _PieceReader(old.size, pieces),
+            PieceReader(old.size, pieces),
             is_reduced=is_reduced,
             copy_of=await _source(data, old),
+            may_fall_back=may_fall_back,
         )
 
 
 async def planned_copy(data: DataStore, old: Extent, data_id: DataId, scheme: Scheme) -> Extent:
     """Return the extent that `copy_extent` writes if it gets this scheme and all primary drives."""
-    upload = Upload(data.blank(data_id, old.part), scheme, await _source(data, old))
+    upload = Upload(data.blank(data_id, old.part, scheme), await _source(data, old))
     upload.size = old.size
     return upload.extent()
 
@@ -42,27 +48,3 @@ async def _source(data: DataStore, old: Extent) -> CopySource | None:
     is_linked = origin_of(old.data_id, old.part)[0] != old.data_id
     may_link = is_linked or (data.has_links is not None and await data.has_links())
     return CopySource(old, data.cluster_id) if may_link else None
-
-
-class _PieceReader:
-    """A `BodyReader` over the pieces of a read."""
-
-    def __init__(self, size: int, pieces: AsyncGenerator[Buffer, None]) -> None:
-        self.size = size
-        self._pieces = pieces
-        self._left = memoryview(b"")
-
-    async def read_into(self, buffer: memoryview) -> int:
-        """Fill a buffer and return how many bytes came."""
-        filled = 0
-        while filled < len(buffer):
-            if not self._left:
-                piece = await anext(self._pieces, None)
-                if piece is None:
-                    break
-                self._left = memoryview(piece).cast("B")
-            count = min(len(buffer) - filled, len(self._left))
-            buffer[filled : filled + count] = self._left[:count]
-            self._left = self._left[count:]
-            filled += count
-        return filled

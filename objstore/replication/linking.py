@@ -70,7 +70,7 @@ async def link_extents(
             data_id=linked_data_id(new_id(), extent.data_id, extent.part),
             part=extent.part if part is None else part,
             ring_version=version,
-            misplaced=tuple(entry for entry in extent.misplaced if entry.drive is None),
+            misplaced=tuple(entry for entry in extent.misplaced_shards if entry.drive is None),
         )
         for extent in extents
     ]

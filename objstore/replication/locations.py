@@ -12,9 +12,10 @@ import xxhash
 
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DataId, DriveId, origin_of
-from objstore.model.objects import Extent, Scheme
+from objstore.model.objects import Extent
 from objstore.replication.domains import Nodes, Zones
 from objstore.replication.hedged_read import ReadTimes
+from objstore.replication.scheme import Schemes
 from objstore.storage import Drive, ShardId
 
 __all__ = [
@@ -52,8 +53,12 @@ class ShardLocations(Protocol):
         ...
 
     @property
-    def scheme(self) -> Scheme:
-        """The scheme of new extents, which can change with the version."""
+    def schemes(self) -> Schemes:
+        """The schemes of new extents, which can change with the version."""
+        ...
+
+    def schemes_at(self, ring_version: int) -> Schemes:
+        """Return the schemes of a known ring version."""
         ...
 
     @property
@@ -74,8 +79,11 @@ class ShardLocations(Protocol):
         """The drives that take no new data and are being emptied."""
         ...
 
-    def homes(self, block: bytes, ring_version: int) -> Sequence[DriveId]:
-        """Return the drives of a block's shards in order, all different; raise `RingUnknown` before `catch_up`."""
+    def homes(self, block: bytes, ring_version: int, width: int) -> Sequence[DriveId]:
+        """Return the drives of a block's `width` shards in order, all different, or fewer if the ring is narrower.
+
+        Raises `RingUnknown` before `catch_up`.
+        """
         ...
 
     async def catch_up(self, ring_version: int) -> None:
@@ -93,7 +101,7 @@ def located(homes: ShardLocations, extent: Extent, block: int) -> list[DriveId |
     """Return the recorded drive of each shard of a block; None for a shard that is not stored."""
     name = block_id(extent.data_id, extent.part, block)
     width = extent.scheme.width
-    drives: list[DriveId | None] = list(homes.homes(name, extent.ring_version)[:width])
+    drives: list[DriveId | None] = list(homes.homes(name, extent.ring_version, width))
     drives.extend([None] * (width - len(drives)))
     for exception in extent.misplaced:
         if exception.block == block:

@@ -72,7 +72,7 @@ def as_placed_by(extent: Extent, homes: ShardLocations) -> Extent:
         )
         if place != home
     ]
-    return msgspec.structs.replace(new, misplaced=tuple(misplaced))
+    return msgspec.structs.replace(new, misplaced=(*extent.marks, *misplaced))
 
 
 def left_behind(

@@ -20,7 +20,7 @@ from objstore.model.names import DriveId, Zone
 from objstore.model.objects import Scheme
 from objstore.placement import ONE_ZONE, Ring
 from objstore.replication.domains import can_write
-from objstore.replication.scheme import scheme_for, scheme_of_class, write_quorum
+from objstore.replication.scheme import schemes_of, write_quorum
 
 __all__ = [
     "PlacementReport",
@@ -98,7 +98,7 @@ async def placement_report(
         found = {nodes[drive] for drive in drives if drive in nodes}
         return ", ".join(sorted(addresses.get(node) or node for node in found))
 
-    scheme = scheme_of_class(scheme_for(ring.width), is_reduced=is_reduced)
+    scheme = schemes_of(ring).of_class(is_reduced=is_reduced)
     active = [member for member in ring.members if not member.is_draining]
     capacities = await read_capacities(control)
     capacity = ring_capacity(ring, capacities, scheme)
@@ -129,6 +129,7 @@ def ring_capacity(
     sizes = {m.drive: capacities.get(m.drive, 0) for m in ring.members if not m.is_draining}
     if not all(sizes.values()):
         return None
+    ring = ring.table_for(scheme.width)
     slots_count = ring.partitions_count * ring.width
     full_at = {
         member.drive: sizes[member.drive] * slots_count // load
@@ -151,7 +152,7 @@ def zone_tolerance(
 
     `scheme` is that of large objects. Small objects are `scheme.m + 1` copies, which survive whenever the shards do.
     """
-    shards = _most_slots(data)
+    shards = _most_slots(data.table_for(scheme.width))
     replicas = Counter[Zone]() if metadata is None else _most_slots(metadata)
     replicas_count = 0 if metadata is None else metadata.width
     zones = tuple(sorted({*shards, *replicas}))
@@ -178,7 +179,10 @@ def _most_slots(ring: Ring) -> Counter[Zone]:
 
 def _is_writable_without(ring: Ring, zone: Zone) -> bool:
     drives = Counter(m.node for m in ring.members if not m.is_draining and m.zone != zone)
-    return can_write(scheme_for(ring.width), drives.values(), ring.tolerance)
+    schemes = schemes_of(ring)
+    return can_write(
+        schemes.small if schemes.has_goal else schemes.large, drives.values(), ring.tolerance
+    )
 
 
 def _capacity_lines(capacity: RingCapacity, first_full: str) -> list[str]:

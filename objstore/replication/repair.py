@@ -43,7 +43,7 @@ from objstore.model.names import DriveId
 from objstore.model.objects import Extent, Misplaced
 from objstore.replication.block_reader import absent_shard_error
 from objstore.replication.coding import decode, encode, in_coding_thread, rebuild
-from objstore.replication.domains import count_by_node, count_by_zone, node_of
+from objstore.replication.domains import count_by_node, count_by_zone, is_safe, node_of
 from objstore.replication.locations import (
     Drives,
     ShardLocations,
@@ -84,7 +84,7 @@ class BlockRepair:
         """The only drive to write to, during a drive rebuild; otherwise None."""
         self._name = block_id(extent.data_id, extent.part, block)
         width = extent.scheme.width
-        self._homes = tuple(homes.homes(self._name, extent.ring_version)[:width])
+        self._homes = tuple(homes.homes(self._name, extent.ring_version, width))
         self._places = located(homes, extent, block)
         self._ids = shard_ids(extent, block)
         self._nodes = homes.nodes
@@ -225,6 +225,16 @@ class BlockRepair:
         moved = [shard for shard in wanted if shard in good]
         while crowded := [s for s in moved if self._places[s] != before[s] and sharing(s)]:
             self._places[crowded[0]] = before[crowded[0]]
+        # They also go back if a node would hold too many, because its own shards could not leave it.
+        unmoved = [before[s] if s in moved else place for s, place in enumerate(self._places)]
+        stored = [place for place in unmoved if place]
+        is_possible = len(set(stored)) == len(stored)
+        if is_possible and not self._is_safe(self._places) and self._is_safe(unmoved):
+            self._places = unmoved
+
+    def _is_safe(self, places: list[DriveId | None]) -> bool:
+        held = {s: [at] for s, at in enumerate(places) if at and at not in self._lost_drives}
+        return is_safe(self._extent.scheme, held, self._nodes)
 
     async def _salvage(
         self, states: list[ShardHeader | ObjstoreError]

@@ -1,35 +1,45 @@
-"""Default redundancy schemes by number of failure domains.
+"""Redundancy schemes: those of a ring, and the defaults by number of failure domains.
 
-One drive stores a single copy; two and three drives use replication. From four on, Reed-Solomon codes survive two losses, as
-three copies do, with less overhead: 2x for 2+2, 1.7x for 3+2 and 1.5x for 4+2. Eleven or more use 8+3 (1.375x, three losses).
+A ring with a goal names its code (`layouts`). Otherwise the scheme follows from the width of the ring. One drive stores a single
+copy; two and three drives use replication. From four on, Reed-Solomon codes survive two losses, as three copies do, with less
+overhead: 2x for 2+2, 1.7x for 3+2 and 1.5x for 4+2. Eleven or more use 8+3 (1.375x, three losses).
 
 `REDUCED_REDUNDANCY` uses the fewest bytes that survive one loss: the same number of shards, only one of them parity.
 
 Small bodies are always replicated. Each shard costs a file, a sync and a link, about as much as 512 KiB of data, and replication
-has fewer files to write and only one to read.
+has fewer files to write and only one to read. A ring with a goal is meant to save space, so it replicates only up to 128 KiB, and
+gives bodies up to 512 KiB a code with one shard per node.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from objstore.model.errors import check
 from objstore.model.limits import KIB
 from objstore.model.objects import Scheme
+from objstore.model.plural import counted
+from objstore.placement import Ring
+from objstore.placement.shares import find_domains
 
 __all__ = [
     "SMALL_BYTES_MAX",
+    "Schemes",
     "describe",
+    "describe_ring",
+    "nodes_survived",
     "scheme_for",
     "scheme_for_nodes",
     "scheme_of_class",
     "scheme_of_reduced",
     "scheme_of_small",
+    "schemes_of",
     "write_quorum",
 ]
 
 SMALL_BYTES_MAX: Final = 512 * KIB
-"""Bodies up to this size are replicated instead of erasure coded."""
+"""Bodies up to this size do not get the scheme of large objects."""
+_COPIED_BYTES_MAX: Final = 128 * KIB
 
 _COPIES_NODES_MAX: Final = 5
 
@@ -43,6 +53,47 @@ _SCHEMES: Final = (
     (1, Scheme(1, 0)),
 )
 """Domains needed, scheme; widest first."""
+
+
+class Schemes(NamedTuple):
+    """The schemes of one ring."""
+
+    small: Scheme
+    """Always copies."""
+    medium: Scheme
+    large: Scheme
+    reduced: Scheme
+    """`REDUCED_REDUNDANCY` for large objects."""
+    has_goal: bool = False
+    """The codes were chosen for a goal. Uploads then fall back to `small`, and handed-off shards return to their drives."""
+
+    @classmethod
+    def of(cls, large: Scheme) -> Schemes:
+        """Return the schemes of a ring without a goal."""
+        copies = scheme_of_small(large)
+        return cls(copies, copies, large, scheme_of_reduced(large))
+
+    def for_size(
+        self, size: int, *, is_reduced: bool = False, large_above: int = SMALL_BYTES_MAX
+    ) -> Scheme:
+        if size > large_above:
+            return self.reduced if is_reduced else self.large
+        usual = self.medium if size > _COPIED_BYTES_MAX else self.small
+        if not is_reduced:
+            return usual
+        return scheme_of_reduced(usual) if usual.k > 1 else Scheme(1, min(usual.m, 1))
+
+    def of_class(self, *, is_reduced: bool) -> Scheme:
+        """Return the scheme of large objects in a storage class."""
+        return self.reduced if is_reduced else self.large
+
+
+def schemes_of(ring: Ring) -> Schemes:
+    if not ring.parity:
+        return Schemes.of(scheme_for(ring.width))
+    medium, large = scheme_for(ring.width), Scheme(ring.widest.width - ring.parity, ring.parity)
+    reduced = min(large, scheme_of_reduced(medium), key=lambda one: one.width / one.k)
+    return Schemes(scheme_of_small(medium), medium, large, reduced, has_goal=True)
 
 
 def scheme_for(domains_count: int, tolerance: int = 1) -> Scheme:
@@ -86,6 +137,35 @@ def scheme_of_class(usual: Scheme, *, is_reduced: bool) -> Scheme:
 def scheme_of_small(scheme: Scheme) -> Scheme:
     """Return the copies that survive as many losses as a scheme."""
     return Scheme(1, scheme.m)
+
+
+def nodes_survived(ring: Ring, scheme: Scheme) -> int:
+    """Return how many nodes can be lost by data that has all shards of a scheme on their primary drives."""
+    return scheme.m // _most_on_node(ring, scheme)
+
+
+def _most_on_node(ring: Ring, scheme: Scheme) -> int:
+    return (
+        1 if scheme.width <= ring.width else find_domains(ring.members, width=scheme.width).node_cap
+    )
+
+
+def describe_ring(ring: Ring, domain: str, *, is_reduced: bool = False) -> str:
+    """Like `describe`, for any data ring."""
+    scheme = schemes_of(ring).of_class(is_reduced=is_reduced)
+    on_node = _most_on_node(ring, scheme)
+    if on_node == 1:
+        return describe(scheme, domain, tolerance=ring.tolerance)
+    nodes, drives = divmod(scheme.m, on_node)
+    survived = "any one node"
+    if nodes > 1:
+        survived = f"any {nodes} nodes"
+    elif drives:
+        survived += f" and then {counted(drives, 'further drive')}"
+    return (
+        f"{scheme.k}+{scheme.m} erasure coding with up to {on_node} shards on a node, survives the loss of {survived}"
+        + (", but not of two nodes" if nodes == 1 else "")
+    )
 
 
 def describe(

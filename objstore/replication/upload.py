@@ -1,4 +1,4 @@
-"""The state of one write of an extent: its scheme, its data ID and its blocks in flight."""
+"""The state of one write of an extent: its data ID and its blocks in flight."""
 
 from __future__ import annotations
 
@@ -10,10 +10,9 @@ import msgspec
 import xxhash
 
 from objstore.model.names import DataId, DriveId, linked_data_id, origin_of
-from objstore.model.objects import Extent, Misplaced, Scheme
+from objstore.model.objects import Extent, Misplaced
 from objstore.replication.background import Pending
-from objstore.replication.reduced import other_name
-from objstore.replication.scheme import scheme_of_small
+from objstore.storage import Buffer
 
 __all__ = ["CopySource", "Upload"]
 
@@ -27,22 +26,27 @@ class CopySource(NamedTuple):
 
 
 class Upload:
-    """The progress of one write."""
+    """The progress of one attempt to write an extent with one scheme."""
 
-    def __init__(self, blank: Extent, reduced: Scheme | None, copy_of: CopySource | None) -> None:
-        self._usual, self._fresh, self._copy_of = blank.scheme, blank.data_id, copy_of
+    def __init__(self, blank: Extent, copy_of: CopySource | None, fallbacks_count: int = 0) -> None:
         self.blank = blank
-        self._use(reduced or blank.scheme)
-        self.is_reduced = reduced is not None
-        """Whether it has the reduced scheme, which needs more drives and fewer bytes."""
-        self.is_copied = False
+        if copy_of is not None:
+            self.blank = msgspec.structs.replace(blank, data_id=_copy_id(copy_of, blank))
+        self.fallbacks_count = fallbacks_count
+        """The schemes that are left if this one fails."""
+        self.has_failed = False
+        """A block did not become durable."""
+        self.is_read = False
+        """The source has no more bytes."""
+        self.next_block: Buffer = b""
+        """The bytes that are read, and wait for the earlier blocks."""
         self.size = 0
         self.blocks_count = 0
         self.misplaced: list[Misplaced] = []
         self.lives: list[Mapping[DriveId, DriveId]] = []
         """The drive incarnation in each slot when the write of each block began."""
-        self.pending: deque[Pending[tuple[Misplaced, ...]]] = deque()
-        """Blocks that are being written, in their order."""
+        self.pending: deque[tuple[Pending[tuple[Misplaced, ...]], Buffer]] = deque()
+        """Blocks that are being written, in their order, and their bytes."""
 
     def add(self, size: int) -> int:
         """Count a block and return its index."""
@@ -50,31 +54,22 @@ class Upload:
         self.blocks_count += 1
         return self.blocks_count - 1
 
-    def use_replication(self) -> None:
-        self.is_copied = True
-        self._use(scheme_of_small(self.blank.scheme))
-
-    def use_standard_scheme(self) -> None:
-        """Restart with the standard scheme and a new data ID, because the shards of the first attempt are being removed."""
-        self.is_reduced = False
-        self._fresh = other_name(self._fresh)
-        self._use(scheme_of_small(self._usual) if self.is_copied else self._usual)
-
     async def settle(self, *, left: int = 0) -> None:
         """Wait until at most `left` blocks are in flight, and raise their errors."""
         while len(self.pending) > left:
-            self.misplaced.extend(await self.pending[0].result())
+            self.has_failed = True
+            self.misplaced.extend(await self.pending[0][0].result())
+            self.has_failed = False
             self.pending.popleft()
 
     def extent(self) -> Extent:
         """Return the extent of all blocks so far."""
         return msgspec.structs.replace(self.blank, size=self.size, misplaced=tuple(self.misplaced))
 
-    def _use(self, scheme: Scheme) -> None:
-        self.blank = msgspec.structs.replace(self.blank, data_id=self._fresh, scheme=scheme)
-        if self._copy_of is not None:
-            data_id = _copy_id(self._copy_of, self.blank)
-            self.blank = msgspec.structs.replace(self.blank, data_id=data_id)
+    def durable_extent(self) -> Extent:
+        """Return the extent of the blocks before the first one in flight."""
+        size = self.size - sum(len(data) for _, data in self.pending)
+        return msgspec.structs.replace(self.extent(), size=size)
 
 
 def _copy_id(copy_of: CopySource, copy: Extent) -> DataId:

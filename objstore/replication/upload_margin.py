@@ -79,7 +79,9 @@ class UploadMargin:
                     usage = await self._data.drives[slot].usage()
                 space = usage.free_bytes - usage.reserve_bytes
                 # With erasure coding, a drive takes at most half of an upload.
-                margin = default_reserve_bytes(usage.total_bytes) * (1 + (locations.scheme.k == 1))
+                margin = default_reserve_bytes(usage.total_bytes) * (
+                    1 + (locations.schemes.large.k == 1)
+                )
                 found[slot] = space, margin
                 self.note_space(slot, locations.version, space)
 
@@ -93,10 +95,9 @@ class UploadMargin:
     async def rehome(self, extent: Extent) -> Extent:
         """Like `DataStore.rehome`, for the blocks that the margin admits."""
         seen = as_placed_by(extent, self._data.locations)
-        blocks = sorted({entry.block for entry in seen.misplaced})
         move = partial(self.repair, seen, is_migration=True)
-        misplaced = chain.from_iterable(await in_parallel(blocks, move, BLOCKS_AT_ONCE))
-        return msgspec.structs.replace(seen, misplaced=tuple(misplaced))
+        moved = await in_parallel(seen.misplaced_blocks, move, BLOCKS_AT_ONCE)
+        return msgspec.structs.replace(seen, misplaced=tuple(chain(seen.marks, *moved)))
 
     async def repair(
         self, extent: Extent, block: int, *, is_migration: bool = False
@@ -106,7 +107,7 @@ class UploadMargin:
         await locations.catch_up(extent.ring_version)
         places = located(locations, extent, block)
         name = block_id(extent.data_id, extent.part, block)
-        homes = locations.homes(name, extent.ring_version)[: extent.scheme.width]
+        homes = locations.homes(name, extent.ring_version, extent.scheme.width)
         size = _file_bytes(extent, block)
         shards = zip(homes, places, shard_ids(extent, block), strict=False)
         moves = {home: shard_id for home, place, shard_id in shards if home != place}

@@ -65,6 +65,7 @@ class BlockWrite:
         self._zones = zones or {}
         self._failed: list[DriveId] = []
         self._in_flight: dict[Send, None] = {}
+        self._slow: set[Send] = set()
         self._stored: dict[int, list[DriveId]] = {}
         self._errors: list[ObjstoreError] = []
 
@@ -97,6 +98,7 @@ class BlockWrite:
         """
         if self.is_durable:
             return ()
+        self._slow = set(self._in_flight)
         owed = dict.fromkeys(send.shard for send in self._in_flight)
         return tuple(
             send
@@ -109,11 +111,14 @@ class BlockWrite:
     @property
     def is_durable(self) -> bool:
         """Tell whether the block may be acknowledged."""
-        return is_safe(self._scheme, self._stored, self._nodes, self._tolerance)
+        recorded = {shard: [at] for shard in self._stored if (at := self._location(shard))}
+        return is_safe(self._scheme, recorded, self._nodes, self._tolerance)
 
     @property
     def is_lost(self) -> bool:
         """Tell whether the block can no longer become durable."""
+        if self.is_settled:
+            return not self.is_durable
         possible = {shard: list(drives) for shard, drives in self._stored.items()}
         for send in self._in_flight:
             possible.setdefault(send.shard, []).append(send.drive)
@@ -180,18 +185,23 @@ class BlockWrite:
         return (send,)
 
     def _take_handoff(self) -> DriveId:
-        """Take a handoff drive, ranked by the shards on its node, the failures of its node, and the shards in its zone."""
+        """Take a handoff drive, ranked by the shards on its node, the failures of its node, and the shards in its zone.
+
+        A node that is slow and has stored nothing comes last.
+        """
         if not (self._nodes or self._zones):
             return self._spares.pop()
         stored = [drive for drives in self._stored.values() for drive in drives]
-        in_flight = [send.drive for send in self._in_flight]
+        in_flight = [send.drive for send in self._in_flight if send not in self._slow]
+        slow = count_by_node((send.drive for send in self._slow), self._nodes)
+        silent = slow.keys() - count_by_node(stored, self._nodes).keys()
         crowd = count_by_node((*stored, *in_flight), self._nodes)
         in_zone = count_by_zone((*stored, *in_flight), self._zones)
         failures = count_by_node(self._failed, self._nodes)
 
-        def burden(drive: DriveId) -> tuple[int, int, int]:
+        def burden(drive: DriveId) -> tuple[bool, int, int, int]:
             node = node_of(drive, self._nodes)
-            return crowd[node], failures[node], in_zone[self._zones.get(drive)]
+            return node in silent, crowd[node], failures[node], in_zone[self._zones.get(drive)]
 
         spare = min(reversed(self._spares), key=burden)
         self._spares.remove(spare)

@@ -5,22 +5,23 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from enum import Enum, auto
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from objstore.api.access_recorder import AccessRecorder
 from objstore.cluster.control.lease import Lease
 from objstore.cluster.control.propagating_store import PropagatingStore
 from objstore.cluster.control.store import ControlStore, MirroredStore
-from objstore.cluster.feature_level import mirrored_level
+from objstore.cluster.feature_level import FeatureGate, mirrored_level
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.drives.write_fence import write_fence
 from objstore.metadata.catalog import Catalog
-from objstore.model.features import LINKED_DATA
+from objstore.model.errors import ObjstoreError
+from objstore.model.features import DATA_GOALS, LINKED_DATA
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId
 from objstore.model.trusted_time import ReadTrustedTime
@@ -44,6 +45,8 @@ __all__ = [
     "object_delivery",
     "open_request_path",
 ]
+
+_LEVEL_S: Final = 1.0
 
 
 class Mode(Enum):
@@ -130,6 +133,13 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
     async def has_links() -> bool:
         return await mirrored_level(stores.control) >= LINKED_DATA.level
 
+    async def has_marks() -> bool:
+        with suppress(ObjstoreError, TimeoutError):
+            async with asyncio.timeout(_LEVEL_S):
+                is_known = await mirrored_level(stores.control) >= DATA_GOALS.level
+                return is_known or await FeatureGate(stores.control).is_available(DATA_GOALS)
+        return False
+
     data = DataStore(
         stores.drives,
         stores.rings,
@@ -138,6 +148,7 @@ async def open_request_path(  # noqa: PLR0913 - its dependencies
         distance=stores.distance,
         cluster_id=cluster_id,
         has_links=has_links,
+        has_marks=has_marks,
     )
     await process.stack.enter_async_context(data)
     control = PropagatingStore(stores.control)

@@ -26,7 +26,7 @@ import msgspec
 
 from objstore.cluster.control.cache import ControlCache
 from objstore.cluster.control.reader import ControlReader
-from objstore.cluster.control.store import ControlStore, Item
+from objstore.cluster.control.store import BUCKETS, ControlStore, Item
 from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partitions_of
@@ -60,7 +60,6 @@ from objstore.service.spread_deletion import SpreadDeletion
 
 __all__ = ["BUCKETS", "BUCKETS_AT_ONCE", "BucketRegistry", "configuration_prefix", "read_buckets"]
 
-BUCKETS = "buckets/"
 CONFIGURATIONS: Final = "bucket-configurations/"
 _CODEC = RecordCodec(BucketRecord, version=1)
 BUCKETS_AT_ONCE: Final = 1_000

@@ -10,7 +10,7 @@ import click
 
 from objstore.cli.admin.commands import admin_command
 from objstore.cli.options import json_option
-from objstore.cli.output import echo, echo_json
+from objstore.cli.output import echo, echo_json, format_size
 
 if TYPE_CHECKING:
     from objstore.cli.admin.client import AdminClient
@@ -21,25 +21,35 @@ __all__ = ["report_lines", "tolerance"]
 @admin_command(
     click.Group(),
     "tolerance",
-    "Show the losses that the store survives, or choose to survive one or two.\n\n"
+    "Show the losses that the store survives, or choose them.\n\n"
     "With LOSSES 2, any two nodes, or any two drives of a standalone server, can fail while all requests keep working. "
     "That needs five of them. The choice applies to the whole store, and existing data is converted in the background. "
-    "It also raises the feature level to 3, after which you cannot roll back to an older release.",
-    "  objstore-node tolerance\n  objstore-node tolerance 2 --dry-run\n  objstore-node tolerance 2",
+    "It also raises the feature level to 3, after which you cannot roll back to an older release.\n\n"
+    "--survive chooses what the object data of a cluster survives, and so the space that it takes. On four nodes with four "
+    "drives each, a byte takes 1.33 bytes with `node`, 1.5 with `node+drive` and 3 with `two-nodes`. The first two raise the "
+    "feature level to 4. Run the command again after adding nodes to get the best code for them.",
+    "  objstore-node tolerance\n  objstore-node tolerance --survive node+drive --dry-run\n"
+    "  objstore-node tolerance 2 --dry-run\n  objstore-node tolerance 2",
 )
 @click.argument("losses", metavar="[LOSSES]", type=click.IntRange(1, 2), required=False)
+@click.option(
+    "--survive",
+    "data",
+    type=click.Choice(["node", "node+drive", "two-nodes"]),
+    help="What object data must survive: the loss of a node, of a node and then a drive, or of two nodes.",
+)
 @click.option("--dry-run", is_flag=True, help="Show the new layout, and change nothing.")
 @json_option
 async def tolerance(
-    client: AdminClient, losses: int | None, *, dry_run: bool, is_json: bool
+    client: AdminClient, losses: int | None, *, data: str | None, dry_run: bool, is_json: bool
 ) -> None:
-    if losses is None:
+    if losses is None and data is None:
         response = await client.api("GET", "tolerance")
         lines = report_lines(response)
     else:
-        response = await client.api(
-            "PUT", "tolerance", {"tolerance": losses, "is_dry_run": dry_run}
-        )
+        # An older server rejects the key `data`.
+        request = {"tolerance": losses, "is_dry_run": dry_run} | ({"data": data} if data else {})
+        response = await client.api("PUT", "tolerance", request)
         lines = _plan_lines(response, is_dry_run=dry_run)
     if is_json:
         echo_json(json.dumps(response, indent=2))
@@ -60,7 +70,16 @@ def _plan_lines(plan: Mapping[str, Any], *, is_dry_run: bool) -> Iterator[str]:
     yield f"Tolerance {plan['tolerance']}: up to {plan['catalog_replicas']} catalog replicas; {plan['scheme']}."
     yield from plan["lines"]
     if plan["rewrites_data"]:
-        yield "The scheme changes, so the rebalancer rewrites existing objects. Check that they fit."
+        if previous := plan.get("previous_scheme"):
+            yield f"Before: {previous}."
+        old, new = plan.get("previous_usable_bytes"), plan.get("usable_bytes")
+        if old and new and old != new:
+            change = f"{'grows' if new > old else 'shrinks'} by {format_size(abs(new - old))}"
+            yield f"The usable capacity {change} ({new / old - 1:+.0%})."
+        fits = old and new and new >= old
+        yield "The scheme changes, so the rebalancer rewrites existing objects." + (
+            "" if fits else " Check that they fit."
+        )
     if level := plan.get("new_feature_level"):
         yield (
             f"This raises the feature level to {level}, after which you cannot roll back to an older release."

@@ -15,6 +15,7 @@ from msgspec import Struct
 from objstore.model.errors import check
 
 __all__ = [
+    "BUCKETS",
     "CLUSTER_KEY",
     "STATE_BEHIND",
     "VALUE_BYTES_MAX",
@@ -27,6 +28,8 @@ __all__ = [
     "check_value",
 ]
 
+BUCKETS: Final = "buckets/"
+"""The key prefix of the bucket records."""
 CLUSTER_KEY: Final = "cluster/id"
 """Key of the cluster ID, written once at bootstrap. A standalone server has this key only after migrating to a cluster."""
 VALUE_BYTES_MAX: Final = 1024 * 1024

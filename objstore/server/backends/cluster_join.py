@@ -94,7 +94,7 @@ async def join_cluster_node(
         await process.start(members.follow, is_vital=True)
         readiness.step = awaited(control.cluster, cluster)
         is_blank = bool(paths) and not (had_replica or marked.store)
-        founder = Bootstrapper(standalone, secret, settings.storage.initial_tolerance)
+        founder = Bootstrapper.of(settings, standalone, secret)
         bootstrapper = founder if standalone or is_blank else None
         await begin_cluster(control, peers, cluster, bootstrapper)
         await expulsion.check()  # Before this node registers with a current control store.

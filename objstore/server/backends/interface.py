@@ -17,7 +17,7 @@ from objstore.jobs.job import Job
 from objstore.jobs.rebalance import NodeCatalog
 from objstore.metadata.replicas.statistics import NO_REPLICAS, ReplicaStatistics
 from objstore.observability.catalog_stats import CatalogStats
-from objstore.replication.scheme import describe
+from objstore.replication.scheme import describe_ring
 from objstore.rpc.router import Router
 from objstore.server.request_path import RequestPath, Stores
 from objstore.service.gated_catalog import GatedCatalog
@@ -94,12 +94,7 @@ class Backend(Stores, ABC):
 
     def describe_durability(self) -> str:
         is_reduced = self.settings.s3.is_reduced
-        return describe(
-            self.rings.scheme,
-            self.failure_domain,
-            is_reduced=is_reduced,
-            tolerance=self.rings.tolerance,
-        )
+        return describe_ring(self.rings.current, self.failure_domain, is_reduced=is_reduced)
 
     def health(self) -> dict[str, object]:
         """Return the document of `/_/health/cluster`. It is served without authentication."""

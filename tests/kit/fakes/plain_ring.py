@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from objstore.model.errors import RingUnknown
 from objstore.model.names import DriveId, NodeId, Zone
 from objstore.model.objects import Scheme
+from objstore.replication.scheme import Schemes
 
 
 class PlainRing:
@@ -32,6 +33,13 @@ class PlainRing:
         self._drives = {self.version: tuple(drives)}
         self._is_turning = is_turning
 
+    @property
+    def schemes(self) -> Schemes:
+        return Schemes.of(self.scheme)
+
+    def schemes_at(self, _ring_version: int) -> Schemes:
+        return self.schemes
+
     def publish(self, drives: Iterable[DriveId], *, leaving: Iterable[DriveId] = ()) -> None:
         """Place by another ring from now on; what was placed before stays where it is."""
         self.version += 1
@@ -43,10 +51,10 @@ class PlainRing:
         """Hear of a version."""
         self.known = (*self.known, ring_version)
 
-    def homes(self, block: bytes, ring_version: int) -> tuple[DriveId, ...]:
+    def homes(self, block: bytes, ring_version: int, width: int = 99) -> tuple[DriveId, ...]:
         """Return the drives of a block in shard order."""
         if ring_version not in self.known:
             raise RingUnknown
         drives = self._drives[ring_version]
         turn = sum(block) % len(drives) if self._is_turning else 0
-        return (drives[turn:] + drives[:turn])[: self.scheme.width]
+        return (drives[turn:] + drives[:turn])[: min(width, self.scheme.width)]

@@ -46,7 +46,7 @@ class Node:
         self.router = Router()
         self.job.register(self.router)
 
-    def homes(self, block, _ring_version):
+    def homes(self, block, _ring_version, _width):
         return ["new", "a", "b" if block[15] % 10 else "second"]
 
     def lives(self):

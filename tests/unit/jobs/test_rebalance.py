@@ -19,6 +19,7 @@ from objstore.replication.locations import Ways
 from objstore.replication.migration import ExtentPlacement
 from objstore.s3.storage_class import REDUCED
 from objstore.storage.drive import DriveUsage
+from tests.kit.fakes.plain_ring import PlainRing
 
 OLD, NEW = Scheme(1, 0), Scheme(1, 2)
 BIG = bytes(range(256)) * 40
@@ -346,8 +347,10 @@ def test_what_the_next_loss_would_take_is_the_most_urgent(scheme, standing, urge
     """Another machine may fail while the data of the first one is made anew."""
 
     class Store:
-        def scheme_of(self, _size, *, is_reduced):
-            return NEW
+        locations = PlainRing((), NEW)
+
+        def schemes_to_try(self, _size, *, is_reduced):
+            return [NEW]
 
         def is_reduced(self, _extent):
             return False

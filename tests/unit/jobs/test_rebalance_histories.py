@@ -98,7 +98,7 @@ class Moves:
     async def away(self):
         """One node at most is away: the promise of the scheme."""
         number = self.chance.randrange(NODES)
-        self.world.store._reduced._wary_until_s = 0.0
+        self.world.store.fallbacks._wary_until_s.clear()
         for index, drive in enumerate(self.world.drives):
             drive.is_away = index == number and not drive.is_away
 
@@ -213,10 +213,10 @@ BROKEN = {
         "extent = await store.rehome(old); await self._data.leave(old, extent)",
     ),
     "what could not move is forgotten": (
-        store, store.DataStore, "rehome", "misplaced=tuple(misplaced)", "misplaced=()",
+        store, store.DataStore, "rehome", "misplaced=tuple(chain(seen.marks, *moved))", "misplaced=()",
     ),
     "a move that has to wait is taken for done": (
-        mover, mover.Rebalancer, "_migrate", "return not extent.misplaced", "return True",
+        mover, mover.Rebalancer, "_migrate", "return not extent.misplaced_shards", "return True",
     ),
     "copies that stay are left behind, too": (
         rehoming, rehoming, "left_behind", "old != new", "True",

@@ -29,7 +29,7 @@ class Homes:
 
     version = 1
 
-    def homes(self, block, _ring_version):
+    def homes(self, block, _ring_version, _width):
         return [OTHER, SPARE if block[15] % 2 else SLOT]
 
     async def catch_up(self, _ring_version):

@@ -26,8 +26,8 @@ def test_more_drives_make_the_next_ring(tmp_path):
             assert (rings.version, rings.scheme) == (1, Scheme(1, 0))
             rings = await open_rings(control, ["a", "b", "c"])
             assert (rings.version, rings.scheme) == (2, Scheme(1, 2))
-            assert rings.homes(b"block", 1) == ("a",)
-            assert set(rings.homes(b"block", 2)) == {"a", "b", "c"}
+            assert rings.homes(b"block", 1, 3) == ("a",)
+            assert set(rings.homes(b"block", 2, 3)) == {"a", "b", "c"}
             assert rings.first_scheme == Scheme(1, 0)
             rings = await open_rings(control, ["a", "b"])
             assert (rings.version, rings.scheme) == (2, Scheme(1, 2))
@@ -55,7 +55,7 @@ def test_with_the_second_node_no_node_has_two_shards_of_a_block(tmp_path):
             rings = await record("c1", "c2")
             assert (rings.scheme, rings.nodes) == (Scheme(1, 2), nodes)
             for number in range(100):
-                homes = rings.homes(b"%d" % number, rings.version)
+                homes = rings.homes(b"%d" % number, rings.version, 3)
                 assert {nodes[drive] for drive in homes} == {"a", "b", "c"}
 
     asyncio.run(story())
@@ -69,9 +69,9 @@ def test_a_ring_that_others_publish_is_followed(tmp_path):
             rings = await open_rings(control, ["a"])
             others = await open_rings(control, ["a", "b", "c"])
             with pytest.raises(RingUnknown):
-                rings.homes(b"block", 2)
+                rings.homes(b"block", 2, 3)
             await rings.catch_up(2)
-            assert rings.homes(b"block", 2) == others.homes(b"block", 2)
+            assert rings.homes(b"block", 2, 3) == others.homes(b"block", 2, 3)
             async with asyncio.timeout(60), asyncio.TaskGroup() as group:
                 following = group.create_task(rings.follow())
                 others = await open_rings(control, ["a", "b", "c", "d"])
@@ -87,6 +87,11 @@ def test_old_rings_are_kept_by_their_version():
     """An extent names the ring it was placed by."""
 
     class Ring:
+        parity = 0
+
+        def table_for(self, _width):
+            return self
+
         def __init__(self, version):
             self.version, self.width, self.members, self.tolerance = version, 1, (), 1
 
@@ -98,7 +103,7 @@ def test_old_rings_are_kept_by_their_version():
 
     rings = DataRings({1: Ring(1), 3: Ring(3)})
     assert rings.version == 3
-    assert rings.homes(b"x", 1) == (1, b"x")
+    assert rings.homes(b"x", 1, 3) == (1, b"x")
 
 
 def test_a_machine_without_the_erasure_code_keeps_copies(tmp_path, monkeypatch):

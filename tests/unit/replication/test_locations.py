@@ -10,8 +10,8 @@ from objstore.replication.locations import block_id, handoff_drives, located, sh
 class Ring:
     version = 1
 
-    def homes(self, block, ring_version):
-        return [DriveId(name) for name in "abc"]
+    def homes(self, block, ring_version, width):
+        return [DriveId(name) for name in "abc"][:width]
 
 
 COPIES = Scheme(1, 2)

@@ -7,13 +7,13 @@ import itertools
 import anyio
 import pytest
 
-from objstore.model.errors import DriveUnavailable, QuorumNotReached, StorageFull
+from objstore.model.errors import DriveUnavailable, StorageFull
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent, Scheme
-from objstore.replication.reduced import is_reduced, other_name
+from objstore.replication.fallback import attempt_id
+from objstore.replication.store import DataStore
 from objstore.storage.offline_drive import OfflineDrive
 from tests.kit.fakes.faulty_drive import Fail, Fault, FaultyDrive, Stall
-from tests.kit.fakes.plain_ring import PlainRing
 
 GONE = DriveUnavailable("gone")
 FULL = StorageFull("full")
@@ -92,7 +92,7 @@ def test_a_drive_that_nobody_knew_to_be_away_ends_no_upload(
     async def story():
         async with world.store() as store:
             extent = await store.write(data_id, 0, body(payload), is_reduced=True)
-            assert (extent.data_id, extent.scheme) == (other_name(data_id), USUAL[3])
+            assert (extent.data_id, extent.scheme) == (attempt_id(data_id, 1), USUAL[3])
             assert await read_all(store, extent) == payload
             # The next one does not try in vain: its name is the first one.
             again = await store.write(SECOND, 0, body(payload), is_reduced=True)
@@ -102,19 +102,16 @@ def test_a_drive_that_nobody_knew_to_be_away_ends_no_upload(
     assert world.files_count() == 2 * 2 * 3  # objects, copies, blocks; nothing of the first attempt
 
 
-def test_a_drive_that_dies_in_the_middle_is_known_to_the_next_attempt(
+def test_an_upload_falls_back_when_a_drive_fails_after_the_first_block(
     world, body, read_all, data_id, payload
 ):
-    """The bytes of before are gone from memory, so that the client has to send them again. That must not fail in the same way."""
     world = world(USUAL[3], 3)
     fault = Fault("write", Fail(GONE), nth=2, count=0)
     world.drives[DriveId("d1")] = FaultyDrive(world.inner[DriveId("d1")], [fault])
 
     async def story():
         async with world.store() as store:
-            with pytest.raises(QuorumNotReached):
-                await store.write(data_id, 0, body(payload), is_reduced=True)
-            extent = await store.write(SECOND, 0, body(payload), is_reduced=True)
+            extent = await store.write(data_id, 0, body(payload), is_reduced=True)
             assert extent.scheme == USUAL[3]
             assert await read_all(store, extent) == payload
 
@@ -150,13 +147,14 @@ def test_a_drive_that_hangs_is_not_waited_for_as_long_as_others(world, body, dat
         (Scheme(1, 0), 1, False),
     ],
 )
-def test_an_extent_tells_how_safe_it_is_to_be(data_id, scheme, places, expected):
+def test_an_extent_tells_how_safe_it_is_to_be(world, data_id, scheme, places, expected):
     """Moves go by it: data of two drives becomes as safe as new data, what was to be cheap stays so."""
-    ring = PlainRing([DriveId(f"d{n}") for n in range(places)], Scheme(1, places - 1))
-    assert is_reduced(Extent(data_id, 0, 1, 1, scheme, ring.version), ring) is expected
+    world = world(Scheme(1, places - 1), places)
+    store = DataStore(world.drives, world.ring, on_damage=print, block_bytes=1)
+    assert store.is_reduced(Extent(data_id, 0, 1, 1, scheme, world.ring.version)) is expected
 
 
 def test_the_other_name_is_another_one_of_the_same_time(data_id):
     """Sweeps go by the time in a name; a shard that hangs somewhere must not take the place of the next attempt's."""
-    assert other_name(data_id) != data_id
-    assert other_name(data_id)[:-1] == data_id[:-1]
+    assert len({attempt_id(data_id, attempt) for attempt in range(3)}) == 3
+    assert attempt_id(data_id, 2)[:-1] == data_id[:-1]

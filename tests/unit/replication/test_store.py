@@ -21,6 +21,7 @@ from objstore.model.instant import Instant
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.model.objects import Misplaced, Scheme
+from objstore.replication import extent_writer
 from objstore.replication import store as store_module
 from objstore.storage.aligned import is_aligned
 from objstore.storage.format import PREFIX_BYTES
@@ -419,7 +420,7 @@ def test_a_few_uploads_write_several_blocks_at_once(
     world, body, monkeypatch, data_id, uploads, ahead
 ):
     """One client waited for the slowest drive at each block. A thousand of them must not take more memory for that."""
-    monkeypatch.setattr(store_module, "_AHEAD_BYTES_MAX", 4 * BLOCK_BYTES)
+    monkeypatch.setattr(extent_writer, "_AHEAD_BYTES_MAX", 4 * BLOCK_BYTES)
     world = world(Scheme(1, 0), 1)
     release = anyio.Event()
     drive = FaultyDrive(world.inner["d0"], [Fault("write", Stall(release), count=0)])
@@ -483,7 +484,7 @@ def test_a_broken_upload_leaves_nothing_on_a_drive_that_hung(
     world, body, monkeypatch, data_id, payload, hangs_at
 ):
     """Drives hang under load, when clients give up and try again: each try would cost its room for a day."""
-    monkeypatch.setattr(store_module, "_REMOVE_AGAIN_S", (0.0,) * 1000)
+    monkeypatch.setattr(extent_writer, "_REMOVE_AGAIN_S", (0.0,) * 1000)
     world = world(Scheme(1, 2), 3)
     release = anyio.Event()
     faults = {

@@ -1,0 +1,66 @@
+"""The source of the bytes of a write, and sources that begin with bytes which are already at hand."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterable
+from typing import Protocol
+
+from objstore.storage import Buffer
+
+__all__ = ["BodyReader", "PieceReader", "pieces_of", "with_head"]
+
+
+class BodyReader(Protocol):
+    """The source of the bytes of a write."""
+
+    @property
+    def size(self) -> int | None:
+        """The announced size of the body, if any."""
+        ...
+
+    async def read_into(self, buffer: memoryview) -> int:
+        """Fill a buffer and return the number of bytes, which is smaller only at the end of the body."""
+        ...
+
+
+class PieceReader:
+    """A `BodyReader` over pieces, which continues with `rest`."""
+
+    def __init__(
+        self, size: int | None, pieces: AsyncIterator[Buffer], rest: BodyReader | None = None
+    ) -> None:
+        self.size = size
+        self._pieces = pieces
+        self._rest = rest
+        self._left = memoryview(b"")
+
+    async def read_into(self, buffer: memoryview) -> int:
+        filled = 0
+        while filled < len(buffer):
+            if not self._left:
+                piece = await anext(self._pieces, None)
+                if piece is None:
+                    self._left = memoryview(b"")  # releases the last piece
+                    return filled + (
+                        await self._rest.read_into(buffer[filled:]) if self._rest else 0
+                    )
+                self._left = memoryview(piece).cast("B")
+            count = min(len(buffer) - filled, len(self._left))
+            buffer[filled : filled + count] = self._left[:count]
+            self._left = self._left[count:]
+            filled += count
+        return filled
+
+
+async def pieces_of(buffers: Iterable[Buffer]) -> AsyncIterator[Buffer]:
+    for buffer in buffers:
+        yield buffer
+
+
+async def with_head(source: BodyReader, size: int) -> tuple[BodyReader, int]:
+    """Read up to `size` bytes of a body of unknown size. Return the whole body, and the number of bytes that were found."""
+    head = memoryview(bytearray(size))
+    count = await source.read_into(head) if size else 0
+    if count < size:
+        return PieceReader(count, pieces_of([head[:count]])), count
+    return PieceReader(None, pieces_of([head]), source), count
