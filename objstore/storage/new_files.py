@@ -6,6 +6,7 @@ import errno
 from pathlib import Path
 from typing import Final
 
+from objstore.model.limits import KIB
 from objstore.storage.aligned import ALIGNMENT_BYTES, BUFFERS, is_aligned
 from objstore.storage.format import Buffer
 from objstore.storage.layout import TMP_NAME
@@ -15,6 +16,11 @@ __all__ = ["NO_DIRECT_IO", "NewFiles"]
 
 NO_DIRECT_IO: Final = (errno.EINVAL, errno.EOPNOTSUPP)
 _NO_UNNAMED_FILES: Final = (errno.EOPNOTSUPP, errno.EISDIR, errno.EINVAL, errno.ENOENT)
+_BUFFERED_BYTES_MAX: Final = 256 * KIB
+"""A payload up to this size that ends in a partial page is written through the page cache, in one request to the device.
+
+Direct I/O would need a second request for that page, which costs a seek on a hard disk and as much CPU time as the copy.
+"""
 
 
 class NewFiles:
@@ -44,20 +50,28 @@ class NewFiles:
 
         Direct I/O is preferred because copying a large payload into the page cache costs more than the rest of the write.
         """
-        if self._writes_directly and isinstance(payload, memoryview) and is_aligned(payload):
-            pieces = _aligned_pieces(prefix, payload)
+        if self._writes_directly and _suits_direct_io(payload):
             try:
-                self._system.write_direct(fd, pieces)
+                self._fill_directly(fd, prefix, memoryview(payload))
             except OSError as error:
                 if error.errno not in NO_DIRECT_IO:
                     raise
                 self._writes_directly = False
             else:
-                if len(payload) % ALIGNMENT_BYTES:
-                    self._system.truncate(fd, len(prefix) + len(payload))
                 return
         self._system.allocate(fd, len(prefix) + len(payload))
         self._system.write(fd, (prefix, payload))
+
+    def _fill_directly(self, fd: int, prefix: bytes, payload: memoryview) -> None:
+        """Write the whole pages with direct I/O, and a last partial page through the page cache.
+
+        Padding that page and truncating the file would make the filesystem read it back and write it again.
+        """
+        head = BUFFERS.take(len(prefix))
+        head[:] = prefix
+        whole = len(payload) - len(payload) % ALIGNMENT_BYTES
+        self._system.write_at(fd, payload[whole:], len(prefix) + whole)
+        self._system.write_direct(fd, (head, payload[:whole]))
 
     def link(self, fd: int, temporary: Path | None, path: Path) -> None:
         if temporary is None:
@@ -66,14 +80,6 @@ class NewFiles:
             self._system.link(temporary, path)
 
 
-def _aligned_pieces(prefix: bytes, payload: memoryview) -> list[memoryview]:
-    """Return a shard file's contents as aligned buffers. The last one is zero-padded, so the caller must truncate the file."""
-    buffer = BUFFERS.take(len(prefix) + ALIGNMENT_BYTES)
-    head, last = buffer[: len(prefix)], buffer[len(prefix) :]
-    head[:] = prefix
-    whole = len(payload) - len(payload) % ALIGNMENT_BYTES
-    if whole == len(payload):
-        return [head, payload]
-    rest = payload[whole:]
-    last[:] = bytes(rest).ljust(ALIGNMENT_BYTES, b"\0")
-    return [head, payload[:whole], last]
+def _suits_direct_io(payload: Buffer) -> bool:
+    is_one_request = len(payload) % ALIGNMENT_BYTES == 0
+    return (is_one_request or len(payload) > _BUFFERED_BYTES_MAX) and is_aligned(payload)

@@ -77,8 +77,11 @@ class System:
             fcntl.fcntl(fd, fcntl.F_SETFL, 0)
             raise
 
-    def truncate(self, fd: int, size_bytes: int) -> None:
-        os.ftruncate(fd, size_bytes)
+    def write_at(self, fd: int, data: memoryview, offset: int) -> None:
+        """Write through the page cache at an offset, continuing after short writes. Empty data makes no system call."""
+        while data:
+            written = os.pwrite(fd, data, offset)
+            data, offset = data[written:], offset + written
 
     def sync(self, fd: int) -> None:
         os.fsync(fd)

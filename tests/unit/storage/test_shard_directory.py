@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import resource
 import shutil
 
 import pytest
@@ -26,7 +27,7 @@ CALLS = (
     "allocate",
     "write",
     "write_direct",
-    "truncate",
+    "write_at",
     "sync",
     "link_unnamed",
     "link",
@@ -89,9 +90,10 @@ class Scripted(System):
         super().write_direct(fd, buffers)
         self.synced.discard(os.fstat(fd).st_ino)
 
-    def truncate(self, fd, size_bytes):
-        self._step("truncate")
-        super().truncate(fd, size_bytes)
+    def write_at(self, fd, data, offset):
+        if data:
+            self._step("write_at")
+        super().write_at(fd, data, offset)
         self.synced.discard(os.fstat(fd).st_ino)
 
     def sync(self, fd):
@@ -165,27 +167,40 @@ def aligned():
     return _aligned
 
 
-SIZES = [4096, 4097, 65_536, 100_000, 200_704]
-
-
-@pytest.mark.parametrize("size", SIZES)
-def test_aligned_payload_is_written_with_direct_io(formatted, serve, make_shard, aligned, size):
-    """The file's contents and the order of syncs are the same as for a buffered write."""
+@pytest.mark.parametrize(
+    ("size", "writes"),
+    [
+        (4096, ["write_direct"]),
+        (200_704, ["write_direct"]),
+        (4097, ["allocate", "write"]),
+        (262_143, ["allocate", "write"]),
+        (262_145, ["write_at", "write_direct"]),
+        (MIB - 1, ["write_at", "write_direct"]),
+    ],
+)
+def test_aligned_payload_is_written_with_direct_io_unless_it_is_small_and_ends_within_a_page(
+    formatted, serve, make_shard, aligned, size, writes
+):
+    """The file's contents and the order of syncs are the same either way."""
     system = Scripted()
     drive, shard = serve(system), make_shard(aligned(size))
     drive.write([shard])
-    truncate = ["truncate"] if size % 4096 else []
-    assert system.calls == [
-        "open_unnamed",
-        "write_direct",
-        *truncate,
-        "sync",
-        "link_unnamed",
-        "sync",
-    ]
+    assert system.calls == ["open_unnamed", *writes, "sync", "link_unnamed", "sync"]
     path = formatted / "shards" / directory_name(shard.header.shard_id) / shard.header.shard_id.name
     assert path.read_bytes() == encode_prefix(shard) + bytes(shard.payload)
     assert drive.verify(shard.header.shard_id) == shard.header
+
+
+def test_direct_write_reads_nothing_back_from_the_device(serve, make_shard, aligned):
+    """On a hard disk, reading and rewriting the last page would cost two seeks for each shard."""
+    drive = serve()
+    shards = [make_shard(aligned(300_000), block=block) for block in range(10)]
+    reading = []
+    for shard in shards:
+        before = resource.getrusage(resource.RUSAGE_THREAD).ru_inblock
+        drive.write([shard])
+        reading.append(resource.getrusage(resource.RUSAGE_THREAD).ru_inblock > before)
+    assert not all(reading)  # Some writes may read a bitmap of the filesystem.
 
 
 @pytest.mark.parametrize("code", [errno.EINVAL, errno.EOPNOTSUPP])
@@ -195,7 +210,7 @@ def test_drive_switches_permanently_to_buffered_writes_if_direct_io_is_unsupport
     system = Scripted(fail_call="write_direct", error=OSError(code, "not here"))
     drive = serve(system)
     for block in range(2):
-        shard = make_shard(aligned(10_000), block=block)
+        shard = make_shard(aligned(300_000), block=block)
         drive.write([shard])
         assert drive.verify(shard.header.shard_id) == shard.header
     assert system.calls.count("write_direct") == 1
@@ -211,16 +226,16 @@ def test_write_falls_back_to_buffered_io_if_direct_io_fails_partway_through_the_
             super().write_direct(fd, buffers[:1])
             super().write_direct(fd, [buffers[1][1:4097]])
 
-    drive, shard = serve(Halfway()), make_shard(aligned(10_000))
+    drive, shard = serve(Halfway()), make_shard(aligned(300_000))
     drive.write([shard])
     assert drive.verify(shard.header.shard_id) == shard.header
 
 
-@pytest.mark.parametrize("call", ["write_direct", "truncate"])
+@pytest.mark.parametrize("call", ["write_direct", "write_at"])
 def test_direct_write_on_full_disk_leaves_no_file(formatted, serve, make_shard, aligned, call):
     system = Scripted(fail_call=call, error=OSError(errno.ENOSPC, "full"))
     with pytest.raises(StorageFull):
-        serve(system).write([make_shard(aligned(10_000))])
+        serve(system).write([make_shard(aligned(300_000))])
     assert files(formatted) == []
 
 
@@ -229,7 +244,7 @@ def test_io_error_in_direct_write_does_not_cause_a_switch_to_buffered_writes(
 ):
     system = Scripted(fail_call="write_direct", error=OSError(errno.EIO, "medium error"))
     with pytest.raises(DriveUnavailable):
-        serve(system).write([make_shard(aligned(10_000))])
+        serve(system).write([make_shard(aligned(300_000))])
     assert "write" not in system.calls
 
 
@@ -246,7 +261,7 @@ def test_batch_of_shards_in_the_same_directory_syncs_that_directory_only_once(se
 def test_power_failure_leaves_complete_shards_or_none(
     formatted, serve, make_shard, aligned, fail_at, is_direct, unnamed
 ):
-    payloads = [aligned(5000) if is_direct else bytes([block]) * 5000 for block in range(2)]
+    payloads = [aligned(300_000) if is_direct else bytes([block]) * 5000 for block in range(2)]
     shards = [make_shard(payload, block=block) for block, payload in enumerate(payloads)]
     system = Scripted(fail_at=fail_at, unnamed=unnamed)
     try:
