@@ -121,7 +121,7 @@ class BulkPool:
         self._busy.add(stream)
         try:
             stream.set_timeout(max(until_s - monotonic(), 0.001))
-            stream.send(request, payload)
+            stream.send(request, payload, self._allocate)
             reply, received = stream.receive(BulkReply, self._allocate, until_s)
         except (OSError, CorruptRecord) as error:
             stream.close()

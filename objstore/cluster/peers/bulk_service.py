@@ -126,7 +126,8 @@ class BulkService:
         self._loop.call_soon_threadsafe(self._start, request, payload, finished)
         del payload  # The handler may release its buffer before the response is sent.
         handler = finished.get()
-        stream.send(*(_error_reply(Draining()) if handler.cancelled() else handler.result()))
+        reply = _error_reply(Draining()) if handler.cancelled() else handler.result()
+        stream.send(*reply, self._allocate)
 
     # --- on the event loop again
 

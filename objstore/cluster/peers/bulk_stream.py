@@ -4,15 +4,20 @@
     frame       MessagePack of `BulkRequest` or `BulkReply`
     payload     `payload_bytes` bytes
 
+If both handshakes have `seals_payloads`, a payload of at least 256 KiB is replaced by its 32-byte key. Its ciphertext and a
+16-byte tag follow outside TLS (`sealed_payload`).
+
 All calls block. TLS runs without the GIL, and payloads are read directly into the caller's buffer.
 """
 
 from __future__ import annotations
 
+import os
 import select
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
+from functools import partial
 from time import monotonic
 from typing import Final, TypeVar
 
@@ -28,8 +33,9 @@ from objstore.cluster.peers.handshake import (
     encode_handshake,
     length_of,
 )
+from objstore.cluster.peers.sealed_payload import KEY_BYTES, STEP_BYTES, receive_sealed, send_sealed
 from objstore.model.errors import CorruptRecord
-from objstore.model.limits import MIB
+from objstore.model.limits import KIB, MIB
 from objstore.rpc.client import Buffer
 
 __all__ = [
@@ -47,6 +53,8 @@ PAYLOAD_BYTES_MAX: Final = 128 * MIB
 IDLE_S: Final = 600.0
 """The server closes a bulk connection that has been idle for this many seconds."""
 _FRAME_BYTES_MAX: Final = MIB
+_SEALED_BYTES_MIN: Final = 256 * KIB
+"""Part of the protocol: both sides must agree on it."""
 
 Allocator = Callable[[int], memoryview]
 """Allocates a writable buffer for a payload of the given size."""
@@ -92,6 +100,7 @@ class BulkStream:
             server_hostname=NAME_FOR_TLS if is_caller else None,
             do_handshake_on_connect=False,
         )
+        self._peer_seals = False
 
     def verify(self) -> None:
         """Perform the mutual TLS handshake. Raises `ssl.SSLCertVerificationError` if the peer uses a different cluster secret."""
@@ -112,19 +121,34 @@ class BulkStream:
         return self._socket.pending() > 0 or bool(readable.poll(0))
 
     def send_handshake(self, handshake: Handshake) -> None:
+        handshake = msgspec.structs.replace(handshake, seals_payloads=True)
         self._socket.sendall(encode_handshake(handshake))
 
     def read_handshake(self) -> Handshake:
-        return decode_handshake(self._read(length_of(self._read(LENGTH_BYTES))))
+        handshake = decode_handshake(self._read(length_of(self._read(LENGTH_BYTES))))
+        self._peer_seals = handshake.seals_payloads
+        return handshake
 
-    def send(self, frame: BulkRequest | BulkReply, payload: Sequence[Buffer] = ()) -> None:
+    def _is_sealed(self, frame: BulkRequest | BulkReply) -> bool:
+        return self._peer_seals and frame.payload_bytes >= _SEALED_BYTES_MIN
+
+    def send(
+        self,
+        frame: BulkRequest | BulkReply,
+        payload: Sequence[Buffer] = (),
+        take: Allocator = fresh_buffer,
+    ) -> None:
         content = msgspec.msgpack.encode(frame)
         if len(content) > _FRAME_BYTES_MAX:
             raise CorruptRecord("a frame exceeds the maximum size", size=len(content))
+        key = os.urandom(KEY_BYTES) if self._is_sealed(frame) else b""
         with machine.full_segments(self._socket) if payload else nullcontext():
-            self._socket.sendall(len(content).to_bytes(LENGTH_BYTES, "big") + content)
-            for part in payload:
-                self._socket.sendall(part)
+            self._socket.sendall(len(content).to_bytes(LENGTH_BYTES, "big") + content + key)
+            if key:
+                send_sealed(self._socket, key, payload, take(STEP_BYTES))
+            else:
+                for part in payload:
+                    self._socket.sendall(part)
 
     def receive(
         self, kind: type[_Frame], take: Allocator, until_s: float | None = None
@@ -144,13 +168,22 @@ class BulkStream:
         if not 0 <= size <= PAYLOAD_BYTES_MAX:
             raise CorruptRecord("a payload has an invalid length", size=size)
         payload = take(size) if size else memoryview(b"")
-        self._fill(payload, until_s)
+        if self._is_sealed(frame):
+            fill = partial(self._fill, until_s=until_s, is_raw=True)
+            receive_sealed(fill, self._read(KEY_BYTES), payload, take(STEP_BYTES))
+        else:
+            self._fill(payload, until_s)
         return frame, payload
 
-    def _fill(self, target: memoryview, until_s: float | None = None) -> None:
+    def _fill(
+        self, target: memoryview, until_s: float | None = None, *, is_raw: bool = False
+    ) -> None:
+        receive = (
+            partial(socket.socket.recv_into, self._socket) if is_raw else self._socket.recv_into
+        )
         filled = 0
         while filled < len(target):
-            size = self._socket.recv_into(target[filled:])
+            size = receive(target[filled:])
             if not size:
                 raise ConnectionResetError("the peer closed the connection")
             filled += size

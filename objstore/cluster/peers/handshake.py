@@ -121,6 +121,8 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The sender's cluster ID, or empty if it has none yet. Older releases do not send this field."""
     corrects_clock: bool = False
     """Whether the sender uses the time of a majority of nodes if its own clock is wrong. False for the CLI and release 0.1.0."""
+    seals_payloads: bool = False
+    """On a bulk connection: whether the sender supports `sealed_payload`. False for release 0.2.0 and earlier."""
 
     @property
     def name(self) -> str:

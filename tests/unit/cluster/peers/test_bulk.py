@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 
 from objstore.cluster.peers.bulk_pool import CONNECTIONS_MAX, BulkPool
+from objstore.cluster.peers.sealed_payload import STEP_BYTES
 from objstore.model.errors import InvariantError, ShardMissing, SlowDown, Unavailable
 from tests.kit.fakes.peer_nodes import node, open_door, silent_address
 
@@ -68,7 +69,8 @@ def test_response_payloads_arrive_intact_in_buffers_that_the_caller_allocates() 
                 assert len(payload) == size
                 if size:
                     assert payload[(size + 1) // 2 - 1] == ord("x")
-            assert sorted(taken) == sorted(size for size in sizes if size)
+            received = [size for size in taken if size != STEP_BYTES]
+            assert sorted(received) == sorted(size for size in sizes if size)
 
     asyncio.run(scenario())
 
