@@ -1,9 +1,9 @@
 """Block range reads that work around damaged, missing and slow shards.
 
 A replicated block is read from one drive, preferably a local one, and from another if that fails. A range of an erasure-coded
-block is read from the data shards that hold it. A shard that fails is reconstructed from the same range of k others. A slow
-remote read is hedged with a request to a second source (`hedged_read`). A reader reports a damaged shard once and does not read
-it again.
+block is read from the data shards that hold it, in parallel. A whole block is read from its k nearest shards, because decoding
+costs less than a transfer. Shards that fail are reconstructed together from the same range of k others. A slow remote read is
+hedged with requests to further sources (`hedged_read`). A reader reports a damaged shard once and does not read it again.
 
 A failed read raises `UnreadableData` if the remaining shards can never reconstruct the bytes, and `DriveUnavailable` if an
 offline drive may bring them back.
@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
+from itertools import chain
 from typing import Final, TypeAlias
 
 from objstore.model.errors import (
@@ -27,9 +28,9 @@ from objstore.model.limits import MIB
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent
 from objstore.replication.coding import in_coding_thread, rebuild, shard_bytes
-from objstore.replication.hedged_read import hedged_read
+from objstore.replication.hedged_read import Sources, hedged_read, read_enough
 from objstore.replication.locations import DamageReport, Drives, ShardLocations, Ways, located
-from objstore.storage import Buffer, ShardId
+from objstore.storage import BUFFERS, Buffer, ShardId
 from objstore.tasks import gather
 
 __all__ = ["CODING_THREAD_BYTES_MIN", "BlockReader", "LossReport", "absent_shard_error"]
@@ -68,22 +69,26 @@ class BlockReader:
 
     async def read(self, block: int, *, start: int, length: int) -> Buffer:
         """Return verified bytes of a block."""
-        scheme = self._extent.scheme
+        pieces = await self.read_pieces(block, start=start, length=length)
+        return pieces[0] if len(pieces) == 1 else b"".join(pieces)
+
+    async def read_pieces(self, block: int, *, start: int, length: int) -> list[Buffer]:
+        """Like `read`, but return one piece for each data shard, which saves a copy."""
+        scheme, block_bytes = self._extent.scheme, self._block_bytes(block)
         if scheme.k == 1:
-            return await self._read_copy(block, start, length)
-        size = shard_bytes(scheme, self._block_bytes(block))
-        first, last = start // size, (start + length - 1) // size
-        if first == last:
-            return await self._read_coded(block, first, start - first * size, length)
-        ranges = [
-            (shard, begin, min(start + length - shard * size, size) - begin)
-            for shard in range(first, last + 1)
-            for begin in [max(start - shard * size, 0)]
-        ]
-        cached = [self._read_cached_shard(block, *each) for each in ranges]
-        if all(cached):
-            return b"".join(filter(None, cached))
-        return b"".join(await gather(self._read_coded(block, *each) for each in ranges))
+            return [await self._read_copy(block, start, length)]
+        size, stop = shard_bytes(scheme, block_bytes), start + length
+        # With its padding, the last shard of a whole block has the same range as the others.
+        end = stop + -stop % size if length == block_bytes else stop
+        stripes: dict[tuple[int, int], list[int]] = {}
+        for shard in range(start // size, -(-end // size)):
+            begin = max(start - shard * size, 0)
+            stripes.setdefault((begin, min(end - shard * size, size) - begin), []).append(shard)
+        reads = [self._read_stripe(block, shards, *span) for span, shards in stripes.items()]
+        pieces = await reads[0] if len(reads) == 1 else list(chain(*await gather(reads)))
+        if end > stop:
+            pieces[-1] = memoryview(pieces[-1])[: stop - end]
+        return pieces
 
     def read_cached(self, block: int, *, start: int, length: int) -> Buffer | None:
         """Return verified bytes from the page cache, up to the end of one shard, or None if `read` is needed."""
@@ -174,55 +179,40 @@ class BlockReader:
         times.note(clock() - begun_s, clock())
         return data
 
-    async def _read_coded(self, block: int, shard: int, start: int, length: int) -> Buffer:
-        read = partial(self._read_shard, block, shard, start, length, is_last=False)
-        try:
-            if not self._is_remote(block, shard):
-                return await read()
-            slow = DriveUnavailable("drive is slow")
-            other = partial(self._rebuild, block, shard, start, length, slow)
-            return await self._read_hedged(read, other)
-        except (Corrupt, DriveUnavailable) as error:
-            return await self._rebuild(block, shard, start, length, error)
-
-    async def _rebuild(
-        self, block: int, shard: int, start: int, length: int, cause: ObjstoreError
-    ) -> Buffer:
-        payloads = await self._read_others(block, shard, start, length, cause)
-        work = partial(rebuild, self._extent.scheme, payloads, [shard])
-        if length < CODING_THREAD_BYTES_MIN:
-            return work()[shard]
-        return (await in_coding_thread(work))[shard]
-
-    async def _read_others(
-        self, block: int, lost: int, start: int, length: int, cause: ObjstoreError
-    ) -> dict[int, Buffer]:
-        """Read the same range of k other shards."""
-        scheme = self._extent.scheme
-        rest = [shard for shard in range(scheme.width) if shard != lost]
-        if self._ways is not None:
-            places = self._places(block)
-            rest.sort(key=lambda shard: self._distance(places[shard]))
-        payloads: dict[int, Buffer] = {}
-        errors = [cause]
-        while len(payloads) < scheme.k and rest:
-            wanted = scheme.k - len(payloads)
-            batch, rest = rest[:wanted], rest[wanted:]
-            results = await gather(self._try_shard(block, shard, start, length) for shard in batch)
-            for shard, result in zip(batch, results, strict=True):
-                if isinstance(result, ObjstoreError):
-                    errors.append(result)
-                else:
-                    payloads[shard] = result
-        if len(payloads) < scheme.k:
-            raise await self._read_error(errors, usable=len(payloads), needed=scheme.k)
-        return payloads
+    async def _read_stripe(
+        self, block: int, wanted: list[int], start: int, length: int
+    ) -> list[Buffer]:
+        """Return the same range of several data shards, and decode those that were not read."""
+        scheme, places = self._extent.scheme, self._places(block)
+        order = sorted(range(scheme.width), key=lambda shard: self._distance(places[shard]))
+        first = order[: scheme.k] if len(wanted) == scheme.k else wanted
+        payloads = {
+            shard: data
+            for shard in first
+            if (data := self._read_cached_shard(block, shard, start, length)) is not None
+        }
+        if first := [shard for shard in first if shard not in payloads]:
+            is_remote = self._ways and any(self._distance(places[shard]) for shard in first)
+            errors = await read_enough(
+                partial(self._try_shard, block, start=start, length=length),
+                payloads,
+                Sources(first, order, wanted, scheme.k),
+                times=self._ways.times if self._ways and is_remote else None,
+                slow_s=_READ_SLOW_S,
+            )
+            if errors:
+                raise await self._read_error(errors, usable=len(payloads), needed=scheme.k)
+        if missing := [shard for shard in wanted if shard not in payloads]:
+            work = partial(rebuild, scheme, payloads, missing, BUFFERS.take)
+            is_short = length * scheme.k < CODING_THREAD_BYTES_MIN
+            payloads |= work() if is_short else await in_coding_thread(work)
+        return [payloads[shard] for shard in wanted]
 
     async def _try_shard(
         self, block: int, shard: int, start: int, length: int
     ) -> Buffer | ObjstoreError:
         try:
-            return await self._read_shard(block, shard, start, length, is_last=False)
+            return await self._read_shard(block, shard, start, length, is_last=True)
         except (Corrupt, DriveUnavailable) as error:
             return error
 

@@ -95,7 +95,10 @@ def decode(scheme: Scheme, payloads: Mapping[int, Buffer], block_bytes: int) -> 
 
 
 def rebuild(
-    scheme: Scheme, payloads: Mapping[int, Buffer], wanted: Iterable[int]
+    scheme: Scheme,
+    payloads: Mapping[int, Buffer],
+    wanted: Iterable[int],
+    take: Callable[[int], Buffer] = bytearray,
 ) -> dict[int, Buffer]:
     """Return the wanted shards, or the same range of them, from that range of any k others.
 
@@ -113,7 +116,9 @@ def rebuild(
     sources = tuple(sorted(payloads)[: scheme.k])
     shards = [payloads[index] for index in sources]
     check(all(len(shard) == len(shards[0]) for shard in shards), "shards differ in length")
-    return dict(zip(wanted, isal.combine(scheme, sources, tuple(wanted), shards), strict=True))
+    return dict(
+        zip(wanted, isal.combine(scheme, sources, tuple(wanted), shards, take), strict=True)
+    )
 
 
 def _data_shards(scheme: Scheme, block: memoryview, take: Callable[[int], Buffer]) -> list[Buffer]:

@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, NamedTuple, TypeVar
 
 from objstore.model.errors import ObjstoreError
+from objstore.tasks import cancel_and_wait
 
-__all__ = ["ReadTimes", "hedged_read"]
+__all__ = ["ReadTimes", "Sources", "hedged_read", "read_enough"]
 
 T = TypeVar("T")
 WINDOW_S: Final = 60.0
@@ -99,3 +100,58 @@ async def hedged_read(
     if isinstance(result, ObjstoreError):
         raise result
     return result
+
+
+class Sources(NamedTuple):
+    """The shards of a coded read, which needs all `wanted` ones or any `k`."""
+
+    first: Sequence[int]
+    by_preference: Sequence[int]
+    wanted: Sequence[int]
+    k: int
+
+
+async def read_enough(
+    read: Callable[[int], Awaitable[T | ObjstoreError]],
+    found: dict[int, T],
+    sources: Sources,
+    *,
+    times: ReadTimes | None,
+    slow_s: float,
+) -> list[ObjstoreError]:
+    """Read shards into `found` in parallel. Return nothing if that gave enough of them, and else the errors.
+
+    Further shards replace those that fail or take `slow_s`, or take the hedging delay of `times`. A slow read can still win.
+    """
+    clock, batch = asyncio.get_running_loop().time, sources.first
+    rest = [shard for shard in sources.by_preference if shard not in batch and shard not in found]
+    begun_s, hedging = clock(), times
+    slow_at_s = begun_s + (times.retry_timeout_s(begun_s) if times else slow_s)
+    running: dict[asyncio.Future[T | ObjstoreError], int] = {}
+    slow: set[int] = set()
+    errors: list[ObjstoreError] = []
+    try:
+        while len(found) < sources.k and not all(shard in found for shard in sources.wanted):
+            if errors or slow:
+                count = max(0, sources.k - len(found) - len(set(running.values()) - slow))
+                batch, rest = rest[:count], rest[count:]
+            running |= {asyncio.ensure_future(read(shard)): shard for shard in batch}  # noqa: TID251 - awaited here
+            if not running:
+                return errors
+            batch, timeout_s = (), max(0.0, slow_at_s - clock()) if rest else None
+            done, _ = await asyncio.wait(running, timeout=timeout_s, return_when="FIRST_COMPLETED")
+            for task in done:
+                shard, result = running.pop(task), task.result()
+                if isinstance(result, ObjstoreError):
+                    errors.append(result)
+                else:
+                    found[shard] = result
+            if not done:
+                if hedging is None or hedging.may_ask_again():
+                    slow.update(running.values())
+                hedging, slow_at_s = None, clock() + slow_s
+    finally:
+        await cancel_and_wait(running)
+    if times:
+        times.note(clock() - begun_s, clock())
+    return []
