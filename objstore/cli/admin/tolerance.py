@@ -34,21 +34,22 @@ __all__ = ["report_lines", "tolerance"]
 @click.argument("losses", metavar="[LOSSES]", type=click.IntRange(1, 2), required=False)
 @click.option(
     "--survive",
-    "data",
     type=click.Choice(["node", "node+drive", "two-nodes"]),
     help="What object data must survive: the loss of a node, of a node and then a drive, or of two nodes.",
 )
 @click.option("--dry-run", is_flag=True, help="Show the new layout, and change nothing.")
 @json_option
 async def tolerance(
-    client: AdminClient, losses: int | None, *, data: str | None, dry_run: bool, is_json: bool
+    client: AdminClient, losses: int | None, *, survive: str | None, dry_run: bool, is_json: bool
 ) -> None:
-    if losses is None and data is None:
+    if losses is None and survive is None:
         response = await client.api("GET", "tolerance")
         lines = report_lines(response)
     else:
         # An older server rejects the key `data`.
-        request = {"tolerance": losses, "is_dry_run": dry_run} | ({"data": data} if data else {})
+        request = {"tolerance": losses, "is_dry_run": dry_run} | (
+            {"data": survive} if survive else {}
+        )
         response = await client.api("PUT", "tolerance", request)
         lines = _plan_lines(response, is_dry_run=dry_run)
     if is_json:
