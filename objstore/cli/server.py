@@ -58,6 +58,8 @@ class Translation(NamedTuple):
     derived_secret_file: Path | None
     """Where to store the cluster secret, if it has to be derived from the root keys."""
     targets: Sequence[Target] = ()
+    notices: Sequence[str] = ()
+    """Banner lines about the storage classes."""
 
 
 class _Command(click.Command):
@@ -138,7 +140,27 @@ def translate(
         )
     derived = None if given.cluster.cluster_secret_file else cluster.get("cluster_secret_file")
     targets = notify_targets(variables)
-    return Translation(settings, variables.ignored(), derived, targets)
+    settings, notices = _with_parity(settings, variables, parsed)
+    return Translation(settings, variables.ignored(), derived, targets, notices)
+
+
+def _with_parity(
+    settings: Settings, variables: MinioVariables, volumes: Volumes
+) -> tuple[Settings, list[str]]:
+    """Apply `MINIO_STORAGE_CLASS_*`. The standard class stays ignored if objstore's own settings decide the layout."""
+    if not any(name.startswith("MINIO_STORAGE_CLASS_") for name in variables.names()):
+        return settings, []
+    from objstore.cli import storage_classes  # noqa: PLC0415 - keeps `--help` fast
+
+    storage, reduced = settings.storage, variables.text(storage_classes.REDUCED)
+    notices = [storage_classes.reduced_notice(reduced)] if reduced else []
+    is_chosen = (storage.initial_data_tolerance, storage.initial_tolerance) != ("auto", 1)
+    is_layout_known = len(volumes.nodes) > 1 or not settings.cluster.join
+    if is_layout_known and not is_chosen and (value := variables.text(storage_classes.STANDARD)):
+        drives = [*map(len, volumes.nodes.values())] or [len(storage.dirs) or 1]
+        goal, notice = storage_classes.translate_standard(value, drives)
+        storage, notices = replace(storage, initial_data_tolerance=goal), [notice, *notices]
+    return replace(settings, storage=storage), notices
 
 
 def _flags(options: Mapping[str, Any]) -> dict[str, str]:
@@ -190,6 +212,7 @@ async def open_translated(
         lines = await register_environment_targets(
             node.targets, translation.targets, is_standalone=not settings.cluster.join
         )
+        lines += translation.notices
         lines += _banner_lines(settings, translation.ignored, node.offline_count)
         yield structs.replace(node, notices=(*node.notices, *lines))
 

@@ -256,7 +256,7 @@ def test_an_unwritable_volume_is_reported_before_any_is_formatted(monkeypatch):
 
 def test_urls_give_the_cluster_settings(monkeypatch):
     monkeypatch.setattr(socket, "gethostname", lambda: "minio2")
-    settings, _, secret_file, _ = translate(["http://minio{1...3}.svc/data{1...2}"], {}, KEYS)
+    settings, _, secret_file, *_ = translate(["http://minio{1...3}.svc/data{1...2}"], {}, KEYS)
     assert settings.storage.dirs == (Path("/data1"), Path("/data2"))
     assert settings.cluster.peer_address == "minio2.svc:19000"
     assert settings.cluster.join == tuple(f"minio{n}.svc:19000" for n in (1, 2, 3))
