@@ -444,6 +444,22 @@ def test_info_assigns_drives_to_nodes():
     assert (info["backend"]["onlineDisks"], info["backend"]["offlineDisks"]) == (1, 1)
 
 
+@pytest.mark.parametrize(
+    ("count", "data", "parity"), [(12, 5, 4), (16, 8, 4), (20, 7, 3), (16, 1, 2)]
+)
+def test_the_data_drives_of_info_give_the_usable_capacity(count, data, parity):
+    drive = {"directory": "/d", "slot": "s", "size_bytes": 9, "free_bytes": 4}
+    cluster = {
+        "drives": [{**drive, "node": "", "is_up": True}] * count,
+        "scheme": f"{data}+{parity}",
+    }
+    (server,) = describe_servers(cluster, [{"address": "a:1", "state": "self", "version": "1"}], 5)[
+        "servers"
+    ]
+    usable = sum(one["disk_index"] < data for one in server["drives"])
+    assert usable == pytest.approx(count * data / (data + parity), abs=0.5)
+
+
 def test_bucket_named_minio(run):
     async def play(web):
         path = "/minio/admin/v3/set-user-status"

@@ -172,7 +172,7 @@ def describe_servers(
             "poolNumber": 1,
             "poolNumbers": [1],
             "drives": [
-                _drive(drive, *divmod(index, data + parity))
+                _drive(drive, *_position(index, len(drives), data + parity))
                 for index, drive in enumerate(drives)
                 if drive["node"] == ("" if node["state"] == "self" else node["address"])
             ],
@@ -189,6 +189,13 @@ def describe_servers(
         "totalDrivesPerSet": [data + parity],
     }
     return {"backend": backend, "servers": servers}
+
+
+def _position(index: int, drives_count: int, width: int) -> tuple[int, int]:
+    """Return a drive's set and index. `mc` counts the low indexes as usable space, so a partial set is spread over all."""
+    set_index, within = divmod(index, width)
+    count = min(width, drives_count - set_index * width)
+    return set_index, (2 * within + 1) * width // (2 * count)
 
 
 def _drive(drive: Mapping[str, Any], set_index: int, index: int) -> dict[str, Any]:
