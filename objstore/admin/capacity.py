@@ -3,23 +3,27 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 import msgspec
 
 from objstore.admin.operation import Nothing, Operation
 from objstore.admin.principal import AdminPrincipal
-from objstore.admin.store import Drive
-from objstore.cluster.control.store import ControlStore
+from objstore.admin.store import Drive, StoreView
 from objstore.cluster.drive_capacities import read_drive_counts, sum_filesystems
 from objstore.drives.space_meter import SpaceMeter
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import NoSuchBucket
+from objstore.model.names import DriveId
 from objstore.model.objects import Usage
+from objstore.model.sizes import UsableSpace
+from objstore.placement import Ring
+from objstore.replication.placement_report import ring_capacity
+from objstore.replication.scheme import COPIED_BYTES_MAX, SMALL_BYTES_MAX, schemes_of
 from objstore.service.registry import BucketRegistry
 
-__all__ = ["Capacity", "capacity_operation"]
+__all__ = ["Capacity", "capacity_operation", "usable_free"]
 
 
 class Capacity(msgspec.Struct, frozen=True, kw_only=True):
@@ -39,17 +43,36 @@ class Capacity(msgspec.Struct, frozen=True, kw_only=True):
     """Space that shard files and catalogs take, with redundancy and without the trash. A shared file counts once."""
     is_physical_partial: bool = False
     """A drive is offline or not measured yet, or its node runs an older release."""
+    usable_free: tuple[UsableSpace, ...] = ()
+    """Free space after redundancy in the default storage class, by object size. Empty while a drive is offline or unmeasured."""
+
+
+def usable_free(
+    ring: Ring, drives: Sequence[Drive], counts: Mapping[str, int], *, is_reduced: bool
+) -> tuple[UsableSpace, ...]:
+    """`counts` has the number of drives that share each drive's filesystem."""
+    # To `ring_capacity`, 0 means unknown.
+    free = {
+        DriveId(one.slot): max(1, (one.free_bytes - one.reserve_bytes) // counts.get(one.slot, 1))
+        for one in drives
+        if one.is_up and one.size_bytes
+    }
+    schemes, sizes = schemes_of(ring), (COPIED_BYTES_MAX, SMALL_BYTES_MAX, 2**53 - 1)
+    return tuple(
+        UsableSpace(size, capacity.usable_bytes)
+        for size in sizes
+        if (capacity := ring_capacity(ring, free, schemes.for_size(size, is_reduced=is_reduced)))
+    )
 
 
 def capacity_operation(
-    list_drives: Callable[[], Awaitable[Sequence[Drive]]],
-    control: ControlStore,
+    store: StoreView,
     registry: BucketRegistry,
     catalog: Catalog,
     meter: SpaceMeter,
 ) -> Operation:
     async def serve(_principal: AdminPrincipal, _: Nothing) -> Capacity:
-        drives, counts = await list_drives(), await read_drive_counts(control)
+        drives, counts = await store.list_drives(), await read_drive_counts(store.control)
         usages: list[Usage] = []
         async for bucket in registry.scan():
             with suppress(NoSuchBucket):  # It was deleted after the listing.
@@ -66,6 +89,9 @@ def capacity_operation(
             logical_bytes=logical_bytes,
             physical_bytes=space.physical_bytes,
             is_physical_partial=space.is_physical_partial,
+            usable_free=usable_free(
+                store.rings.current, drives, counts, is_reduced=store.is_reduced
+            ),
         )
 
     return Operation(

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 import click
 
 from objstore.config.text import printable
+from objstore.model.sizes import format_size
 
 __all__ = ["echo", "echo_json", "echo_response", "format_size", "space_line"]
 
@@ -31,18 +32,6 @@ def echo_response(response: object, lines: Iterable[str], *, is_json: bool) -> N
         return
     for line in lines:
         echo(line)
-
-
-def format_size(size_bytes: float, *, is_decimal: bool = False) -> str:
-    """Return a size such as `1.5 GiB`, or `1.6 GB` in decimal units."""
-    step, suffix = (1000, "B") if is_decimal else (1024, "iB")
-    text = f"{size_bytes:.0f} B"
-    for prefix in "KMGTP":
-        if size_bytes < step:
-            break
-        size_bytes /= step
-        text = f"{size_bytes:.1f} {prefix}{suffix}"
-    return text
 
 
 def space_line(logical_bytes: int, physical_bytes: int, *, is_physical_partial: bool) -> str:

@@ -56,6 +56,10 @@ DELETE FROM work WHERE bucket = :bucket AND bytes >= :size"""
 _ALL_KEYS: Final = """
 INSERT INTO work SELECT bucket, key, count(*), sum(size) FROM listed WHERE bucket = :bucket GROUP BY key;
 INSERT OR IGNORE INTO work SELECT bucket, key, 0, 0 FROM present WHERE bucket = :bucket"""
+_MISSING_BYTES: Final = """
+SELECT total(size) FROM work CROSS JOIN listed v USING (bucket, key) WHERE size > ? AND size <= ? AND NOT EXISTS (
+    SELECT 1 FROM present p WHERE (p.bucket, p.key, p.version_id, p.size) = (v.bucket, v.key, v.version_id, v.size))
+AND (version_id != 'null' OR NOT EXISTS (SELECT 1 FROM present p WHERE (p.bucket, p.key, p.etag) = (v.bucket, v.key, v.etag)))"""
 
 
 class Work(NamedTuple):
@@ -231,6 +235,10 @@ class Journal:
     def backlog(self) -> tuple[int, int]:
         versions, size = self._run("SELECT total(versions), total(bytes) FROM work").get
         return int(versions), int(size)
+
+    def missing_bytes(self, above: int, up_to: int) -> int:
+        """Return the bytes of the queued versions in a range of sizes that the destination's listing lacks."""
+        return int(self._run(_MISSING_BYTES, (above, up_to)).get)
 
     def work(self, bucket: str) -> Iterator[Work]:
         return self._queued("work", "listed", bucket)

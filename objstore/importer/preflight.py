@@ -2,23 +2,33 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 from dataclasses import replace
 from functools import partial
+from typing import Final
 
 import msgspec
 
+from objstore.importer.journal import Journal
 from objstore.importer.options import Location
 from objstore.importer.remote import RemoteBucket
 from objstore.importer.report import Report
 from objstore.importer.retry import Retry
 from objstore.model.host_id import is_same_store
 from objstore.model.instant import Clock
+from objstore.model.sizes import UsableSpace, format_size
 from objstore.model.startup import StartupError
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import Query, S3Client
 
-__all__ = ["choose_credentials", "require_objstore", "require_other_bucket"]
+__all__ = ["choose_credentials", "require_objstore", "require_other_bucket", "warn_of_space"]
+
+_CAPACITY_TIMEOUT_S: Final = 20.0
+
+
+class _Capacity(msgspec.Struct):
+    usable_free: tuple[UsableSpace, ...] = ()
 
 
 async def require_objstore(client: S3Client, retry: Retry) -> None:
@@ -34,6 +44,28 @@ async def require_objstore(client: S3Client, retry: Retry) -> None:
             f"{client.host} is not the S3 endpoint of an objstore release that supports imports",
             next_step="check the scheme (http or https) and the port of --to, or upgrade the destination",
         )
+
+
+async def warn_of_space(client: S3Client, journal: Journal, report: Report) -> None:
+    """Warn if the listed versions that the destination lacks exceed its free space. Do nothing if that space is unknown."""
+    try:
+        async with asyncio.timeout(_CAPACITY_TIMEOUT_S):
+            response = await client.request("GET", "_", b"api/v1/capacity")
+        spaces = msgspec.json.decode(response.body, type=_Capacity).usable_free
+    except (OutboundError, TimeoutError, msgspec.DecodeError):
+        return
+    above, needed, share = 0, 0, 0.0
+    for space in spaces:
+        size = journal.missing_bytes(above, space.object_bytes_max)
+        above, needed = space.object_bytes_max, needed + size
+        share += size / max(space.free_bytes, 1)
+    if share > 1:
+        reason = (
+            f"the source will not fit: {format_size(needed)} remain to be copied, and after redundancy the destination "
+            f"has free space for {format_size(needed / share)} of objects of these sizes. Add drives, or in a cluster choose a "
+            "smaller overhead with `objstore-node tolerance --survive`; `objstore-node capacity` compares the choices"
+        )
+        report.warn("", b"", reason)
 
 
 async def choose_credentials(

@@ -126,7 +126,7 @@ class Report:
 
     def _note(self, kind: str, item: ImportFailure, number: int, **more: object) -> None:
         self._write({"type": kind, **msgspec.structs.asdict(item), **more})
-        if number > FAILURES_MAX and not (self.shows_all and kind == "failure"):
+        if number > FAILURES_MAX and item.bucket and not (self.shows_all and kind == "failure"):
             return
         name = "/".join(filter(None, (item.bucket, item.key)))
         version = f" (version {item.version_id})" if item.version_id not in ("", "null") else ""

@@ -18,7 +18,7 @@ from objstore.importer.directory import DirectorySource
 from objstore.importer.iam_export import read_export
 from objstore.importer.journal import open_journal
 from objstore.importer.options import ImportOptions, Location
-from objstore.importer.preflight import choose_credentials, require_objstore
+from objstore.importer.preflight import choose_credentials, require_objstore, warn_of_space
 from objstore.importer.records import ItemError, Source
 from objstore.importer.remote import RemoteBucket
 from objstore.importer.report import Report
@@ -170,6 +170,8 @@ class _Importer:
         ]
         scanned = [one for one in passes if await self._attempt(one, one.scan)]
         progress.versions_left, progress.bytes_left = context.journal.backlog()
+        if progress.bytes_left and not (progress.is_listed or self._options.verify):
+            await warn_of_space(self._destination, context.journal, self._report)
         progress.is_listed = True
         started = [
             one for one in scanned if await self._attempt(one, partial(one.start, scheduler))

@@ -23,6 +23,7 @@ from objstore.placement import Ring
 from objstore.placement.shares import find_domains
 
 __all__ = [
+    "COPIED_BYTES_MAX",
     "SMALL_BYTES_MAX",
     "Schemes",
     "describe",
@@ -39,7 +40,7 @@ __all__ = [
 
 SMALL_BYTES_MAX: Final = 512 * KIB
 """Bodies up to this size do not get the scheme of large objects."""
-_COPIED_BYTES_MAX: Final = 128 * KIB
+COPIED_BYTES_MAX: Final = 128 * KIB
 
 _COPIES_NODES_MAX: Final = 5
 
@@ -78,7 +79,7 @@ class Schemes(NamedTuple):
     ) -> Scheme:
         if size > large_above:
             return self.reduced if is_reduced else self.large
-        usual = self.medium if size > _COPIED_BYTES_MAX else self.small
+        usual = self.medium if size > COPIED_BYTES_MAX else self.small
         if not is_reduced:
             return usual
         return scheme_of_reduced(usual) if usual.k > 1 else Scheme(1, min(usual.m, 1))

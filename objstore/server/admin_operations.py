@@ -48,13 +48,7 @@ def store_operations(
         control=backend.control,
     )
     yield from store.operations()
-    yield capacity_operation(
-        store.list_drives,
-        backend.control,
-        path.gateway.registry,
-        backend.catalog,
-        backend.space_meter,
-    )
+    yield capacity_operation(store, path.gateway.registry, backend.catalog, backend.space_meter)
     yield Operation(
         method="GET",
         path="explain",

@@ -84,6 +84,8 @@ def test_capacity_counts_a_shared_filesystem_once(run, directories):
         size = shutil.disk_usage(drives[0]["directory"]).total
         assert capacity["size_bytes"] == pytest.approx(size, rel=0.25)
         assert 0 < capacity["free_bytes"] < capacity["size_bytes"]
+        usable = [one["free_bytes"] for one in capacity["usable_free"]]
+        assert 0 < usable[0] <= usable[-1] < capacity["free_bytes"]
         assert (capacity["stored_bytes"], capacity["objects"], capacity["buckets"]) == (1000, 1, 1)
 
     run(story, directories=directories)
